@@ -12,7 +12,7 @@ use crate::types::Index;
 pub enum Flow {
     /// The leader looks for the place where the logs agree, with one append at a time.
     Probe {
-        /// An append is under way; the next one waits for its answer or for that to a heartbeat.
+        /// An append is under way; no further entries are sent before an answer to an append has come.
         waiting: bool,
     },
     /// The logs agree up to `matched`; appends go out ahead of their answers.
@@ -151,12 +151,17 @@ impl Progress {
         }
     }
 
-    /// Notes an answer to a heartbeat, and allows another probe if the last one got no answer.
+    /// Notes an answer to a heartbeat. It allows no further entries: each round of reads is a heartbeat, so a member that was
+    /// away for a moment answers hundreds at once, and would be sent the same entries for each.
     pub fn heartbeat_answered(&mut self) {
         self.active = true;
-        if let Flow::Probe { waiting } = &mut self.flow {
-            *waiting = false;
-        }
+    }
+
+    /// Whether the last append may be lost, as an answer to a heartbeat suggests: a probe has no answer yet, or the member lacks
+    /// entries up to `last` and has acknowledged nothing new since its answer before.
+    pub(super) fn take_stuck(&mut self, last: Index) -> bool {
+        let moved = std::mem::take(&mut self.moved);
+        self.flow == (Flow::Probe { waiting: true }) || (self.matched < last && !moved)
     }
 }
 
@@ -212,7 +217,10 @@ mod tests {
                             prop_assert_eq!(&progress.flow, &flow, "a stale rejection changes nothing");
                         }
                     }
-                    Happening::Heartbeat => progress.heartbeat_answered(),
+                    Happening::Heartbeat => {
+                        progress.heartbeat_answered();
+                        prop_assert_eq!(&progress.flow, &flow, "a heartbeat opens no window");
+                    }
                     Happening::NeedSnapshot => progress.needs_snapshot(),
                     Happening::SnapshotEnded(index) => progress.snapshot_ended(index.map(Index)),
                 }

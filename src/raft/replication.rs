@@ -265,9 +265,7 @@ impl Raft {
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.heartbeat_answered();
         leader.reads.answered(from, round);
-        // The member is behind and has acknowledged nothing new, so the last append may be lost.
-        let moved = std::mem::take(&mut progress.moved);
-        let stuck = progress.matched < last && !moved;
+        let stuck = progress.take_stuck(last);
         if lacks_state && progress.flow != Flow::Snapshot {
             // The log is sent on meanwhile, so the entries after the snapshot need not be sent again.
             out.push(Effect::SendSnapshot { to: from, term: self.hard.term });

@@ -258,6 +258,7 @@ scripts! {
     replication_window_bytes
     replication_slow_follower
     replication_lost_append
+    replication_late_answers
     replication_older_copy
     snapshot_install
     snapshot_stale_refused
