@@ -37,6 +37,8 @@ pub(super) struct Belonging {
     /// This node's data directory; 0 if it was opened without a record of that.
     store: StoreId,
     place: Mutex<Place>,
+    /// The members of the group that this node heard of last while it had none; nobody if it has heard of none.
+    found: Mutex<Membership>,
     /// The data directories that other nodes named, as long as the group has no record of them.
     heard: Mutex<BTreeMap<NodeId, StoreId>>,
     strangers: Strangers,
@@ -106,6 +108,7 @@ impl Belonging {
             joins,
             store,
             place: Mutex::new(place),
+            found: Mutex::default(),
             heard: Mutex::default(),
             strangers: Strangers::default(),
             log_versions: Mutex::default(),
@@ -217,12 +220,26 @@ impl Belonging {
         self.elsewhere.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The addresses of all members, this node included.
+    /// The addresses of all members, for a client that knows this node alone.
+    ///
+    /// A node that has no group yet names those of a group that has removed it, or that has recorded it at its address. Any other
+    /// group may be in its list by mistake, and its clients must not write there.
     pub fn addresses(&self) -> Vec<String> {
-        let place = self.place();
-        let Place::Group(known) = &*place else { return Vec::new() };
-        let records = known.members.records.values().map(|record| record.address.clone());
-        records.filter(|address| !address.is_empty()).collect()
+        let of = |members: &Membership| {
+            let records = members.records.values().map(|record| record.address.clone());
+            records.filter(|address| !address.is_empty()).collect()
+        };
+        if let Place::Group(known) = &*self.place() {
+            return of(&known.members);
+        }
+        let found = self.found();
+        let is_recorded = found.records.get(&self.id()).is_some_and(|own| own.address == self.own_address());
+        if is_recorded || found.has_lost(self.id()) { of(&found) } else { Vec::new() }
+    }
+
+    /// The members of the group that this node heard of last while it had none.
+    pub fn found(&self) -> MutexGuard<'_, Membership> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether `node` was a member and has left. It never comes back under the same id.
@@ -235,10 +252,13 @@ impl Belonging {
         self.removed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this node has left its group or is about to, according to its own log. The other members may know more.
+    /// Whether this node has left its group or is about to, according to its own log. The other members may know more. A node
+    /// may also be removed before it has learned of its group.
     pub fn has_left(&self) -> bool {
-        let is_lost = |known: &Known| known.members.has_lost(self.identity.id);
-        self.is_removed() || matches!(&*self.place(), Place::Group(known) if is_lost(known))
+        if let Place::Group(known) = &*self.place() {
+            return self.is_removed() || known.members.has_lost(self.id());
+        }
+        self.found().has_lost(self.id())
     }
 
     /// Whether the group has said that this node is not a member any more.

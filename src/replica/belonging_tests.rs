@@ -126,3 +126,24 @@ fn a_recovered_node_names_members_of_its_old_cluster_that_come_back() {
     assert!(!is_told("old", 0) && !is_told("old", 99), "it looks for another directory");
     assert!(is_told("old", 12));
 }
+
+/// A node lost its power before it knew its group, and was removed meanwhile. A client that was given its address alone was
+/// told for ever that it does not lead.
+#[test]
+fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_other() {
+    let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
+    let waiting = Belonging::newcomer(identity(2), StoreId(12), founding, false);
+    let told = |ports: &[(u64, u16)], removed: &[u64]| {
+        let record = |(id, port): &(u64, u16)| {
+            (NodeId(*id), MemberRecord { store: StoreId(*id), address: format!("127.0.0.1:{port}") })
+        };
+        let removed = removed.iter().copied().map(NodeId).collect();
+        *waiting.found() = Membership { removed, ..Membership::founded(ports.iter().map(record).collect()) };
+        (waiting.addresses().len(), waiting.has_left())
+    };
+    assert_eq!(told(&[], &[]), (0, false), "it has met no group");
+    assert_eq!(told(&[(1, 1), (3, 3)], &[2]), (2, true), "it was removed");
+    assert_eq!(told(&[(1, 1), (2, 2), (3, 3)], &[]), (3, false), "its disk was replaced");
+    assert_eq!(told(&[(1, 1), (2, 9), (3, 3)], &[]), (0, false), "that group has another n2");
+    assert_eq!(told(&[(1, 1)], &[]), (0, false), "that group never had it");
+}

@@ -139,8 +139,7 @@ impl<M: StateMachine> Replica<M> {
         let founding = Founding::new(id, store, list, setup.config.mutants);
         let belonging = Belonging::newcomer(setup.identity.clone(), store, founding, joins);
         Ok(Self::new(setup, belonging, |setup, belonging, inbox| {
-            let (silence, found) = (BTreeMap::new(), Membership::default());
-            Start::Newcomer(Newcomer { setup, opened, belonging, inbox, silence, found })
+            Start::Newcomer(Newcomer { setup, opened, belonging, inbox, silence: BTreeMap::new() })
         }))
     }
 
@@ -274,23 +273,13 @@ impl<M: StateMachine> Handle<M> {
 
     /// Reads from the state. The read is linearizable; with `stale` it sees what is applied here, which may be old.
     pub async fn query(&self, query: M::Query, stale: bool, deadline: Moment) -> Decision<M::Answer> {
-        self.query_timed(query, stale, deadline).await.0
-    }
-
-    /// As [`Handle::query`]. Also returns when the query passed its stages.
-    pub(crate) async fn query_timed(
-        &self,
-        query: M::Query,
-        stale: bool,
-        deadline: Moment,
-    ) -> (Decision<M::Answer>, Stages) {
         let (told, decided) = oneshot::channel();
-        let tell = |decision: Decision<M::Answer>, stages: Stages| drop(told.send((decision, stages)));
+        let tell = |decision: Decision<M::Answer>, _: Stages| drop(told.send(decision));
         self.query_for(query, stale, deadline, tell);
-        decided.await.unwrap_or((Decision::Refused(Denial::Unhealthy), Stages::default()))
+        decided.await.unwrap_or(Decision::Refused(Denial::Unhealthy))
     }
 
-    /// As [`Handle::query_timed`], without waiting: the replica's loop gives the outcome to `recipient`.
+    /// As [`Handle::query`], without waiting: the replica's loop gives the outcome to `recipient`.
     pub(crate) fn query_for(
         &self,
         query: M::Query,

@@ -52,8 +52,6 @@ pub(super) struct Newcomer<M: StateMachine> {
     pub inbox: mpsc::Receiver<Event<M>>,
     /// For each node that does not answer, the reason why the last question failed.
     pub silence: BTreeMap<NodeId, String>,
-    /// The members of the group that this node heard of last; nobody if it has heard of none.
-    pub found: Membership,
 }
 
 type Answer = (NodeId, u64, Result<Standing, Unanswered>);
@@ -162,7 +160,7 @@ impl<M: StateMachine> Newcomer<M> {
         match answer {
             Ok(standing) => {
                 if let Standing::Member { membership, .. } = &standing {
-                    self.found.clone_from(membership);
+                    self.belonging.found().clone_from(membership);
                 }
                 self.belonging.founding(|founding| founding.answered(node, standing)).flatten()
             }
@@ -217,8 +215,8 @@ impl<M: StateMachine> Newcomer<M> {
 
     /// Describes for operators why this node has no group yet, and what to do about it.
     fn waiting(&self) -> String {
-        let own = self.belonging.own_address();
-        let in_words = |founding: &mut Founding| in_words(founding, &self.silence, &self.found, &own);
+        let (own, found) = (self.belonging.own_address(), self.belonging.found().clone());
+        let in_words = |founding: &mut Founding| in_words(founding, &self.silence, &found, &own);
         self.belonging.founding(in_words).unwrap_or_default()
     }
 
