@@ -42,7 +42,7 @@ pub struct Mutant {
     pub group: &'static str,
     /// What the planted bug does.
     pub description: &'static str,
-    /// The invariant that catches it at its cheapest layer, most often, as the committed exam says.
+    /// The oracle that catches it at its cheapest layer, most often, as the committed exam says.
     pub oracle: &'static str,
     /// Where it can be seen, cheapest first.
     pub layers: &'static [Layer],

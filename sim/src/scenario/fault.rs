@@ -301,7 +301,7 @@ pub enum Trigger {
     Install,
     /// Applied state became durable.
     Flush,
-    /// A group adopted a config: shards that it lost are frozen, those that it got are pulled.
+    /// A group adopted a config: shards that it lost are served until they are pulled, those that it got are to be pulled.
     Config,
     /// A shard arrived whole at its new owner.
     Arrival,
