@@ -17,6 +17,8 @@ use crate::net::{Effect, How};
 
 /// The time between two looks for a leader.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// A node that was started a moment ago has this much time to open its stores and answer.
+const OPENING_MAX: Duration = Duration::from_secs(2);
 /// Real nodes have at least this much time to elect a leader: another program may keep the machine busy.
 const LEADER_MIN: Duration = Duration::from_secs(30);
 
@@ -52,8 +54,15 @@ impl World {
 
     /// Whether a majority of these nodes is known to belong to their group. Until a group is founded, it needs all of them.
     async fn has_begun(&self, nodes: &[NodeId]) -> bool {
-        let said = status::of_all(self.cluster.layout(), nodes).await;
-        said.values().filter(|status| status.term > 0).count() > nodes.len() / 2
+        let asked = Instant::now();
+        loop {
+            let said = status::of_all(self.cluster.layout(), nodes).await;
+            let has_begun = said.values().filter(|status| status.term > 0).count() > nodes.len() / 2;
+            if has_begun || said.len() == nodes.len() || asked.elapsed() > OPENING_MAX {
+                return has_begun;
+            }
+            sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Breaks a node for the rest of the run.
