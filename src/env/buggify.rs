@@ -70,6 +70,7 @@ points! {
     ForgottenGroup = "router.forgotten_group", "A client opens new connections to the group that owns a shard.";
     HastyClient = "client.hasty", "A client does not wait for an answer that may still come, and asks again.";
     ForgetfulClient = "client.forgetful", "A client forgets who leads.";
+    ShortCompaction = "log.short_compaction", "The log is cut in several parts, as a long one is.";
 }
 
 #[cfg(madsim)]

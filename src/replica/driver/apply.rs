@@ -1,4 +1,4 @@
-//! Applying committed entries, flushing the state, serving reads, compacting the log.
+//! Applying committed entries, flushing the state, serving reads.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::env::observe::{Event as Observed, Measured};
 use crate::machine::StateMachine;
 use crate::mutants::planted;
 use crate::proto::admin::Status;
-use crate::raft::{Entry, Input, Payload};
+use crate::raft::{Entry, Payload};
 use crate::types::Index;
 
 /// One turn of the loop applies entries for a heartbeat interval divided by this, and then serves reads for as long. Large
@@ -21,9 +21,6 @@ const TURNS_PER_HEARTBEAT: u32 = 4;
 
 /// A read whose client has yet to take earlier answers has its turn again after this time.
 const PUT_OFF: Duration = Duration::from_millis(5);
-
-/// While a snapshot is sent or held, the log may grow to this many times its bound.
-pub(super) const SNAPSHOT_LOG_FACTOR: usize = 2;
 
 impl<M: StateMachine> Driver<M> {
     /// Applies committed entries while the overlay has room, then serves the reads that waited for them, as many of both as this
@@ -194,44 +191,6 @@ impl<M: StateMachine> Driver<M> {
         self.observer.observe(self.identity.id, &Observed::Flushed { applied });
         self.compact();
         Ok(())
-    }
-
-    /// Keeps the log below its bound, but never drops entries that the durable state still needs. Entries that the
-    /// receiver of a snapshot will need are kept up to [`SNAPSHOT_LOG_FACTOR`] times the bound; beyond that the
-    /// receiver will get another snapshot.
-    pub(super) fn compact(&mut self) {
-        let log = self.raft.log();
-        let is_eager = self.surroundings.buggify.forces(Point::EagerCompaction);
-        if log.bytes() <= self.options.log_bytes_max && !is_eager {
-            return;
-        }
-        let durable = self.state.durable().base.position.index;
-        let held = self.held.iter().map(|held| held.summary.base.position.index);
-        let needed = self.sending.values().map(|sending| sending.index).chain(held).min();
-        let bytes_left_max = if is_eager { 0 } else { self.options.log_bytes_max / 2 };
-        let to_drop = log.last_to_drop(bytes_left_max);
-        let mut through = to_drop.min(durable);
-        planted!(self.raft.config().mutants, SnapshotLogCutTooFar => through = to_drop);
-        if let Some(needed) = needed {
-            if log.bytes() <= SNAPSHOT_LOG_FACTOR * self.options.log_bytes_max {
-                through = through.min(needed);
-            } else {
-                self.held = None; // the log does not go on from it any more
-            }
-        }
-        if through > log.base().index {
-            self.step(Input::Compact { through });
-        }
-    }
-
-    /// Whether the log has outgrown its bound because the state is written more slowly, or waits for a snapshot. What is
-    /// committed leaves the log once the durable state has it, and nothing else is waited for: the rest may need this replica
-    /// to be committed.
-    pub(super) fn log_is_full(&self) -> bool {
-        let (log_bytes_max, uncommitted) =
-            (self.options.log_bytes_max, self.raft.config().uncommitted_bytes_max);
-        self.raft.log().bytes() > SNAPSHOT_LOG_FACTOR * log_bytes_max + uncommitted
-            && self.state.durable().base.position.index < self.raft.commit()
     }
 
     pub(super) fn status(&self) -> Status {

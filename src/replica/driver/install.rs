@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 use super::super::options::ms;
 use super::super::pointer::{self, StatePointer};
 use super::super::snapshots::{self, SendError, Sending};
-use super::apply::SNAPSHOT_LOG_FACTOR;
+use super::compaction::SNAPSHOT_LOG_FACTOR;
 use super::{Alarm, Driver, Event, ReplicaError};
 use crate::env::observe::Event as Observed;
 use crate::env::spawn;

@@ -10,6 +10,7 @@
 mod afresh;
 mod apply;
 mod capacity;
+mod compaction;
 mod compare;
 mod damaged;
 mod effects;
@@ -147,6 +148,7 @@ pub(super) struct Driver<M: StateMachine> {
     writing_since: Option<Moment>,
     /// The last write that is durable. Sends that name a later one wait.
     written: WriteId,
+    compaction: Option<compaction::Compaction>,
     /// Sends that wait for a write, by id.
     waiting_sends: VecDeque<(WriteId, NodeId, Message)>,
     flushing: Option<(Summary, Completion)>,
@@ -252,6 +254,7 @@ impl<M: StateMachine> Driver<M> {
             writing: None,
             writing_since: None,
             written: WriteId(0),
+            compaction: None,
             waiting_sends: VecDeque::new(),
             flushing: None,
             flushing_since: None,
@@ -340,6 +343,7 @@ impl<M: StateMachine> Driver<M> {
                     let id = self.writing.take().expect("it completed").0;
                     self.or_planted(result)?;
                     self.persisted(id);
+                    self.go_on_compacting();
                     None
                 }
                 result = completion(&mut self.flushing) => {

@@ -1,0 +1,145 @@
+//! Keeps the log within its bound.
+//!
+//! A log that has outgrown it loses its older half, in parts. The store deletes entry by entry, and new entries wait behind that
+//! write. Half of a usual log is some 300,000 small entries: in one write they would stop all replicas for 0.4 s at the same time.
+
+use super::Driver;
+use crate::env::buggify::Point;
+use crate::machine::StateMachine;
+use crate::mutants::planted;
+use crate::raft::Input;
+use crate::types::Index;
+
+/// While a snapshot is sent or held, the log may grow to this many times its bound.
+pub(super) const SNAPSHOT_LOG_FACTOR: usize = 2;
+
+/// One write of the log deletes this many entries more than have come since the one before. That takes LevelDB about 3 ms.
+const PART_ENTRIES_MAX: u64 = 2048;
+
+/// A compaction that has further parts.
+pub(super) struct Compaction {
+    /// The last entry that is to go.
+    through: Index,
+    /// The end of the log when the part before was dropped.
+    last: Index,
+}
+
+impl<M: StateMachine> Driver<M> {
+    /// Keeps the log below its bound, but never drops entries that the durable state still needs. Entries that the
+    /// receiver of a snapshot will need are kept up to [`SNAPSHOT_LOG_FACTOR`] times the bound; beyond that the
+    /// receiver will get another snapshot.
+    pub(super) fn compact(&mut self) {
+        if self.compaction.is_some() {
+            return;
+        }
+        let log = self.raft.log();
+        let is_eager = self.surroundings.buggify.forces(Point::EagerCompaction);
+        if log.bytes() <= self.options.log_bytes_max && !is_eager {
+            return;
+        }
+        let durable = self.state.durable().base.position.index;
+        let held = self.held.iter().map(|held| held.summary.base.position.index);
+        let needed = self.sending.values().map(|sending| sending.index).chain(held).min();
+        let bytes_left_max = if is_eager { 0 } else { self.options.log_bytes_max / 2 };
+        let to_drop = log.last_to_drop(bytes_left_max);
+        let mut through = to_drop.min(durable);
+        planted!(self.raft.config().mutants, SnapshotLogCutTooFar => through = to_drop);
+        if let Some(needed) = needed {
+            if log.bytes() <= SNAPSHOT_LOG_FACTOR * self.options.log_bytes_max {
+                through = through.min(needed);
+            } else {
+                self.held = None; // the log does not go on from it any more
+            }
+        }
+        self.drop_part(through, PART_ENTRIES_MAX);
+    }
+
+    /// Drops the next part of a compaction that is under way. Called when a write of the log has ended.
+    pub(super) fn go_on_compacting(&mut self) {
+        let Some(Compaction { through, last }) = self.compaction.take() else { return };
+        // A part takes as many more entries as have come since the one before, so the log shrinks under any load.
+        let come = self.raft.log().last().index.0.saturating_sub(last.0);
+        // The state may have begun anew meanwhile, and need the log again.
+        self.drop_part(through.min(self.state.durable().base.position.index), PART_ENTRIES_MAX + come);
+    }
+
+    /// Drops up to `entries_max` of the entries up to `through`, and notes the rest.
+    fn drop_part(&mut self, through: Index, entries_max: u64) {
+        let (base, last) = (self.raft.log().base().index, self.raft.log().last().index);
+        if through <= base {
+            return;
+        }
+        let mut entries = entries_max.min(through.0 - base.0);
+        if self.surroundings.buggify.forces(Point::ShortCompaction) {
+            entries = entries.div_ceil(2);
+        }
+        let part = Index(base.0 + entries);
+        self.compaction = (part < through).then_some(Compaction { through, last });
+        self.step(Input::Compact { through: part });
+    }
+
+    /// Whether the log has outgrown its bound because the state is written more slowly, or waits for a snapshot. What is
+    /// committed leaves the log once the durable state has it, and nothing else is waited for: the rest may need this replica
+    /// to be committed.
+    pub(super) fn log_is_full(&self) -> bool {
+        let (log_bytes_max, uncommitted) =
+            (self.options.log_bytes_max, self.raft.config().uncommitted_bytes_max);
+        self.raft.log().bytes() > SNAPSHOT_LOG_FACTOR * log_bytes_max + uncommitted
+            && self.state.durable().base.position.index < self.raft.commit()
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use std::sync::{Arc, Mutex};
+    use std::time::Duration;
+
+    use futures_util::future::join_all;
+
+    use super::super::tests::{open_session, replica_on, soon};
+    use super::super::{Decision, Observed, Observer};
+    use super::*;
+    use crate::raft::Config;
+    use crate::replica::{Options, Tuning};
+    use crate::storage::memory::MemoryVolume;
+    use crate::types::NodeId;
+
+    /// Records where the log begins, whenever that changes.
+    struct Bases(Mutex<Vec<u64>>);
+
+    impl Observer for Bases {
+        fn observe(&self, _: NodeId, event: &Observed<'_>) {
+            if let Observed::Stepped { raft, .. } = event {
+                let mut bases = self.0.lock().expect("the bases");
+                bases.push(raft.log().base().index.0);
+                bases.dedup();
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_long_log_goes_in_bounded_parts_to_their_end_without_further_writes() {
+        let bases = Arc::new(Bases(Mutex::default()));
+        let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..Options::default() };
+        let (tuning, volume) = (options.tuning(), Arc::new(MemoryVolume::default()));
+        let replica = replica_on(1, options, Config::new(NodeId(1)), bases.clone(), volume).await;
+        let handle = replica.handle();
+        tokio::spawn(replica.run(std::future::pending()));
+        handle.leadership().begin().await;
+        for _ in 0..3 * PART_ENTRIES_MAX / 256 {
+            let decisions = join_all((0..256).map(|_| handle.propose(open_session(1), soon()))).await;
+            assert!(decisions.iter().all(|decision| matches!(decision, Decision::Done(..))));
+        }
+        handle.tune(Tuning { log_bytes_max: 1024, ..tuning }).await.expect("it may change");
+        handle.propose(open_session(1), soon()).await; // its flush begins the compaction
+        let is_short = async {
+            while handle.status().await.expect("it runs").log_bytes > 1024 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), is_short).await.expect("all parts go");
+        let bases = bases.0.lock().expect("the bases");
+        // The last proposal may have come between two parts.
+        assert!(bases.windows(2).all(|pair| pair[1] - pair[0] <= PART_ENTRIES_MAX + 1), "{bases:?}");
+    }
+}
