@@ -85,8 +85,9 @@ deny:
 bench: setup ## throughput, latency and simulator speed, printed
 	@scripts/bench
 
-bench-cluster: setup ## what a dead follower, a million keys and nobody at all cost a real cluster
+bench-cluster: setup ## what a dead follower, a million keys, a long log and nobody at all cost a real cluster
 	@scripts/bench-cluster
+	@scripts/bench-cluster long
 
 bench-shards: setup ## two groups against one, and how long 100 MB of shards are on their way
 	@scripts/bench-shards
