@@ -295,7 +295,10 @@ impl Belonging {
         let store = StoreId(hello.store);
         let record = known.members.records.get(&from);
         let is_other = record.is_none_or(|record| record.store != StoreId(0) && record.store != store);
-        let mut is_foreign = hello.known_store != 0 && store != StoreId(0) && is_other;
+        // A member may know no directory of this node because it began before these were recorded. Whoever is no member, and
+        // knows none, is of a group that has added a node at this address and waits for it.
+        let may_be_early = hello.known_store == 0 && known.members.members().contains(&from);
+        let mut is_foreign = !may_be_early && store != StoreId(0) && is_other;
         planted!(self.mutants, FoundingOtherGroupHeard => is_foreign = false);
         if !is_of_group && (!is_known || is_foreign) {
             if hello.known_store != 0 {

@@ -71,6 +71,7 @@ fn a_member_of_another_group_with_the_same_name_is_turned_away() {
     let alone = second_of(&[2], &[]); // its list is longer than its group
     assert!(alone.admit(&first(11, 12)).is_ok(), "n1 was added, and n2 does not know that yet");
     assert!(alone.admit(&first(21, 22)).is_err(), "neither knows the other");
+    assert!(alone.admit(&first(21, 0)).is_err(), "the group of n1 has added an n2, which has not come yet");
 }
 
 /// The leader's list had another machine under the number of the new member, and nobody found that member any more: a
