@@ -44,10 +44,27 @@ target = "leader"
 duration_ms = 1200
 "#;
 
-fn run(arguments: &[&str]) -> (Output, Value, tempfile::TempDir) {
+/// A group of one gets a second voter, without which it cannot go on, and then all power goes. Not every operator
+/// adds a member, so there are several.
+const GROWN: &str = r#"
+faults = [
+    { at_ms = 2500, action = "ops.members", target = "leader" },
+    { at_ms = 3000, action = "ops.members", target = "leader" },
+    { at_ms = 3500, action = "ops.members", target = "leader" },
+    { at_ms = 4000, action = "ops.members", target = "leader" },
+    { at_ms = 4500, action = "ops.members", target = "leader" },
+    { at_ms = 5000, action = "ops.members", target = "leader" },
+    { at_ms = 11000, action = "node.crash_all", duration_ms = 200 },
+]
+cluster = { nodes = 1, spares = 1 }
+workload = { clients = 1 }
+phases = { safety_ms = 11500, liveness_ms = 500, heal = "all" }
+"#;
+
+fn run(text: &str, arguments: &[&str]) -> (Output, Value, tempfile::TempDir) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let scenario = home.path().join("short.toml");
-    fs::write(&scenario, SCENARIO).expect("a scenario");
+    fs::write(&scenario, text).expect("a scenario");
     let mut command = Command::new(env!("CARGO_BIN_EXE_eraft-torture"));
     command.arg("run").arg(&scenario).args(["--eraft", env!("CARGO_BIN_EXE_eraft-planted"), "-o", "json"]);
     let output = command.arg("--out").arg(home.path()).args(arguments).output().expect("the binary starts");
@@ -57,7 +74,7 @@ fn run(arguments: &[&str]) -> (Output, Value, tempfile::TempDir) {
 
 #[test]
 fn a_cluster_survives_a_kill_a_cut_and_a_pause_of_its_leader() {
-    let (output, said, _home) = run(&["--strict"]);
+    let (output, said, _home) = run(SCENARIO, &["--strict"]);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{errors}{said:#}");
     for (fault, count) in [("node.kill", 1), ("net.partition", 2), ("node.pause", 1)] {
@@ -68,7 +85,7 @@ fn a_cluster_survives_a_kill_a_cut_and_a_pause_of_its_leader() {
 
 #[test]
 fn a_planted_bug_that_clients_can_see_is_found_and_drawn() {
-    let (output, said, home) = run(&["--mutant", "kv.no_dedup", "--minutes", "2"]);
+    let (output, said, home) = run(SCENARIO, &["--mutant", "kv.no_dedup", "--minutes", "2"]);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}{said:#}");
     assert_eq!(said["violation"]["oracle"], "kv.linearizable", "{said:#}");
@@ -78,4 +95,15 @@ fn a_planted_bug_that_clients_can_see_is_found_and_drawn() {
         "{files:?}"
     );
     drop(home);
+}
+
+/// Such a node syncs the file with its address through a descriptor that only reads. That did not count, and the file was lost.
+#[test]
+fn a_node_that_has_joined_comes_back_after_a_loss_of_power() {
+    let (output, said, _home) = run(GROWN, &[]);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{errors}{said:#}");
+    for fault in ["ops.members", "node.crash_all"] {
+        assert_eq!(said["faults"][fault], 1, "{said:#}");
+    }
 }

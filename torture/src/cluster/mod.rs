@@ -195,11 +195,10 @@ impl Cluster {
         may
     }
 
-    /// Kills a node that was removed from its group, for good.
+    /// Notes that a node was removed from its group. It runs on, as in the simulator: a client may have no other address.
     pub fn leave(&self, id: NodeId) {
-        self.kill(id, None);
         if let Some(slot) = self.slots().get_mut(&id) {
-            (slot.is_retired, slot.has_left) = (true, true);
+            slot.has_left = true;
         }
     }
 
@@ -388,7 +387,7 @@ impl Cluster {
                 }
             }
             if let Some(slot) = self.slots().get_mut(&id) {
-                slot.is_retired = slot.has_left;
+                slot.is_retired = false;
                 (slot.is_rotten, slot.has_bad_log) = (false, false);
                 (slot.has_lost_data, slot.may_fail) = (false, false);
             }

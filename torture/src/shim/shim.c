@@ -310,7 +310,7 @@ static void pause_ns(int64_t length_ns) {
 
 static int sync_with(long call, int descriptor) {
     enum store store = followed(descriptor);
-    if (!store) return (int)syscall(call, descriptor);
+    if (!orders()) return (int)syscall(call, descriptor);
     if (fails(descriptor, 0)) return -1;
     struct stat file;
     /* What is written while the sync runs need not be part of it. */
@@ -318,7 +318,10 @@ static int sync_with(long call, int descriptor) {
     int64_t begun = true_ns(CLOCK_MONOTONIC);
     int result = (int)syscall(call, descriptor);
     int saved = errno;
+    /* A sync is of the file, also through a descriptor that only reads and is not followed. */
     if (result == 0 && is_known) remember(file.st_ino, file.st_size, 0);
+    errno = saved;
+    if (!store) return result;
     if (control->slowness > 1) {
         int64_t took = true_ns(CLOCK_MONOTONIC) - begun;
         pause_ns((took < SYNC_NS_MIN ? SYNC_NS_MIN : took) * (control->slowness - 1));

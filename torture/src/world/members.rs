@@ -64,7 +64,6 @@ impl World {
         words.extend(["--cluster".to_owned(), members]);
         let said = self.eraft(words).await?;
         self.count(FaultKind::OpsMembers, said.is_ok());
-        // A removed node stands still for good.
         if let Some(left) = leaving.and_then(|(_, node)| node).filter(|_| said.is_ok()) {
             self.cluster.leave(left);
         }
