@@ -100,9 +100,9 @@ pub fn surroundings() -> Surroundings {
 }
 
 /// The first port of the range. The range is below the ports that systems give to outgoing connections, and above those
-/// that this project uses by default.
+/// that this project uses by default. It ends where that of `eraft-torture` begins, whose tests run at the same time.
 const FIRST: u16 = 11_000;
-const BLOCKS: u16 = 500;
+const BLOCKS: u16 = 250;
 
 /// Each process has blocks of so many ports of its own. It listens on the first one of each, which keeps others out while
 /// it runs: a node that a test has stopped for a moment needs its port again.

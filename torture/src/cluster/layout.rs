@@ -11,10 +11,11 @@ use eraft_sim::places::{self, Place};
 use eraft_sim::scenario::Cluster;
 
 /// The first port that is given out. The range is below the ports that systems give to outgoing connections, so that a
-/// node finds its own port free again after a restart.
-const PORT_FIRST: u16 = 11_000;
+/// node finds its own port free again after a restart. It is above that of `tests/common`, where a port that nobody listens on
+/// may stand for a node that is down.
+const PORT_FIRST: u16 = 21_000;
 /// The blocks of ports, and the ports of each.
-const BLOCKS: u16 = 250;
+const BLOCKS: u16 = 125;
 const BLOCK_PORTS: u16 = 80;
 
 /// One node.
