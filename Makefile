@@ -30,7 +30,7 @@ install-check: setup ## all ways to install and to depend on the packages, outsi
 fuzz: ## the swarm campaign, bounded
 	$(SIM) fuzz scenarios/swarm/kv.toml --seeds $(FUZZ_SEEDS) --check-determinism 20
 	$(SIM) fuzz scenarios/swarm/raft.toml scenarios/swarm/disk.toml scenarios/swarm/snapshot.toml --seeds 0..50 --check-determinism 10
-	$(SIM) fuzz scenarios/swarm/founding.toml scenarios/swarm/members.toml --seeds 0..100 --check-determinism 10
+	$(SIM) fuzz scenarios/swarm/founding.toml scenarios/swarm/members.toml --seeds 0..300 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/deposed.toml scenarios/swarm/lockstep.toml scenarios/swarm/clocks.toml scenarios/swarm/power.toml --seeds 0..10
 	$(SIM) fuzz scenarios/swarm/ctrler.toml --seeds 0..100 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/shardkv.toml --seeds 0..100 --check-determinism 10
