@@ -113,6 +113,10 @@ impl<'m, 'a, M: Model> Reached<'m, 'a, M> {
             self.apply(number, state)?;
         }
         while fresh < self.states.len() {
+            // The states that wait have to be tried with every kind: if that is too much, it is known before it is done.
+            if (self.states.len() - fresh).saturating_mul(self.kinds.len()) > self.steps_left {
+                return None;
+            }
             for kind in 0..self.kinds.len() {
                 self.apply(kind, fresh)?;
             }
@@ -145,6 +149,21 @@ mod tests {
     use super::*;
     use crate::history::HistoryBuilder;
     use crate::models::queue::{Queue, QueueOp};
+
+    #[test]
+    fn too_many_states_are_given_up_before_the_steps_are_spent() {
+        let mut history = HistoryBuilder::new();
+        for (client, element) in (0..).zip(["a", "b", "c", "d"]) {
+            history.invoke(client, QueueOp::Enqueue { key: None, element: element.into() }, 0, None).unwrap();
+        }
+        let operations = history.finish().operations;
+        let (model, steps) = (Queue::new(), 1_000);
+        let mut reached = Reached::new(&model, vec![model.init()], steps);
+        // Three kinds are known already, so that each state leads to four more.
+        reached.kinds.extend(operations[1..].iter().map(|operation| ((&operation.op, None), false)));
+        assert!(reached.add(&operations[0]).is_none());
+        assert!(reached.steps_left > steps / 2, "{} steps are left", reached.steps_left);
+    }
 
     #[test]
     fn states_that_grow_with_each_step_take_little_memory() {

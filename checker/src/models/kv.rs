@@ -87,6 +87,7 @@ pub enum KvState {
 
 impl KvState {
     /// The value, if it is known.
+    #[inline]
     fn bytes(&self) -> Option<&[u8]> {
         match self {
             KvState::Value(value) => Some(value.as_bytes()),
@@ -114,6 +115,7 @@ impl KvState {
 
 /// However a value came about.
 impl PartialEq for KvState {
+    #[inline]
     fn eq(&self, other: &KvState) -> bool {
         match (self.bytes(), other.bytes()) {
             (None, None) => matches!(self, KvState::Missing) == matches!(other, KvState::Missing),
@@ -125,8 +127,12 @@ impl PartialEq for KvState {
 impl Eq for KvState {}
 
 impl Hash for KvState {
+    #[inline]
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.bytes(), matches!(self, KvState::Missing)).hash(state);
+        match self.bytes() {
+            Some(bytes) => bytes.hash(state),
+            None => matches!(self, KvState::Missing).hash(state),
+        }
     }
 }
 
