@@ -73,9 +73,9 @@ pub enum Payload {
     Membership(Membership),
 }
 
-/// The latest term that a peer may name. No number of elections leads there. Whoever names a later one is broken, and would leave
-/// the group no terms for its elections.
-pub(super) const TERM_MAX: Term = Term(u64::MAX / 2);
+/// No group reaches a term or an index of this size. Whoever names one is broken: the core counts on from what it is told, and
+/// would run out of numbers.
+pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
 /// A message with the sender's term. In a pre-vote and in its granted reply it is the term asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -106,6 +106,7 @@ mod writes;
 pub use effect::{Base, Effect, HardState, Input, Persist, Refusal, RequestId, Timer, WriteId};
 pub use log::{Log, LogError};
 pub use membership::{MemberRecord, Membership};
+pub(crate) use message::NUMBER_MAX;
 pub use message::{Body, ENTRY_OVERHEAD_BYTES, Entry, Message, Payload, Position};
 pub use progress::{Flow, Inflight, Progress, Window};
 pub use raft::{Config, Leader, Raft, Role};

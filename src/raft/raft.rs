@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::effect::{Base, Effect, HardState, Input, Persist, Timer, WriteId};
 use super::log::Log;
 use super::membership::Membership;
-use super::message::{Body, Entry, Message, Payload, Position, TERM_MAX};
+use super::message::{Body, Entry, Message, NUMBER_MAX, Payload, Position};
 use super::progress::{Progress, Window};
 use super::read::Reads;
 use super::transfer::Transfer;
@@ -205,7 +205,7 @@ impl Raft {
 
     /// Handles a message: first its term (Raft, section 5.1), then its body.
     fn receive(&mut self, from: NodeId, Message { term, body }: Message, out: &mut Vec<Effect>) {
-        if term > TERM_MAX {
+        if term.0 >= NUMBER_MAX {
             return; // A malformed message is treated as lost.
         }
         match body {

@@ -7,7 +7,7 @@
 //! committed.
 
 use super::effect::{Base, Effect, Timer};
-use super::message::{Body, Position, TERM_MAX};
+use super::message::{Body, NUMBER_MAX, Position};
 use super::raft::{Raft, Role};
 use crate::mutants::planted;
 use crate::types::{Index, NodeId, Term};
@@ -31,7 +31,7 @@ impl Raft {
         position: Position,
         out: &mut Vec<Effect>,
     ) {
-        if term > TERM_MAX {
+        if term.0 >= NUMBER_MAX {
             return out.push(Effect::RefuseSnapshot { from, position });
         }
         if term > self.hard.term {

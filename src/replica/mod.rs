@@ -259,16 +259,7 @@ impl<M: StateMachine> Handle<M> {
         deadline: Moment,
         then: impl FnOnce(Decision<M::Reply>, Stages) + Send + 'static,
     ) {
-        let reply = Answer::then(then);
-        if self.context.surroundings.buggify.forces(Point::FullInbox) {
-            return reply.send(Decision::Refused(Denial::Overloaded));
-        }
-        if let Err(full) = self.events.try_send(Event::Propose { command, deadline, reply }) {
-            let denial = denial(&full);
-            if let Event::Propose { reply, .. } = full.into_inner() {
-                reply.send(Decision::Refused(denial));
-            }
-        }
+        self.hand_over(Event::Propose { command, deadline, reply: Answer::then(then) });
     }
 
     /// Reads from the state. The read is linearizable; with `stale` it sees what is applied here, which may be old.
@@ -287,15 +278,22 @@ impl<M: StateMachine> Handle<M> {
         deadline: Moment,
         recipient: impl Recipient<M::Answer> + 'static,
     ) {
-        let reply = Answer::to(recipient);
-        if self.context.surroundings.buggify.forces(Point::FullInbox) {
-            return reply.send(Decision::Refused(Denial::Overloaded));
-        }
-        if let Err(full) = self.events.try_send(Event::Query { query, stale, deadline, reply }) {
-            let denial = denial(&full);
-            if let Event::Query { reply, .. } = full.into_inner() {
-                reply.send(Decision::Refused(denial));
-            }
+        self.hand_over(Event::Query { query, stale, deadline, reply: Answer::to(recipient) });
+    }
+
+    /// Puts a proposal or a query into the replica's inbox. If there is no room, or no replica, it is refused at once.
+    fn hand_over(&self, request: Event<M>) {
+        let handed = if self.context.surroundings.buggify.forces(Point::FullInbox) {
+            Err(mpsc::error::TrySendError::Full(request))
+        } else {
+            self.events.try_send(request)
+        };
+        let Err(error) = handed else { return };
+        let denial = denial(&error);
+        match error.into_inner() {
+            Event::Propose { reply, .. } => reply.send(Decision::Refused(denial)),
+            Event::Query { reply, .. } => reply.send(Decision::Refused(denial)),
+            _ => {}
         }
     }
 

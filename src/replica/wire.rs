@@ -6,7 +6,9 @@ use prost::Message as _;
 
 use crate::proto::raft as pb;
 use crate::raft::founding::{Newcomer, Standing};
-use crate::raft::{Base, Body, Entry, HardState, MemberRecord, Membership, Message, Payload, Position};
+use crate::raft::{
+    Base, Body, Entry, HardState, MemberRecord, Membership, Message, NUMBER_MAX, Payload, Position,
+};
 use crate::types::{Index, NodeId, StoreId, Term};
 
 /// A description of what is wrong with a message or a record.
@@ -17,10 +19,6 @@ pub struct Malformed(pub String);
 fn malformed<T>(what: &str) -> Result<T, Malformed> {
     Err(Malformed(what.to_owned()))
 }
-
-/// No group reaches a term or an index of this size. The core counts on from what it is told, and must not run out of numbers.
-/// Its own `TERM_MAX` is for terms that do not pass here, those of offered snapshots.
-const NUMBER_MAX: u64 = 1 << 62;
 
 /// Returns `number`, which is a term or an index, unless no group reaches it.
 fn reachable(number: u64) -> Result<u64, Malformed> {

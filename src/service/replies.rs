@@ -3,7 +3,6 @@
 use super::{Refusal, Served};
 use crate::proto::kv::{self as pb, RefusedReason, done, reply};
 use crate::replica::{Decision, Denial};
-use crate::types::Index;
 
 pub(super) fn accepted(id: u64, result: done::Result, index: u64) -> pb::Reply {
     pb::Reply { id, outcome: Some(reply::Outcome::Done(pb::Done { result: Some(result), index })) }
@@ -47,18 +46,13 @@ pub(super) fn denied(id: u64, denial: &Denial) -> pb::Reply {
     }
 }
 
-/// The reply to a query that has this answer.
-pub(super) fn answer_of<M: Served>(id: u64, answer: M::Answer, index: Index) -> pb::Reply {
-    match M::answered(answer, index) {
-        Ok((result, index)) => accepted(id, result, index),
-        Err(refused) => refusal_of(id, refused),
-    }
-}
-
 /// The reply to a query that had this outcome.
 pub(super) fn read<M: Served>(id: u64, decision: Decision<M::Answer>) -> pb::Reply {
     match decision {
-        Decision::Done(answer, index) => answer_of::<M>(id, answer, index),
+        Decision::Done(answer, index) => match M::answered(answer, index) {
+            Ok((result, index)) => accepted(id, result, index),
+            Err(refused) => refusal_of(id, refused),
+        },
         Decision::Refused(denial) => denied(id, &denial),
         Decision::Unknown(_) => denied(id, &Denial::Unhealthy),
     }
