@@ -94,6 +94,7 @@ impl Failure {
                 let usage = text.lines().find(|line| line.starts_with("Usage:"));
                 commands_below().or_else(|| usage.map(|usage| usage.replacen('U', "u", 1)))
             }
+            ErrorKind::InvalidSubcommand if !told.contains("; ") => meant_command(error),
             ErrorKind::MissingRequiredArgument if told.ends_with(" --cluster <A,B,C>") => {
                 Some("--cluster says which group is meant; `eraft status` shows its addresses".to_owned())
             }
@@ -109,15 +110,31 @@ impl Failure {
     }
 }
 
-/// If the command line names a command that has others below it and none of these, as `eraft serve --id 1`, says which there
-/// are.
-fn commands_below() -> Option<String> {
-    let all = Cli::command();
-    let mut command = &all;
+/// The command below `all` that the first words of the command line name; `all` itself if they name none.
+fn named_command(all: &clap::Command) -> &clap::Command {
+    let mut command = all;
     for word in std::env::args_os().skip(1) {
         let Some(below) = command.find_subcommand(word) else { break };
         command = below;
     }
+    command
+}
+
+/// Names the command that is one slip of the fingers away from an unknown one. Clap's measure misses those of short words, as
+/// `gte`, and capitals.
+fn meant_command(error: &clap::Error) -> Option<String> {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return None };
+    let all = Cli::command();
+    let names = named_command(&all).get_subcommands().map(clap::Command::get_name);
+    let (slips, name) = names.map(|name| (strsim::osa_distance(&word.to_lowercase(), name), name)).min()?;
+    (slips <= 1).then(|| format!("a similar subcommand exists: '{name}'"))
+}
+
+/// If the command line names a command that has others below it and none of these, as `eraft serve --id 1`, says which there
+/// are.
+fn commands_below() -> Option<String> {
+    let all = Cli::command();
+    let command = named_command(&all);
     let below: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
     let is_begun = command.get_name() != all.get_name() && !below.is_empty();
     is_begun.then(|| format!("after `{}` comes one of {}", command.get_name(), below.join(", ")))

@@ -28,6 +28,8 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
             &["serve", "kv", "--id", "0", "--cluster", "127.0.0.1:1,127.0.0.1:2"],
             &["--id 0", "nodes 1 to 2\n"],
         ),
+        (&["gte", "a"], &["'gte'", "a similar subcommand exists: 'get'"]),
+        (&["member", "ADD"], &["'ADD'", "a similar subcommand exists: 'add'"]),
         (&["serve", "--id", "1"], &["'--id'", "after `serve` comes one of kv, ctrler, shard"]),
         (&["member", "transfer", "2"], &["'2'", "usage: eraft member transfer", "--to <N>"]),
         (&["member", "list"], &["--cluster <A,B,C>", "`eraft status` shows"]),
