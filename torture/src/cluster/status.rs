@@ -70,12 +70,23 @@ pub async fn of_each(
     nodes: impl Fn() -> Vec<NodeId>,
     patience: Duration,
 ) -> Result<BTreeMap<NodeId, Status>, String> {
+    of_enough(layout, nodes, patience, |_| false).await
+}
+
+/// As [`of_each`], but silent nodes are not waited for once what the others have said `is_enough`.
+pub async fn of_enough(
+    layout: &Layout,
+    nodes: impl Fn() -> Vec<NodeId>,
+    patience: Duration,
+    is_enough: impl Fn(&BTreeMap<NodeId, Status>) -> bool,
+) -> Result<BTreeMap<NodeId, Status>, String> {
     let begun = Instant::now();
     loop {
         let nodes = nodes();
         let said = of_all(layout, &nodes).await;
         match nodes.iter().find(|id| !said.contains_key(id)) {
             None => return Ok(said),
+            Some(_) if is_enough(&said) => return Ok(said),
             Some(silent) if begun.elapsed() > patience => {
                 return Err(format!("{} runs, and says nothing", places::name(*silent)));
             }
@@ -133,5 +144,6 @@ mod tests {
         let silent = of_each(&layout, || vec![id], patience).await;
         assert_eq!(silent.unwrap_err(), "n1 runs, and says nothing");
         assert_eq!(of_each(&layout, Vec::new, patience).await, Ok(BTreeMap::new()));
+        assert_eq!(of_enough(&layout, || vec![id], patience, |_| true).await, Ok(BTreeMap::new()));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eraft::env::link::Party;
+use eraft::proto::admin::Status;
 use eraft::types::NodeId;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::partition::Partition;
@@ -54,15 +55,11 @@ impl World {
 
     /// Whether a majority of these nodes is known to belong to their group. Until a group is founded, it needs all of them.
     async fn has_begun(&self, nodes: &[NodeId]) -> bool {
-        let asked = Instant::now();
-        loop {
-            let said = status::of_all(self.cluster.layout(), nodes).await;
-            let has_begun = said.values().filter(|status| status.term > 0).count() > nodes.len() / 2;
-            if has_begun || said.len() == nodes.len() || asked.elapsed() > OPENING_MAX {
-                return has_begun;
-            }
-            sleep(LOOK_EVERY).await;
-        }
+        let is_majority = |said: &BTreeMap<NodeId, Status>| {
+            said.values().filter(|status| status.term > 0).count() > nodes.len() / 2
+        };
+        let said = status::of_enough(self.cluster.layout(), || nodes.to_vec(), OPENING_MAX, is_majority);
+        said.await.is_ok_and(|said| is_majority(&said))
     }
 
     /// Breaks a node for the rest of the run.
