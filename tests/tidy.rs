@@ -326,9 +326,10 @@ fn every_version_knows_what_is_in_the_log() {
     let known = fs::read_to_string(&path).expect("the file is there");
     assert!(
         found == known,
-        "a member of an earlier version cannot apply what it does not know, and its state would differ from then on. Have the \
-         leader propose it only once all members know it, as `identify_members` does; say in docs/OPERATIONS.md, \
-         \"Versions\", what waits for that; then write {KNOWN_LOG} anew with WRITE_DOCS=1. In the log there is now:\n{found}"
+        "a member of an earlier version cannot apply what it does not know, and its state would differ from then on. Raise \
+         LOG_VERSION in src/replica/identity.rs, and propose it only if `Handle::all_apply` says so, as \
+         src/service/shardkv/worker/configs.rs does; say in docs/OPERATIONS.md, \"Versions\", what waits for that; \
+         then write {KNOWN_LOG} anew with WRITE_DOCS=1. In the log there is now:\n{found}"
     );
 }
 
@@ -366,7 +367,7 @@ fn pages_name_and_link_to_files_that_exist() {
 }
 
 #[test]
-fn a_write_and_a_shard_pass_ten_files_at_most_and_enter_no_folder_twice() {
+fn each_walk_names_ten_files_at_most_and_no_folder_twice() {
     let text = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("a page");
     for title in
         ["One write, from the client to a follower's disk and back", "One shard, from group to group"]

@@ -32,7 +32,7 @@ impl<M: StateMachine> Driver<M> {
         Ok(())
     }
 
-    /// Hands the admitted proposals to the core, unless they wait on.
+    /// Hands the admitted proposals to the core, unless [`Self::gathers`] holds them back.
     pub(super) fn propose(&mut self) {
         if !self.admitted.is_empty() && !self.gathers() {
             let proposals = std::mem::take(&mut self.admitted);
