@@ -128,7 +128,7 @@ impl Connection {
         self.requests.is_closed()
     }
 
-    /// Whether the node has yet to answer an attempt to connect. Nothing may be there.
+    /// Whether the node has yet to answer an attempt to connect. There may be no node at the address.
     pub(super) fn is_opening(&self) -> bool {
         self.is_opening.load(Ordering::Relaxed)
     }
@@ -150,7 +150,7 @@ impl Connection {
             None => Ok(()),
         };
         match queued {
-            // With `None` the request was sent, and a task that has much to do sends the rest as well.
+            // `None`: the request was sent already. A task whose queue is full is awake, and flushes the rest anyway.
             Ok(()) | Err(TrySendError::Full(None) | TrySendError::Closed(None)) => {}
             Err(TrySendError::Closed(_)) => return Err(ended()),
             Err(TrySendError::Full(order)) => {
@@ -330,7 +330,7 @@ impl Task {
         let mut joiner = Joiner::default();
         let mut next = Some(first);
         let reason = loop {
-            // Nobody needs the reply to a request whose caller gave up before it was sent.
+            // Skips a request whose caller gave up before it was sent.
             if let Some(asked) = next.take().filter(|asked| !asked.waiter.is_closed()) {
                 let now = clock.now();
                 if line.is_dead(now) {

@@ -102,7 +102,7 @@ impl Client {
     /// The config that a client of a sharded store uses to find the groups. A client of one group has none.
     pub async fn config(&self) -> Outcome<Arc<Config>> {
         match &self.target {
-            // Whoever else asks for it may keep this call waiting.
+            // A fetch by another operation may keep this call waiting.
             Target::Shards(shards) => {
                 let clock = self.context.clock();
                 let left = self.context.deadline().since(clock.now());
@@ -194,8 +194,8 @@ impl ConfigCache {
         self.lock().as_ref().map(|known| known.config.clone())
     }
 
-    /// Whether a group that has not adopted `config` is a reason to doubt it: each should have adopted it long ago. The same if
-    /// another operation has found a config with a lower number since.
+    /// Whether `config` may be out of date: it is so old that every group should have adopted it, or another operation
+    /// has since fetched a config with a lower number.
     pub(super) fn is_old(&self, config: &Arc<Config>) -> bool {
         let now = self.ctrlers.context.clock().now();
         self.lock().as_ref().is_some_and(|known| match Arc::ptr_eq(&known.config, config) {

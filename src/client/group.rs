@@ -184,8 +184,8 @@ impl Group {
         self.lock().len()
     }
 
-    /// Lets the next operation begin behind `node`, if it would begin there. If `node` leads, the others send it back, and
-    /// its answer makes it the first one again.
+    /// If the next operation would ask `node` first, makes it ask the member after `node` instead. If `node` leads, the
+    /// others refer the client back to it, and its answer makes it the first one again.
     pub(super) fn turn(&self, node: NodeId) {
         let next = self.after(node);
         let _ = self.first.compare_exchange(node.0, next.0, Ordering::Relaxed, Ordering::Relaxed);

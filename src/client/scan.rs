@@ -63,8 +63,8 @@ impl Client {
         }
     }
 
-    /// As [`Client::scan`], in one part of the store. To read all keys of many shards, this is as many times cheaper, but
-    /// they come in order only within each part.
+    /// As [`Client::scan`], in one part of the store. For reading all keys, this is cheaper by a factor of the number
+    /// of shards, but the keys come in order only within each part.
     pub async fn scan_part(
         &self,
         part: Option<ShardId>,
@@ -119,7 +119,7 @@ fn merge(pages: Vec<Page>, pairs_max: usize) -> Page {
     }
     pairs.truncate(pairs_max);
     if pairs.len() < found {
-        // What stays would keep the memory of the pages that it came in.
+        // Copies the small keys and values that stay: they would keep the memory of their whole pages alive.
         pairs.iter_mut().flat_map(|(key, value)| [key, value]).for_each(|part| *part = own(part.clone()));
     }
     let more = is_incomplete || pairs.len() < found;

@@ -26,8 +26,8 @@ pub(super) struct Session {
     /// The shard that the session belongs to, in a sharded store. The session moves with the shard.
     shard: Option<ShardId>,
     state: Mutex<State>,
-    /// Lets in as many operations as there may be numbers in use, in the order in which they came. Without it, whoever
-    /// has just ended one operation takes the number that this frees for the next one, and those who wait never get one.
+    /// Admits as many operations as there may be numbers in use, in the order in which they came. Without it, a caller that has
+    /// just ended one operation takes the freed number for its next one, and waiting callers never get a number.
     places: Semaphore,
     /// Held by the operation that opens the session, while the others wait.
     opening: tokio::sync::Mutex<()>,
@@ -202,7 +202,7 @@ impl Session {
             Err(_) => {
                 let clock = self.context.clock();
                 let left = deadline.since(clock.now());
-                // Whoever opens it may have more time than this operation.
+                // The operation that opens the session may have a later deadline than this one.
                 clock.timeout(left, self.opening.lock()).await.ok_or_else(|| {
                     let detail = "another operation still waits for the session".to_owned();
                     Refused { unavailable: true, detail }

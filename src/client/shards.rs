@@ -5,9 +5,9 @@
 //!   one that was restored from a backup has a lower number, and may have another number of shards.
 //! - A shard has a session of its own, which travels with it: an operation keeps its number over all its attempts, at
 //!   the old owner and at the new one, so it takes effect at most once.
-//! - A shard that moves is served by the group that had it until its owner begins to pull it. So whoever comes to the owner
-//!   too early is sent back there. Once it is being pulled, its operations wait until the deadline. Other shards are not
-//!   affected.
+//! - A shard that moves is served by its old owner until the new one begins to pull it. So a request that reaches the
+//!   new owner too early goes back to the old one. Once the shard is being pulled, its operations wait until the
+//!   deadline. Other shards are not affected.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -135,8 +135,8 @@ impl Shards {
         Ok(config)
     }
 
-    /// As [`Self::config`], but asks the controllers if the known one is old: by that of another cluster a scan would not
-    /// find all shards.
+    /// As [`Self::config`], but asks the controllers if the known config is old: with the config of an earlier cluster
+    /// a scan would not find all shards.
     pub(super) async fn recent_config(&self, deadline: Moment) -> Result<Arc<Config>, Refused> {
         let config = self.config(deadline).await?;
         if !self.configs.is_old(&config) {

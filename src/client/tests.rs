@@ -28,7 +28,7 @@ async fn a_request_that_no_node_can_take_is_refused_at_once() {
     assert!(matches!(&outcome, Outcome::Refused(refused) if !refused.unavailable), "{outcome:?}");
 }
 
-/// There is time for one attempt in each. Once all of them asked the first node.
+/// Each operation has time for one attempt. Guards against all of them asking the first node.
 #[tokio::test]
 async fn an_operation_begins_behind_the_node_that_did_not_answer_the_last_one() {
     let (mut silent, mut nodes) = (Vec::new(), BTreeMap::new());
@@ -49,8 +49,8 @@ async fn an_operation_begins_behind_the_node_that_did_not_answer_the_last_one() 
     panic!("the third node was not asked");
 }
 
-/// Nodes in containers name each other by addresses that clients outside cannot use. There is time for one attempt there. Once
-/// each operation asked the same node for the leader.
+/// Nodes in containers name each other by addresses that clients outside cannot use. An operation has time for one
+/// attempt at such an address. Guards against every operation asking the same node for the leader.
 #[tokio::test]
 async fn an_operation_begins_behind_the_node_that_has_named_a_silent_one() {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

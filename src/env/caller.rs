@@ -1,7 +1,7 @@
 //! The parties that call a node, and what they may ask for.
 //!
-//! A node without TLS trusts whoever reaches it. With TLS, the connection shows who calls: its certificate, or that it
-//! has none. What each call needs is listed in `service/access.rs`.
+//! A node without TLS trusts every caller. With TLS, a caller is known by its certificate, or by having none. What each
+//! call needs is listed in `service/access.rs`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -88,9 +88,8 @@ impl Caller {
         Self::new(Party { name, id, roles, nodes: None, has_tls: false, refusals: None })
     }
 
-    /// Returns who makes a request, from the request's `extensions`. A node's own server always says it there. Another
-    /// program that serves the node's services decides by itself whom it lets in, so everybody is trusted then, as in
-    /// the simulator.
+    /// Returns the caller of a request, from the request's `extensions`. A node's own server always puts it there. Another
+    /// program that serves the node's services controls access by itself, so every caller is trusted then, as in the simulator.
     pub(crate) fn of(extensions: &tonic::Extensions) -> Self {
         extensions.get::<Self>().cloned().unwrap_or(Self(None))
     }

@@ -183,7 +183,7 @@ mod tests {
         drop(channel);
     }
 
-    /// A name may have addresses at which nobody listens: that of localhost is often `::1` first.
+    /// A name may have addresses at which no server listens: that of localhost is often `::1` first.
     #[cfg(not(madsim))]
     #[tokio::test]
     async fn a_name_is_reached_at_whichever_address_answers() {

@@ -2,9 +2,8 @@
 //!
 //! They carry the same frames as on gRPC, without HTTP/2, whose streams, tasks and headers take most of the time of a
 //! small request. A caller begins with [`PREFACE`], and a node that knows it answers with the same. A node of an
-//! earlier version, or a proxy between the two, answers with something else, and the caller goes on with gRPC. Who hangs
-//! up without a word has no room or is about to stop, and would do the same on gRPC. With TLS there are only streams on
-//! gRPC.
+//! earlier version, or a proxy between the two, answers with something else, and the caller goes on with gRPC. A node that hangs
+//! up without an answer has no room or is about to stop, and would do the same on gRPC. With TLS there are only streams on gRPC.
 //!
 //! After the preface come frames in both directions: the length as four bytes, the highest first, and the payload. The
 //! node's first one is empty and says that the stream is open. A node ends a stream with a status instead of a frame:
@@ -30,7 +29,8 @@ use super::link::Link;
 /// HTTP/2, so that a node which expects that does not wait for more.
 pub const PREFACE: &[u8; 24] = b"eraft session frames 1\r\n";
 
-/// The same for the messages between members. The answer to it is [`PREFACE`], too. A node that knows clients alone hangs up.
+/// The preface of a stream of messages between members. The answer to it is [`PREFACE`], too. A node that knows only
+/// the preface of clients hangs up.
 pub const MESSAGES: &[u8; PREFACE.len()] = b"eraft message frames 1\r\n";
 
 /// Stands where the length of a frame would, before a status.
@@ -39,7 +39,7 @@ const STATUS: u32 = u32::MAX;
 /// The largest payload, as on gRPC.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// Room for so much is made if less than [`READ_BYTES_MIN`] is left. What was read shares the room until it is dropped.
+/// A reader reserves this much once less than [`READ_BYTES_MIN`] is left. Frames share that memory until they are dropped.
 const READ_BYTES: usize = 16 << 10;
 const READ_BYTES_MIN: usize = 2 << 10;
 
@@ -50,7 +50,7 @@ const WRITE_BYTES_MAX: usize = 256 << 10;
 /// node has many streams.
 const WRITE_BYTES_KEPT: usize = 2 * WRITE_BYTES_MAX;
 
-/// A connection on which nothing was received for the first time is probed, each time after the second.
+/// TCP keepalive: the idle time before the first probe, and the interval between probes.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
 
 /// The reading half of a stream. It ends after an error.
@@ -244,7 +244,7 @@ pub async fn open_as(
     let mut answer = [0; PREFACE.len()];
     let greeted = async {
         stream.write_all(preface).await?;
-        // The first byte tells. What does not know the preface may say less than that.
+        // Reads one byte first: a server that does not know the preface may send a shorter answer.
         stream.read_exact(&mut answer[..1]).await?;
         if answer[0] == PREFACE[0] {
             stream.read_exact(&mut answer[1..]).await?;
@@ -271,7 +271,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, "the node closed the connection")
 }
 
-/// Lets the system find out that the other host is gone, also while it owes an acknowledgement.
+/// Makes the kernel detect that the other host is gone, also while sent data waits for its acknowledgement.
 pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     let (idle, interval) = KEEP_ALIVE;

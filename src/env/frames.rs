@@ -46,7 +46,7 @@ impl Splitter {
             // Nearly all messages fit into one frame, and are encoded only once, directly into it.
             let header = Part { message: self.messages, part: 0, parts: 1, payload: Bytes::new() };
             let payload_header = key_len(PAYLOAD_TAG) + encoded_len_varint(bytes as u64);
-            // With room for a byte more, `Bytes` would need further memory for the frame.
+            // The capacity is exact: with any to spare, the conversion to `Bytes` would allocate once more.
             let mut frame = Vec::with_capacity(header.encoded_len() + payload_header + bytes);
             header.encode_raw(&mut frame);
             encode_key(PAYLOAD_TAG, WireType::LengthDelimited, &mut frame);

@@ -98,7 +98,7 @@ mod real {
             self.secure.as_ref().is_none_or(|secure| secure.is_onlooker())
         }
 
-        /// Shows a connection without TLS to whoever looks on, before anything is sent on it.
+        /// Passes a connection without TLS to [`Secure::see`], if the link has an onlooker. Called before anything is sent.
         pub(in crate::env) fn show(&self, stream: &TcpStream) {
             if let Some(onlooker) = &self.secure {
                 onlooker.see(stream);

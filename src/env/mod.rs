@@ -33,8 +33,8 @@ use timers::Clock;
 /// A boxed future, so that real and simulated engines can implement one object-safe trait.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
-/// Starts a task of the node, which goes on though nobody waits for it. It is boxed because a runtime's part of a task is large, and the compiler would otherwise make it
-/// anew for each task and each machine.
+/// Starts a task of the node, which runs on even if its handle is dropped. The future is boxed because the runtime's
+/// code for a task is large, and the compiler would otherwise generate it anew for each task and each machine.
 pub(crate) fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {

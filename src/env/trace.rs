@@ -2,7 +2,7 @@
 //!
 //! A client's command needs no extra bytes to be followed through a cluster: its session and its number there are in
 //! the request and in the entry, so every node that has the entry finds the same [`CommandId`]. A [`TraceId`] comes from
-//! whoever calls the client, and names the request at the node that serves it.
+//! the program that calls the client, and names the request at the node that serves it.
 
 use std::fmt;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl fmt::Display for TraceId {
 pub struct Stages {
     /// The replica took it out of its queue.
     pub taken: Option<Moment>,
-    /// A majority has it; of a read: has answered the leader.
+    /// A majority had the entry; for a read, a majority had answered the leader.
     pub committed: Option<Moment>,
     /// It is on this node's disk.
     pub durable: Option<Moment>,
@@ -87,7 +87,7 @@ pub struct Stages {
 }
 
 impl Stages {
-    /// Where the time went of a request that came at `begun`. A stage that was not reached has no time.
+    /// Returns the time in each stage, for a request that arrived at `begun`. A stage that was not reached has no time.
     pub fn spent(&self, begun: Moment) -> Spent {
         let between = |from: Option<Moment>, to: Option<Moment>| Some(to?.since(from?));
         let Self { taken, committed, durable, applied } = *self;

@@ -10,7 +10,7 @@
 //!   hear that leader (`transfer.rs`).
 //! - A leader that has not heard from a quorum for an election timeout steps down.
 //! - So does one whose disk stands still while those of a majority go on. Its heartbeats need no disk, so the others would
-//!   follow it for ever, and nobody could write.
+//!   follow it for ever, and no client could write.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ use super::read::Reads;
 use crate::mutants::planted;
 use crate::types::{NodeId, Term};
 
-/// A disk stands still if it has not completed the same write for so many election timeouts of a leader, and a majority without
-/// it could write meanwhile. What is shorter may end before another node leads.
+/// A leader's disk stands still if the same write is pending for this many election timeouts, while a majority without
+/// the leader could write. A shorter stall may be over before another node leads.
 pub(super) const STANDSTILL_TIMEOUTS: u32 = 10;
 
 impl Raft {
@@ -65,9 +65,9 @@ impl Raft {
         }
     }
 
-    /// Notes which write has been under way for longest, and for how many election timeouts in a row. That counts only while a
-    /// majority without this node has got further. Otherwise nobody could take over: an election needs disks, too, and has less
-    /// time.
+    /// Notes the oldest pending write, and for how many election timeouts in a row it has been the oldest. Counts only
+    /// while a majority without this node has got further. Otherwise no other node could take over: an election needs
+    /// disks, too, and has less time.
     fn watch_disk(&mut self, membership: &Membership) {
         let Role::Leader(leader) = &self.role else { return };
         // The first entry that is not durable here, or the last one if all are.
@@ -82,7 +82,8 @@ impl Raft {
         });
     }
 
-    /// Whether this node has let others lead because of its disk, and that has still completed nothing.
+    /// Whether the write in `oldest_write` is still pending after [`STANDSTILL_TIMEOUTS`]. Then this node leaves
+    /// leading to others.
     fn disk_stands_still(&self) -> bool {
         self.oldest_write
             .is_some_and(|(write, timeouts)| timeouts >= STANDSTILL_TIMEOUTS && self.writes.is_pending(write))

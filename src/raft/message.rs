@@ -73,8 +73,8 @@ pub enum Payload {
     Membership(Membership),
 }
 
-/// No group reaches a term or an index of this size. Whoever names one is broken: the core counts on from what it is told, and
-/// would run out of numbers.
+/// No group reaches a term or an index of this size, so a peer that names one is broken. Such numbers are refused: the
+/// core counts on from what it is told, and would overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
 /// A message with the sender's term. In a pre-vote and in its granted reply it is the term asked for.

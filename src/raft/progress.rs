@@ -151,8 +151,8 @@ impl Progress {
         }
     }
 
-    /// Notes an answer to a heartbeat. It allows no further entries: each round of reads is a heartbeat, so a member that was
-    /// away for a moment answers hundreds at once, and would be sent the same entries for each.
+    /// Notes an answer to a heartbeat. The answer does not let the leader send further entries: each round of reads is a
+    /// heartbeat, so a member that was away for a moment answers hundreds at once, and would be sent the same entries for each.
     pub fn heartbeat_answered(&mut self) {
         self.active = true;
     }

@@ -109,7 +109,8 @@ pub struct Raft {
     /// The last entry handed to [`Effect::Apply`].
     pub(super) applying: Index,
     pub(super) role: Role,
-    /// The leader of this term, while its heartbeats come. As long as there is one, this node votes for nobody else.
+    /// The leader of this term, while its heartbeats come. As long as there is one, this node votes for no other node,
+    /// except in a transfer.
     pub(super) leader: Option<NodeId>,
     pub(super) writes: Writes,
     /// At this node's last check of its quorum as a leader: the earliest write in flight, and for how many election timeouts
@@ -161,7 +162,8 @@ impl Raft {
     ///
     /// # Panics
     ///
-    /// If the step took back what others may build on: that is a bug, and none of its effects may happen.
+    /// If the step took back a term, a vote, a commit or an applied entry, or applies what is not committed. That is a
+    /// bug, and none of the step's effects may happen.
     pub fn step(&mut self, input: Input, out: &mut Vec<Effect>) {
         let (hard, commit, applying) = (self.hard, self.commit, self.applying);
         self.take(input, out);

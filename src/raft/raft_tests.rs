@@ -56,7 +56,7 @@ fn timeouts_led(raft: &mut Raft, nodes: &[NodeId], matched: u64) -> usize {
     (1..100).take_while(leads_on).count()
 }
 
-/// Heartbeats need no disk. So everybody followed such a leader, nobody could write, and only an operator could end that.
+/// Heartbeats need no disk. So all nodes would follow such a leader, and no client could write until an operator stepped in.
 #[test]
 fn a_leader_whose_disk_stands_still_lets_another_node_lead() {
     let mut raft = leader();
@@ -68,7 +68,7 @@ fn a_leader_whose_disk_stands_still_lets_another_node_lead() {
     assert!(matches!(raft.role(), Role::PreCandidate { .. }), "the disk goes on");
 }
 
-/// Without it there would be no leader at all: an election needs the disks of a majority, too.
+/// If it stepped down, there would be no leader at all: an election needs the disks of a majority, too.
 #[test]
 fn a_leader_leads_on_if_no_majority_is_faster_without_it() {
     let mut slow = leader();
@@ -88,7 +88,7 @@ fn a_leader_leads_on_if_no_majority_is_faster_without_it() {
     assert_eq!(timeouts_led(&mut alone, &[], 0), 99);
 }
 
-/// Once the node took the wrong entry for committed, applied it, and ended when the right one came.
+/// Guards against the node taking the wrong entry for committed, applying it, and panicking when the right one comes.
 #[test]
 fn a_heartbeat_commits_nothing_in_an_older_copy_that_ends_with_other_entries() {
     let mut raft = first_of(&GROUP);
@@ -103,7 +103,7 @@ fn a_heartbeat_commits_nothing_in_an_older_copy_that_ends_with_other_entries() {
     assert_eq!(later(beat()), Index(2));
 }
 
-/// Once the node took them in, and its process ended.
+/// Guards against the node appending such entries, which would end its process.
 #[test]
 fn entries_from_below_the_log_that_are_older_than_what_is_committed_there_are_lost() {
     let base = Position { index: Index(3), term: Term(2) };
@@ -148,8 +148,8 @@ fn append(previous: Position, terms: &[u64]) -> Body {
     Body::Append { previous, entries: (1..).zip(terms).map(entry).collect(), commit: Index(0) }
 }
 
-/// Messages with any numbers. Nobody can take an entry for committed because of them: a peer that says so of two entries at one
-/// index ends the process on purpose.
+/// Messages with any numbers, except that none commits an entry: a node ends its process on purpose if peers commit two
+/// different entries at one index.
 fn bodies() -> impl Strategy<Value = Body> {
     let none_or_all = || proptest::sample::select(vec![0, u64::MAX]).prop_map(Index);
     prop_oneof![
@@ -188,7 +188,7 @@ proptest! {
         for happening in happenings {
             let input = match happening {
                 Happening::Hears { from, later, body } => {
-                    // Nobody sends a message of term 0.
+                    // No peer sends a message of term 0.
                     let term = Term(raft.hard().term.0.saturating_add(later).max(1));
                     Input::Message { from, message: Message { term, body } }
                 }

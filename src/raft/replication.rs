@@ -374,8 +374,8 @@ impl Raft {
     }
 }
 
-/// Whether the leader of `term` may have `entries` after `previous`: indexes without holes, and terms that only go up, to
-/// its own at most. `base` is committed, so no leader has an earlier term behind it.
+/// Whether the leader of `term` may have `entries` after `previous`: indexes without holes, and terms that never go
+/// down and do not exceed `term`. `base` is committed, so no leader has an entry of an earlier term after it.
 fn is_possible(previous: Position, entries: &[Entry], base: Position, term: Term) -> bool {
     let mut last = previous;
     let in_order = entries.iter().all(|entry| {

@@ -27,7 +27,7 @@ use crate::proto::kv as pb;
 /// other requests still wait on it, the node is more likely busy, and another stream would only add to its work.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Up to this many requests under way are looked through for that with each new one, and more than these only so often.
+/// With up to this many requests under way, each new one checks for a dead stream; with more, one per `LOOK_EVERY` does.
 const FEW: usize = 256;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -82,7 +82,7 @@ impl Outlet {
         }
     }
 
-    /// Sends what leaves at once. Who flushes the rest also learns of errors.
+    /// Writes what the socket takes without waiting. Errors are ignored here: the task meets them when it flushes the rest.
     fn send_at_once(&mut self) {
         match self {
             Self::Queue { .. } => {}
@@ -103,7 +103,8 @@ struct Waiting {
     sent: Moment,
 }
 
-/// Whether the stream seems to be dead. Forgets the requests for which nobody waits, unless they tell that.
+/// Whether the stream seems to be dead. Forgets the requests whose callers have gone, except those after which nothing
+/// has arrived: they are the evidence.
 fn seems_dead(waiting: &mut VecDeque<Waiting>, heard: Moment, now: Moment) -> bool {
     waiting.retain(|waiting| !waiting.waiter.is_closed() || waiting.sent >= heard);
     let is_in_time = |waiting: &Waiting| waiting.until > now;
@@ -185,7 +186,7 @@ pub struct Opened(Line);
 impl Drop for Opened {
     fn drop(&mut self) {
         let open = self.0.lock().take();
-        drop(open); // not while it is locked: this wakes whoever waits
+        drop(open); // outside the lock, because this wakes the waiting callers
     }
 }
 
@@ -216,7 +217,7 @@ impl Opened {
         self.with(|open| open.heard = now);
     }
 
-    /// Gives a reply to whoever waits for it.
+    /// Hands a reply to the caller that waits for it, if there is one.
     pub fn answer(&self, reply: pb::Reply) {
         let waiting = self.with(|open| {
             let place = open.waiting.iter().position(|waiting| waiting.id == reply.id)?;
@@ -245,12 +246,12 @@ impl Opened {
         })
     }
 
-    /// Sends the frames that wait. What was not sent when this is dropped waits on. Returns an error if the stream is
-    /// closed, and `None` if it takes nothing for `patience`.
+    /// Sends the frames that wait; if the future is dropped, unsent frames stay queued. Returns an error if the stream
+    /// is closed, and `None` if the stream takes nothing for `patience`.
     pub async fn flush(&self, clock: &Clock, patience: Duration) -> Option<Result<(), ()>> {
         while let Some(frames) = self.full_queue() {
             let Ok(place) = clock.timeout(patience, frames.reserve()).await? else { return Some(Err(())) };
-            // Both at once: a caller that is alone may not come between two frames of one message.
+            // Takes and sends the frame under one lock, so that `send_alone` cannot come between two frames of one message.
             self.with(|open| match &mut open.frames {
                 Outlet::Queue { waiting, .. } => waiting.pop_front().map(|frame| place.send(frame)),
                 #[cfg(not(madsim))]
@@ -287,7 +288,7 @@ impl Opened {
         }
     }
 
-    /// Ends the stream. Nobody gets an answer any more: all are told why.
+    /// Ends the stream. Every request that still waits for its reply fails with `lost`.
     pub fn close(self, lost: &Lost) {
         let open = self.0.lock().take();
         for Waiting { waiter, .. } in open.into_iter().flat_map(|open| open.waiting) {

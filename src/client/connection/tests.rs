@@ -154,7 +154,7 @@ async fn a_large_request_arrives_though_its_caller_cannot_send_all_of_it() {
     }
 }
 
-/// A node that was out of reach for long would get all of them at once later.
+/// Otherwise a node that was out of reach for long would later get all abandoned requests at once.
 #[tokio::test]
 async fn a_request_is_not_sent_after_its_caller_gave_up() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

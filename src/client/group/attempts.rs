@@ -1,4 +1,4 @@
-//! The attempts at one request: what each answer means, whom to ask next, and what is known in the end.
+//! The attempts at one request: what each answer means, which node to ask next, and what is known in the end.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -48,8 +48,8 @@ pub struct Attempts<'a> {
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
-    /// The member behind which it goes on after one that is not in the client's list: the first that has named another, and
-    /// then the one whose turn came last.
+    /// Where to go on in the client's list after trying a member outside it: after this member. At first it is the
+    /// first member that named a leader, then the one whose turn came last.
     turn: Option<NodeId>,
     last: Option<String>,
 }
@@ -82,8 +82,8 @@ impl<'a> Attempts<'a> {
             }
             Err(Lost::Sent(detail)) => {
                 group.turn(node);
-                // An attempt to connect takes as long as this one. Whoever is not in the list keeps its connection, which may
-                // be slow.
+                // Still connecting after a whole attempt, so the node counts as unreachable. A node outside the
+                // client's list is exempt: it would lose its connection, which may only be slow.
                 if connection.is_opening() && node <= group.last_listed {
                     group.forget(node);
                 }
@@ -210,9 +210,9 @@ impl<'a> Attempts<'a> {
         if node <= group.last_listed {
             return group.next(node);
         }
-        // Another member may have named it. If the list began anew each time, that one would name it again, and those
-        // behind, of which one may lead, would never be asked. The next operation may have no time for more than that name, so it
-        // begins behind, too.
+        // Another member may have named `node` as the leader. If the list began anew each time, that member would name
+        // `node` again, and the later members, one of which may lead, would never be asked. The next operation may have
+        // time only for that referral, so it begins after that member, too.
         if let Some(turn) = self.turn {
             group.turn(turn);
             group.turn(node);

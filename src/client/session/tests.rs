@@ -285,7 +285,7 @@ impl Router for Silent {
     }
 }
 
-/// It comes late to a session that is gone if it had to wait for a number before.
+/// A write that first had to wait for a number has little time left when it finds its session gone.
 #[test]
 fn a_write_waits_no_longer_than_it_may_for_another_one_that_opens_the_session() {
     let session = session();

@@ -134,8 +134,8 @@ impl Config {
         self.shards.iter().zip(&before.shards).filter(moved).count()
     }
 
-    /// What contradicts that an operator's command has made this config of `before`, which has the number before its own.
-    /// A group that follows the configs notices by this that other controllers answer than those that it followed.
+    /// Returns an error if no operator's command can have made this config from `before`, the config with the previous
+    /// number. That is how a group notices that the controllers which answer are not those that it has followed.
     pub fn follows(&self, before: &Config) -> Result<(), String> {
         let stays = |now: &Placement, then: &Placement| (now.owner, now.epoch) == (then.owner, then.epoch);
         let moves = |now: &Placement, then: &Placement| {
@@ -148,7 +148,7 @@ impl Config {
         {
             return Err("shards are where they cannot have come from there".to_owned());
         }
-        // Whoever changes addresses changes nothing else.
+        // A command that changes addresses changes nothing else.
         let mut places = self.shards.iter().zip(&before.shards);
         let is_update = self.groups.keys().eq(before.groups.keys())
             && places.all(|(now, then)| stays(now, then) && now.pinned == then.pinned);
@@ -160,7 +160,7 @@ impl Config {
         }
     }
 
-    /// What contradicts the invariants of a config, if anything does.
+    /// Returns an error if the config breaks one of its invariants.
     pub fn check(&self) -> Result<(), String> {
         let mut sources = BTreeSet::new();
         for (shard, placement) in self.placements() {

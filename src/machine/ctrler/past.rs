@@ -4,8 +4,8 @@
 //! number of a group that left, or be a joined one whose disks were all replaced. Only the controllers can tell. If it went on
 //! with the configs as a new one does, it would serve shards without their data, as if nothing had ever been written.
 //!
-//! A group that is joined there may have older disks than it had: an older copy was put back, or a member that was behind has
-//! gone on alone. It does not know then which shards others have pulled from it since.
+//! A group that is joined in its adopted config may have gone back in time: an older copy of its disks was put back, or a member
+//! that was behind has gone on alone. Then the group does not know which shards others have pulled from it since.
 
 use super::config::Config;
 use super::records::{State, load_config, load_progress};

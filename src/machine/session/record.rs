@@ -35,7 +35,7 @@ pub(super) struct Kept {
     result: Encoded,
 }
 
-/// Holds what most mutations have as a result without memory of its own.
+/// An encoded result. That of most mutations fits inline, without an allocation.
 type Encoded = SmallVec<[u8; 16]>;
 
 const SEQUENCE_TAG: u32 = 1;
@@ -62,7 +62,7 @@ impl Kept {
     }
 }
 
-/// The error for a field that ends too early. Only prost can make it, so it is given one whose single byte is missing.
+/// Returns the error for a field that ends too early. Only prost can make that error, so it is given a truncated field.
 fn cut_off() -> Result<(), DecodeError> {
     encoding::merge_loop(&mut (), &mut &[1_u8][..], DecodeContext::default(), |_, _, _| Ok(()))
 }

@@ -257,7 +257,7 @@ pub(crate) fn count_open(view: &dyn View) -> Result<u64, ViewError> {
     }
 }
 
-/// The table of so many open sessions whose own table is lost. Its key is behind those of all sessions.
+/// Returns a table that counts `sessions` open sessions, to replace a lost one. Its key sorts after those of all sessions.
 pub(crate) fn table_of(sessions: u64) -> Pair {
     (TABLE_KEY.to_vec(), SessionTable { sessions, ..SessionTable::default() }.encode_to_vec())
 }

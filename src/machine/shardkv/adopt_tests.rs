@@ -313,8 +313,8 @@ fn a_group_that_left_and_was_forgotten_comes_back_past_the_configs_that_are_drop
     assert!(followed.world.groups[&GroupId(2)].held().len() == 1, "and it has its share");
 }
 
-/// Once such a group went through the configs of the other one, served what that had had, and kept a copy for ever that
-/// nobody would pull.
+/// Guards against such a group going through the configs of the group that left, serving that group's shards, and
+/// keeping for ever a copy that no group pulls.
 #[test]
 fn a_group_with_the_number_of_one_that_left_is_a_new_one() {
     for history_configs in [0, 100] {
@@ -335,7 +335,7 @@ fn a_group_with_the_number_of_one_that_left_is_a_new_one() {
     }
 }
 
-/// Once a joined group with empty disks served its shards as if nothing had ever been written, and did not say a word.
+/// Guards against a joined group with empty disks silently serving its shards as if nothing had ever been written.
 #[test]
 fn a_joined_group_whose_data_is_gone_waits_for_its_operator() {
     for (history_configs, leaves) in [(0, false), (100, false), (0, true), (100, true)] {

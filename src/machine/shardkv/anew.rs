@@ -19,8 +19,8 @@ use crate::types::{ConfigNum, GroupId, ShardId};
 /// Stands for all other groups where it does not matter which one had a shard.
 const SOMEBODY: GroupId = GroupId(u64::MAX);
 
-/// Returns `config` for the group `me`, which is new under a number that another group had. What that one had is not this
-/// one's to give. `me` is not joined in `config`.
+/// Returns `config` for the new group `me`, whose number another group had: `me` is the source of no shard in it,
+/// because it does not have that group's data. `me` is not joined in `config`.
 pub(super) fn for_a_new_group(config: &Config, me: GroupId) -> Config {
     let mut config = config.clone();
     for placement in &mut config.shards {
@@ -30,10 +30,10 @@ pub(super) fn for_a_new_group(config: &Config, me: GroupId) -> Config {
     config
 }
 
-/// Returns the config that the group `me`, whose data is gone or old, adopts after `adopted`. The controllers keep none before
-/// `oldest`, so those in between are made up from what `oldest` says of them. A group that holds something or was joined adopts
-/// each of them; `held` is the adopted one then. Others adopt those from which on they have had a shard, or the last one: a group
-/// leaves no config out that joined it.
+/// Returns the config that the group `me`, whose data is gone or old, adopts after `adopted`. The controllers keep none
+/// before `oldest`, so those in between are made up from what `oldest` says of them. A group that holds something or
+/// was joined adopts each of them; `held` is its adopted config then. Any other group skips to the config before its
+/// first tenure, or before `oldest` if it has none: a group never leaves out a config that joined it.
 pub(super) fn from_before(oldest: &Config, me: GroupId, adopted: ConfigNum, held: Option<&Config>) -> Config {
     let had = oldest.shards.iter().flat_map(|placement| {
         let now = placement.owner.map(|group| TenureId { group, epoch: placement.epoch });
@@ -48,7 +48,7 @@ pub(super) fn from_before(oldest: &Config, me: GroupId, adopted: ConfigNum, held
     as_of(oldest, me, num, held)
 }
 
-/// Returns config `num` as far as it concerns the group `me` and the later config `later` knows it.
+/// Makes up config `num` from the later config `later`. Only what it says of the group `me` is meant to be true.
 fn as_of(later: &Config, me: GroupId, num: ConfigNum, held: Option<&Config>) -> Config {
     let place = |(shard, placement): (ShardId, &Placement)| {
         let was_mine = placement.source.filter(|source| source.group == me && source.epoch <= num);
@@ -58,7 +58,8 @@ fn as_of(later: &Config, me: GroupId, num: ConfigNum, held: Option<&Config>) -> 
             Some(mine) => Placement { owner: Some(me), epoch: mine.epoch, ..Placement::default() },
             None => Placement { owner: Some(SOMEBODY), ..Placement::default() },
         };
-        // Of a shard that went on from its next owner, `later` does not know that this group had it, which has to give it away.
+        // Once a shard has gone on from its next owner, `later` does not show that this group had it. The group still
+        // has to give it away.
         match held.and_then(|held| last_had(held.placement(shard)?, me)) {
             Some(mine) if now.source != Some(mine) && (now.owner, now.epoch) != (Some(me), mine.epoch) => {
                 Placement { owner: Some(SOMEBODY), epoch: num, source: Some(mine), pinned: false }
@@ -86,7 +87,7 @@ fn last_had(placement: &Placement, me: GroupId) -> Option<Source> {
 }
 
 impl ShardMachine {
-    /// Returns the last chunk of a shard of which the source has nothing more: what is here, up to the key `after`, is all.
+    /// Returns the last chunk of a shard whose source has lost the rest: the data here, up to the key `after`, counts as whole.
     pub(super) fn rest(
         &self,
         view: &dyn View,
@@ -101,7 +102,7 @@ impl ShardMachine {
                 "it is not awaited, or what came before is not inserted yet".to_owned(),
             ));
         };
-        // What has arrived may be all sessions and not their table, which is behind them.
+        // The sessions may have arrived without their table, whose key sorts after theirs.
         let prefix = data_prefix(shard, by.epoch);
         let (key, table) = table_of(count_open(&Within::new(view, &prefix))?);
         let pairs = if after.is_empty() || after >= &key[..] { Vec::new() } else { vec![(key, table)] };

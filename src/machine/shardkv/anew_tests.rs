@@ -7,7 +7,7 @@ use crate::proto::ctrler as ctrlerpb;
 use crate::proto::ctrler::change::Change as Of;
 use crate::types::{GroupId, ShardId};
 
-/// Once it went on serving for ever what others had pulled from it since.
+/// Guards against the group serving for ever the shards that others have pulled from it since the copy was made.
 #[test]
 fn a_group_with_an_older_copy_of_its_disks_serves_nothing_that_others_have() {
     let mut followed = Followed::with_history(2, 1, 100);
@@ -24,7 +24,7 @@ fn a_group_with_an_older_copy_of_its_disks_serves_nothing_that_others_have() {
     followed.world.check();
 }
 
-/// Once nothing brought it any further.
+/// Guards against such a group being stuck for good.
 #[test]
 fn a_group_that_is_older_than_all_configs_goes_on_with_what_it_has_if_its_operator_says_so() {
     let mut followed = Followed::new(3, 4);
@@ -63,7 +63,7 @@ fn a_group_that_is_older_than_all_configs_goes_on_with_what_it_has_if_its_operat
     assert_eq!(value(1, 2), old);
 }
 
-/// Once nothing brought it any further, because a config that joins a group is never left out.
+/// Guards against such a group being stuck for good because a config that joins a group is never left out.
 #[test]
 fn a_joined_group_without_shards_goes_on_if_its_operator_says_so() {
     for is_gone in [false, true] {

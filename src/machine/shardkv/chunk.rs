@@ -14,7 +14,7 @@ use crate::types::ShardId;
 /// The size of a chunk. It ends at the number of pairs, or with the pair that reaches the number of bytes.
 pub const CHUNK_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 512 << 10 };
 
-/// Behind all keys of a shard's data. Who pulls what is behind it gets nothing but the sum of all.
+/// A key after all keys of a shard's data. A pull from here on gets no pairs, only the sum of the whole shard.
 pub(crate) const BEHIND_ALL: &[u8] = &[u8::MAX];
 
 /// Packs pairs into a chunk for `by`. `whole` is set in the last one.

@@ -66,7 +66,7 @@ impl Follower {
         !self.holds && self.config.as_ref().is_none_or(|config| !config.groups.contains_key(&self.me))
     }
 
-    /// The config that the group had followed, if its data is older than that: by what the controllers know of its `past`.
+    /// If the group's data has gone back in time, returns the config that the controllers know it to have reached, by `past`.
     pub fn was_further(&self, past: Past) -> Option<ConfigNum> {
         match past {
             Past::Lost(reached) | Past::Left(reached) if !self.is_stranger() => Some(reached),
@@ -74,8 +74,8 @@ impl Follower {
         }
     }
 
-    /// Whether the group may serve what the next config takes away until the next owners begin to pull it. If it was further,
-    /// they may have it already, and nobody may write to what is left.
+    /// Whether the group may serve the shards that the next config takes away until their next owners begin to pull them. Not if
+    /// its data is lost or has gone back in time: those owners may have the shards already, so the copy here must take no writes.
     pub fn may_serve_until_pulled(&self, past: Past) -> bool {
         !self.data_lost && self.was_further(past).is_none()
     }
@@ -144,8 +144,8 @@ impl Follower {
 /// What is wrong if a group meets other configs than it has followed.
 const OTHERS: &str = "--ctrlers names another cluster, or the controllers have lost their data";
 
-/// Returns the command that adopts `config`. `oldest` is the oldest config that the controllers keep. The command stops
-/// shards that leave at once, which members of every version know.
+/// Returns the command that adopts `config`. `oldest` is the oldest config that the controllers keep. The command
+/// freezes at once the shards that the group loses; members of every version support that.
 pub fn adopt(config: &Config, oldest: ConfigNum) -> pb::Adopt {
     let config = proto::ctrler::Config::from(config).encode_to_vec().into();
     pb::Adopt { config, oldest: oldest.0, until_pulled: false }

@@ -236,7 +236,7 @@ impl Tenures {
 
     /// The tenure that serves requests, or why there is none. `writes` is true for a request that writes.
     pub fn served(&self, writes: bool, mutants: Mutants) -> Result<&Tenure, NotServed> {
-        // What came after it waits for its data.
+        // A leaving tenure goes first: any later tenure is still waiting for its data.
         if let Some(leaving) = self.0.values().find(|tenure| tenure.stage == Stage::Leaving) {
             return Ok(leaving);
         }
@@ -403,8 +403,8 @@ impl Tenures {
     /// Returns `Ok` if it is confirmed, by this call or an earlier one.
     pub fn confirm(&mut self, epoch: ConfigNum, by: TenureId, adopted: ConfigNum) -> Result<(), String> {
         let Some(tenure) = self.0.values_mut().find(|tenure| tenure.epoch == epoch) else {
-            // The tenure was forgotten after a confirmation. Under a later config than the adopted one, nobody can have
-            // pulled it from here.
+            // The tenure was forgotten after a confirmation. But no group can have pulled it from here under a later
+            // config than the adopted one.
             return if by.epoch <= adopted {
                 Ok(())
             } else {

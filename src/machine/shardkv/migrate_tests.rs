@@ -328,7 +328,7 @@ fn a_shard_that_comes_back_before_it_was_pulled_is_served_all_the_time() {
     world.check_settled();
 }
 
-/// It did begin to pull in its way: it has lost its data, and has nothing to give back.
+/// The group in between counts as having pulled the shard: it has lost its data, and has nothing to give back.
 #[test]
 fn what_comes_back_is_served_and_not_what_was_there_before() {
     let (mut world, _) = one_shard();
@@ -344,7 +344,7 @@ fn what_comes_back_is_served_and_not_what_was_there_before() {
     assert_eq!(world.group(1).state(0), [ShardState::BePulling, ShardState::GCing]);
 }
 
-/// Once nobody had counted them, and the first one that was closed ended all replicas of the new owner, at each start again.
+/// Guards against uncounted sessions: closing the first one would end all replicas of the new owner, again at each start.
 #[test]
 fn sessions_that_have_arrived_are_counted_if_the_rest_of_their_shard_is_lost() {
     let (mut world, key) = one_shard();
@@ -382,7 +382,7 @@ fn sessions_that_have_arrived_are_counted_if_the_rest_of_their_shard_is_lost() {
     close(world.group(2), 1);
 }
 
-/// So a source that is slow is told from one that is gone, whatever it has.
+/// Such a pull tells a slow source from one that is gone, however much data the source has.
 #[test]
 fn who_pulls_what_is_behind_all_is_told_how_much_there_is_and_the_shard_stands_still() {
     let (mut world, key) = one_shard();

@@ -108,7 +108,7 @@ pub enum ShardAnswer {
 }
 
 impl ShardAnswer {
-    /// The command that the group has to apply before it can answer `query`, if this is its answer until then.
+    /// Returns the command that the group has to apply before `query` gets its real answer, if this answer calls for one.
     pub fn needs(&self, query: &ShardQuery) -> Option<Operation> {
         match (self, query) {
             (ShardAnswer::Pulled(Pulled::Served), ShardQuery::Pull { shard, epoch, by, .. }) => {

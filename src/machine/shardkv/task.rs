@@ -192,8 +192,8 @@ pub fn due(
     due
 }
 
-/// As [`due`], and besides as many pulls of which a part has arrived. Nobody serves those shards, and the tasks that have the
-/// places may wait for a long one to end.
+/// As [`due`], but pulls of which a part has arrived get `per_source_max` further places. No group serves those shards,
+/// and the tasks that hold the ordinary places may be waiting for a long one to end.
 pub fn due_or_begun(
     todo: &[(ShardId, Task)],
     under_way: &BTreeSet<TaskId>,
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(due(&todo[1..], &BTreeSet::new(), 1), todo[1..]);
     }
 
-    /// Once a shard whose pull was interrupted waited until the others had come that were in its place by then.
+    /// Guards against an interrupted pull waiting for the end of the pulls that have taken its place.
     #[test]
     fn a_shard_of_which_a_part_has_arrived_waits_for_no_place() {
         let todo =

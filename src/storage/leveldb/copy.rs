@@ -74,7 +74,7 @@ fn copy_files(from: &Path, to: &Path, is_wanted: impl Fn(&str) -> bool) -> Resul
     Ok(())
 }
 
-/// Locks the file of a data directory against its node, if there is one.
+/// Locks a data directory's lock file, so that no node opens the directory. Returns `None` if there is no such file.
 fn lock(path: &Path) -> Result<Option<File>, StorageError> {
     let file = match File::open(path) {
         Ok(file) => file,
