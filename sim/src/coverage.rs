@@ -68,7 +68,7 @@ impl Coverage {
         self.placed.extend(&other.placed);
     }
 
-    /// Whether `other` has been where nobody has been before.
+    /// Whether `other` has reached a state, pair or placed state that `self` has not.
     pub fn lacks(&self, other: &Coverage) -> bool {
         !(other.states.is_subset(&self.states)
             && other.pairs.is_subset(&self.pairs)
@@ -157,7 +157,7 @@ impl Placement {
     }
 }
 
-/// What a node's state follows from, together with the same of the others.
+/// The numbers of a node. Its state follows from comparing them with those of the other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Numbers {
     role: usize,

@@ -67,8 +67,8 @@ impl Violation {
     }
 }
 
-/// When a fault fired, and what it hit: roles and chance are decided while the run goes on. A node that stays broken
-/// after the faults is one, too.
+/// When a fault fired, and what it hit: roles and chance are decided while the run goes on. A node that stays broken after
+/// the faults is recorded as a hit, too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hit {
     /// The fault's name in the plan.

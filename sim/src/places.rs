@@ -21,7 +21,7 @@ pub const GROUPS_MAX: u64 = 100;
 const PORT: u16 = 7000;
 /// The numbers of the controllers begin after this.
 const CTRLERS: u64 = 500;
-/// The numbers of a group's nodes begin after so many times its id.
+/// The ids of a group's nodes begin after this number times the gid.
 const PER_GROUP: u64 = 10;
 
 /// A Raft group of a world.

@@ -102,7 +102,7 @@ pub struct Recorder {
     digest: Digest,
     /// The canonical bytes of the last records.
     tail: VecDeque<Vec<u8>>,
-    /// The last records, if somebody has asked for them since the last one.
+    /// `tail` as records: decoded on demand, and kept until the next record comes.
     shown: OnceCell<Vec<Record>>,
     file: Option<BufWriter<Sink>>,
     file_error: Option<String>,

@@ -66,8 +66,8 @@ fn a_seed_has_one_digest_in_this_process_in_others_and_whatever_the_jobs() {
 
 /// Shrinking relies on this: a fault that is left out changes nothing before its time.
 ///
-/// Most plans are so. In the others several timers end at the same nanosecond: madsim keeps timers in a heap without a number of their
-/// own, so which of them is first depends on the others in the heap, that of the fault among them.
+/// That holds for most plans. In the others several timers end at the same nanosecond: madsim keeps timers in a heap without
+/// a number of their own, so which of them is first depends on the others in the heap, that of the fault among them.
 #[test]
 fn a_fault_that_is_left_out_changes_nothing_before_it() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -80,7 +80,7 @@ fn a_fault_that_is_left_out_changes_nothing_before_it() {
     };
     let (mut cases, mut early) = (0, Vec::new());
     for seed in 0..8 {
-        // The last of some, of two, and the only one.
+        // Leaves out the last of 20 faults, the last of two, and the only one.
         for kept in [20, 2, 1] {
             let mut request = swarm(KV).request(seed, None);
             request.plan.faults.sort_by_key(|fault| fault.at_ms);

@@ -54,8 +54,8 @@ fn view(document: &str) -> (i64, i64) {
     (left.parse().unwrap(), right.parse().unwrap())
 }
 
-/// The client that asked for the operation that cannot be placed, and when (in microseconds), without what `explain`
-/// makes of it: the artifact names its lines in the history, and the trace says which client asked at that very moment.
+/// The client that asked for the operation that cannot be placed, and when (in microseconds), found without the help of
+/// `explain`: the artifact names its lines in the history, and the trace says which client asked at that very moment.
 fn unplaceable(directory: &Path, artifact: &Path) -> (String, u64) {
     let (history, trace) = (directory.join("history.jsonl"), directory.join("trace"));
     let [history_file, trace_file] = [&history, &trace].map(|path| path.to_str().unwrap());
@@ -162,7 +162,7 @@ fn of_a_history_that_is_not_linearizable_the_operations_that_do_not_fit_are_show
     assert!(all.contains("<h1>kv.linearizable</h1>"), "the page is about another oracle");
     assert!(number(&all, "conflicts") > 0 && all.contains("The longest linearizable prefix holds"));
     assert!(!all.contains("holds 0 of"), "nothing is placed");
-    // It is where the page opens, and the first that the keyboard goes to.
+    // The page opens at the unplaceable operation, and the keyboard goes to it first.
     let (client, at) = unplaceable(directory.path(), &artifact);
     let opened = document(&browser, &page, "");
     let (left, right) = view(&opened);

@@ -7,7 +7,7 @@ use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
 use eraft_sim::model::{Options, Report, run};
 use eraft_sim::outcome::Verdict;
 
-/// Long for a machine that is busy with something else.
+/// The time limit of a model; long, because the machine may be busy with other work.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 fn examine(mutants: Mutants, only: &[&str], bounds: &[(&str, u8)]) -> Report {
@@ -82,7 +82,7 @@ const EXAM: [Exam; 31] = [
     (MutantId::ShardkvPullWhileServed, "shards.move", &[], "shard.single_owner"),
 ];
 
-/// Most bugs need none, and without it there is less to visit.
+/// Most bugs need no crash, and without crashes there are fewer states to visit.
 const NO_CRASH: &[(&str, u8)] = &[("crashes", 0)];
 
 #[test]
@@ -104,8 +104,8 @@ fn every_planted_bug_that_a_model_can_see_is_found_with_the_steps_that_lead_to_i
     }
 }
 
-/// What a change in one step leads to if nobody looks at its majorities: the old members and the new ones each elect a
-/// leader of the same term.
+/// Without a check of majorities, a change of members in one step lets the old members and the new ones each elect a leader
+/// of the same term.
 #[test]
 fn a_term_has_one_leader_whatever_members_each_node_goes_by() {
     let report = run(&Options {

@@ -78,7 +78,7 @@ fn a_first_scenario_passes_or_fails_and_is_never_vacuous() {
     assert!(request.plan.silent(&outcome.judged).any(|oracle| oracle == "raft.snapshot"));
 }
 
-/// The disk of a node that is down is slow for nobody, although another node's disk is slow at the same time.
+/// Slowing the disk of a node that is down has no effect, although another node's disk is slow at the same time.
 #[test]
 fn a_fault_without_an_effect_is_not_delivered_by_another_one_of_its_kind() {
     let (file, text) = ("slow.toml".to_owned(), SLOW.to_owned());

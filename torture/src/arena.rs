@@ -59,7 +59,7 @@ impl Drop for Arena {
     }
 }
 
-/// Ends the tasks of a round that is not waited for to its end.
+/// Ends the tasks of a round when it is dropped, in case the round is given up midway.
 struct Ending(Arc<World>);
 
 impl Drop for Ending {
@@ -171,8 +171,8 @@ impl Arena {
         Ok(Round { remains, judgement, history })
     }
 
-    /// Makes all nodes healthy again before the next round. That may take the data of some, so the others have to have all of
-    /// theirs.
+    /// Makes all nodes healthy again before the next round. The next round may take the data of some nodes, so this waits
+    /// until every voter has all of its data.
     pub async fn recover(&self) -> Result<(), String> {
         self.cluster.revive().map_err(|error| format!("reviving nodes: {error}"))?;
         let (begun, layout) = (Instant::now(), self.cluster.layout());

@@ -97,8 +97,8 @@ impl Shortfall {
     }
 }
 
-/// The kinds of which not all of `faults` had an effect that real processes can have, in words; `delivered` has the
-/// number of those that did.
+/// Describes each kind with a deliverable fault among `faults` that had no effect; `delivered` counts, by kind, the faults
+/// that had one.
 pub fn without_effect(
     faults: &[FaultEvent],
     delivered: &BTreeMap<FaultKind, u64>,

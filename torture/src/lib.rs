@@ -5,7 +5,7 @@
 //!
 //! - [`cluster`] starts the processes, and stops, kills and pauses them. Only [`shell`] signals others: the nodes that
 //!   its user names.
-//! - [`net`] has a proxy in front of each node. It knows who dials, and cuts, delays, slows and breaks single links.
+//! - [`net`] has a proxy in front of each node. It knows which party dials, and cuts, delays, slows and breaks single links.
 //! - [`delivery`] says of each fault and step whether a real process can have it, before anything runs.
 //! - [`arena`] has a cluster for one plan or many. [`world`] carries out a plan: clients, faults, recovery. [`judge`] gives
 //!   the history to the checker.

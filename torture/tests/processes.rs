@@ -97,7 +97,8 @@ fn a_planted_bug_that_clients_can_see_is_found_and_drawn() {
     drop(home);
 }
 
-/// Such a node syncs the file with its address through a descriptor that only reads. That did not count, and the file was lost.
+/// A node that has joined syncs the file with its address through a read-only descriptor. The shim has to count that sync, or
+/// the file is lost with the power.
 #[test]
 fn a_node_that_has_joined_comes_back_after_a_loss_of_power() {
     let (output, said, _home) = run(GROWN, &[]);

@@ -88,7 +88,7 @@ pub(super) fn execute(
     }
     let known = if is_resumed { State::read(&campaign.out, &head)? } else { None };
     let mut state = known.unwrap_or_else(|| State::new(head));
-    // Whether anything can be written there is better known before a night than after it.
+    // Writes at once, so that a directory that cannot be written shows before a night of runs and not after it.
     state.write(&campaign.out)?;
     let watch = Watch {
         campaign,

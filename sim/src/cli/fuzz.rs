@@ -377,7 +377,7 @@ pub(super) fn print_summary(
     output::facts(out, &facts)
 }
 
-/// How much of the protocol's states was reached, how many never, and some of these.
+/// In words: how many states of the protocol were reached, how many were not, and some examples of the latter.
 fn states(coverage: &Coverage) -> String {
     let report = coverage.report();
     let all = [&report.states_never, &report.placements_never, &report.placed_never];

@@ -101,7 +101,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         Output::Json => output::json(out, &everything)?,
         output => print(out, output, &everything)?,
     }
-    // What else there is helps to mend a scenario, so it is shown before the scenario is refused.
+    // The rest of the list helps to mend a malformed scenario, so it is printed before the error.
     let errors: Vec<&str> =
         everything.scenarios.iter().filter_map(|scenario| scenario.error.as_deref()).collect();
     if errors.is_empty() { Ok(0) } else { Err(Failure::usage(errors.join("\n"))) }

@@ -18,7 +18,7 @@ use crate::runner::Simulate;
 const TABLE: &str = "sim/mutants.toml";
 /// The same table as a page of the documentation.
 const PAGE: &str = "docs/MUTANTS.md";
-/// A check gives each mutant this many times its committed 90th percentile of seeds, and never fewer than so many.
+/// A check gives each mutant this many times its committed 90th percentile of seeds, and at least `CHECK_SEEDS_MIN`.
 const CHECK_FACTOR: u64 = 2;
 const CHECK_SEEDS_MIN: u64 = 10;
 /// The number of ranges that are searched if the first one does not find the mutant: one range in ten may need more

@@ -67,8 +67,8 @@ pub(super) fn execute(
     Ok(line.verdict.exit_code())
 }
 
-/// Makes a vacuous run a pass, and returns what it did not show. To show everything is asked of campaigns; whoever runs
-/// a scenario once wants to know whether the store holds.
+/// Makes a vacuous run a pass, and returns what it did not show. Only campaigns have to show everything; a single run only
+/// tells whether the store holds.
 fn forgive(request: &RunRequest, outcome: &mut Outcome) -> Option<String> {
     if outcome.verdict != Verdict::Vacuous {
         return None;
@@ -87,7 +87,7 @@ pub(super) fn print(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
     output::facts(out, &facts(line))
 }
 
-/// The facts of a run, with the commands for whoever wants to know more.
+/// The facts of a run, with the commands that show more of it.
 pub(super) fn facts(line: &Line) -> Vec<(&'static str, String)> {
     let mut facts = vec![
         ("scenario", line.scenario.clone()),

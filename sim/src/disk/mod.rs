@@ -254,7 +254,7 @@ impl DiskSim {
     pub fn counters_where(&self, is_meant: impl Fn(NodeId) -> bool) -> DiskCounters {
         let mut total = DiskCounters::default();
         for (node, device) in self.devices().iter() {
-            // A look brings a device up to the present, so all are looked at, whoever is meant.
+            // Locking a device brings it up to the present, so all are locked, even those that are not counted.
             let counters = device.lock().counters;
             if is_meant(*node) {
                 total.add(&counters);

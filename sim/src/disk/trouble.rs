@@ -124,7 +124,7 @@ impl Stored {
         true
     }
 
-    /// Turns the first bit of a value behind everybody's back. Returns false if there is none.
+    /// Flips the first bit of the value of `key`, so that no checksum shows it. Returns false if the value is missing or empty.
     pub(super) fn turn_bit(&mut self, key: &[u8]) -> bool {
         let value = self.content.get(key).filter(|value| !value.is_empty()).map(|value| turned(value, 0));
         let Some(value) = value else { return false };

@@ -45,7 +45,8 @@ pub fn draw(
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
-    // What is violated before the end is the last thing that happens; a history is judged afterwards.
+    // A violation during the run is its last event, so the picture keeps the end. A history is judged after the run, so then
+    // the picture keeps the part round the operation that does not fit.
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
     scene.trim(unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin));
     Ok(Drawing {

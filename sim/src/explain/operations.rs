@@ -12,7 +12,7 @@ use crate::places;
 use crate::recorded::Line;
 use crate::scene::Scene;
 
-/// Steps that the order of one key's operations may cost; without it the operations are shown all the same.
+/// Steps of the search for the order of one key's operations, at most. If it finds none, they are shown without an order.
 const ORDER_STEPS_MAX: u64 = 5_000_000;
 
 /// A client's operation, and what the checker found out about it.
@@ -66,8 +66,8 @@ pub(super) fn of(scene: &mut Scene, history: &[u8]) -> Vec<Asked> {
     let judged = operations.iter_mut().filter(|operation| operation.is_judged);
     for (operation, interval) in judged.zip(intervals(history)) {
         let Interval { text, partition, role, .. } = interval;
-        // The order only goes up to the answer of this operation. It may hold the operation with another answer, so it
-        // does not place it.
+        // The order ends at the answer of the unplaceable operation. It may hold that operation with another answer, so its
+        // place there is not shown.
         let is_placed = role != Some(Role::Unplaceable);
         let (place, state) = (interval.place.filter(|_| is_placed), interval.state.filter(|_| is_placed));
         *operation = Asked { text, partition, place, state, role, ..operation.clone() };

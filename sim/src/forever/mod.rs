@@ -62,7 +62,7 @@ pub trait Onlooker: Sync {
     fn is_over(&self) -> bool;
     /// Called when a run has ended.
     fn ran(&self);
-    /// Seconds that the campaign has taken; `None` if nobody counts them.
+    /// Seconds that the campaign has taken; `None` if this onlooker keeps no time.
     fn seconds(&self) -> Option<f64> {
         None
     }

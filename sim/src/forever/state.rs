@@ -19,7 +19,7 @@ pub(super) const FINDINGS_MAX: usize = 200;
 /// Seeds that are kept.
 const KEPT_MAX: usize = 2_000;
 
-/// A run that was where none had been before.
+/// A run that reached a state which no earlier run had reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
     /// The place of its scenario in the campaign.
@@ -74,7 +74,7 @@ pub struct State {
     pub next: u64,
     /// Seconds that the campaign has taken.
     pub seconds: f64,
-    /// When a run was last where none had been before, in seconds of the campaign.
+    /// When a run last reached a new state, in seconds of the campaign.
     pub news_seconds: f64,
     /// Seeds that are kept.
     pub kept: Vec<Kept>,
@@ -126,7 +126,7 @@ impl State {
         Ok(Some(state))
     }
 
-    /// Writes it into `out`, so that there is always a whole one.
+    /// Writes the state into `out`. The file is replaced in one step, so it is never half written.
     pub fn write(&self, out: &Path) -> Result<(), StateError> {
         let text = serde_json::to_string(self).map_err(|error| StateError(error.to_string()))?;
         write_whole(&Self::path(out), &text)

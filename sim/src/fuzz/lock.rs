@@ -1,4 +1,4 @@
-//! Who writes a campaign's files keeps them locked, so that others see that it is running.
+//! A campaign keeps its files locked while it writes them, so that other processes see that it is running.
 
 use std::fs::File;
 use std::io;
@@ -8,7 +8,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 #[cfg_attr(not(madsim), allow(dead_code, reason = "only the commands use it"))]
-/// Locks a folder for one campaign, as long as what is returned is open.
+/// Locks a folder for one campaign. The lock lasts while the returned file is open.
 pub(crate) fn claim(folder: &Path) -> Result<File, String> {
     let named = |error: io::Error| format!("{}: {error}", folder.display());
     let file = File::open(folder).map_err(named)?;
@@ -33,7 +33,7 @@ pub(crate) fn is_written(results: &Path) -> bool {
     File::open(results).is_ok_and(|file| !is_free(file))
 }
 
-/// Returns false if somebody else has locked the file.
+/// Tries to lock `file` without waiting. Returns false if a conflicting lock is held.
 fn try_lock(file: &File, operation: FlockOperation) -> io::Result<bool> {
     match flock(file, operation) {
         Err(Errno::WOULDBLOCK) => Ok(false),

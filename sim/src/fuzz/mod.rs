@@ -129,7 +129,7 @@ pub struct Summary {
     /// Shards that arrived at another group: in how many runs, of how many, and how many in the median run and in all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migrations: Option<(u64, u64, u64, u64)>,
-    /// States of the protocol that were reached; as JSON, counts, and in words what was not, which nobody reads back.
+    /// States of the protocol that were reached. The JSON has their counts and names those not reached; it is never read back.
     #[serde(serialize_with = "coverage_in_words", skip_deserializing)]
     pub coverage: Coverage,
     /// Whether it was interrupted before its end, by something other than its time or a failure.

@@ -206,12 +206,12 @@ pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<Pa
     if !is_written(&path) && (count <= 1 || last == OVER) {
         return Ok(None);
     }
-    // The number comes last, so that `merge` does not take it for a part of the new one.
+    // The number comes last, so that `merge` does not take the file for a part of the new campaign.
     let free =
         (1..).map(|number: u64| path.with_extension(format!("jsonl.{number}"))).find(|kept| !kept.exists());
     let Some(kept) = free else { return Ok(None) };
     match std::fs::rename(&path, &kept) {
-        // Somebody else has just done the same.
+        // Another process has just moved the file.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(ResultsError(format!("{}: {error}", kept.display()))),
         Ok(()) => Ok(Some(kept)),

@@ -197,7 +197,7 @@ fn a_shard_that_goes_on_at_once_arrives_frozen_too() {
     world.adopts(FROM, 2, vec![leaving()]).unwrap();
     world.adopts(TO, 1, Vec::new()).unwrap();
     world.adopts(TO, 2, vec![pulling()]).unwrap();
-    // It is not served there, so there is one owner; but what that one still takes is lost.
+    // The new owner does not serve the shard, so there is one owner; but writes that the old owner still takes are lost.
     let next = Some(pb::tenure::Next::Group(pb::TenureId { group: FROM.0, epoch: 3 }));
     assert_eq!(oracle(world.arrives(pb::Tenure { next, ..arrived() })), "shard.no_loss");
 }

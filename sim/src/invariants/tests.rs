@@ -89,7 +89,7 @@ fn fingerprint<T: std::fmt::Debug>(result: Result<T, Violation>) -> String {
     result.expect_err("a violation").fingerprint
 }
 
-/// The two do not even agree on who the members are.
+/// The two leaders do not even agree on the group's members.
 #[test]
 fn two_leaders_in_one_term() {
     let mut bench = Bench::new("raft.election_safety", &[ONE]);

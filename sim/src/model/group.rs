@@ -14,8 +14,8 @@
 //! may do first with the names exchanged; so nodes act for the first time in the order of their names. That is exact as
 //! long as no message has told the nodes apart, and none has: a node that has not acted has received nothing.
 //!
-//! **Members** may change: from those that the group has at first to those that an operator wants. Such a model begins
-//! with a leader whose log everybody holds, because what is of interest comes after that.
+//! **Members** may change: from those that the group has at first to those that an operator wants. Such a model begins with a
+//! leader whose log every node holds, because what is of interest comes after that.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ pub struct Group {
     pub learners: usize,
     /// The voters that an operator wants instead of the first ones. The others are no members then.
     pub wanted: &'static [u64],
-    /// Whether node 1 leads from the beginning, and everybody holds what it has committed.
+    /// Whether node 1 leads from the beginning, and every node holds what it has committed.
     pub is_led: bool,
     /// How much may happen.
     pub bounds: Bounds,
@@ -184,7 +184,7 @@ impl Group {
         self.nodes().filter(move |peer| *peer != id)
     }
 
-    /// Has node 1 elected, and everybody take over what it commits. The messages of that time are forgotten.
+    /// Elects node 1 and replicates what it commits to every node. The messages sent meanwhile are then dropped.
     fn elect_first(&self, state: &mut State) {
         let mut delivered = BTreeSet::new();
         for timer in [Timer::Election, Timer::Heartbeat] {

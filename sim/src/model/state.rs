@@ -83,7 +83,7 @@ pub enum Event {
 /// The peers whose pre-votes reach a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answering {
-    /// Nobody's, or the order of the answers is a matter of other steps.
+    /// No peer answers within this step; answers may still arrive in steps of their own.
     Nobody,
     /// That of one peer.
     One(NodeId),

@@ -24,7 +24,7 @@ use crate::timing::Spread;
 /// Streams that no receiver ever took up are forgotten after this time.
 const UNBOUND_KEPT: Duration = Duration::from_secs(60);
 
-/// Streams are searched for such ones each time after this many new streams.
+/// Such streams are looked for once per this many new streams.
 const SWEEP_EVERY: u64 = 64;
 
 /// How a party ended.

@@ -186,8 +186,8 @@ impl Wire {
         Some(message)
     }
 
-    /// Changes the speed of the slow link: the messages that wait for it depart anew and arrive in their order. What
-    /// was to happen with the last arrival still does, and what was to happen after it does not come before it.
+    /// Changes the speed of the slow link: waiting messages get new times and keep their order. An end or break that was due
+    /// with the last arrival moves with it; one that was due later never comes before it.
     pub(super) fn depart(&mut self, change: SpeedChange) {
         let planned = self.last_due();
         let order_due = std::mem::take(&mut self.order_due);

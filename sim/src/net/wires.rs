@@ -1,6 +1,6 @@
 //! The streams that at least one side holds. Each end keeps the place of its stream, so that no message has to search.
 //!
-//! Invariant: a stream's number is never used again; its place is, and whoever still names the old stream finds none.
+//! Invariant: a stream's number is never used again; its place is, and a lookup by the old id finds no stream.
 
 use super::wire::Wire;
 

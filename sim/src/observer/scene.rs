@@ -15,8 +15,8 @@ use crate::scene::{STATE_NUMBERS, Scene, command};
 const ROLE: usize = 2;
 const COMMIT: usize = 7;
 
-/// Whether the fault lasts, so that it has to be ended. If a process is down after one that does not, that is shown by
-/// itself.
+/// Whether the fault lasts, so that it has to be ended. The time that a process is down after a fault that does not last is
+/// shown separately.
 pub(crate) fn lasts(kind: FaultKind) -> bool {
     !kind.is_operation()
         && !matches!(

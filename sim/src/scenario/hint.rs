@@ -1,11 +1,11 @@
-//! What was probably meant, for messages about a name that nobody knows and a number that is a text.
+//! Suggests what was probably meant, for errors about an unknown name or a number that is written as a text.
 
 /// Suggest a known name only if it is at least this similar (Jaro-Winkler, 0 to 1) …
 const SIMILARITY_MIN: f64 = 0.75;
 /// … and if it takes no more edits than this, or than a third of its letters: Jaro-Winkler takes any two names that
 /// begin alike for similar.
 const EDITS: usize = 2;
-/// The similarity of a part to its whole: next to that of the same word in other letter case.
+/// The similarity of a part to the whole name, as `kill` to `node.kill`: just below that of equal words.
 const OF_A_PART: f64 = 0.99;
 
 /// `, did you mean …?`, if one of `known` is close to `word`.
@@ -54,7 +54,7 @@ const SIZES: &[(&str, f64)] = &[
     ("mib", 1_048_576.0),
     ("gib", 1_073_741_824.0),
 ];
-/// Of what has no unit.
+/// Units of numbers that are neither times nor sizes.
 const SHARES: &[(&str, f64)] = &[("%", 0.01)];
 
 /// What `key`, with its sections, takes instead of `text`: `300` for `0.3 s`, `[3, 5]` for `3..5`. The key's name says its
@@ -82,7 +82,7 @@ fn number(key: &str, text: &str, is_whole: bool) -> Option<f64> {
     let unit = unit.trim();
     let factor = if unit.is_empty() { 1.0 } else { units.iter().find(|(name, _)| *name == unit)?.1 };
     let number: f64 = number.replace('_', "").parse().ok()?;
-    // Without what the factor's binary form adds: 0.29 for 29%.
+    // Rounds off the error of binary fractions, so that 29% is 0.29.
     let number = (number * factor * 1e6).round() / 1e6;
     (!is_whole || number.fract() == 0.0).then_some(number)
 }

@@ -119,9 +119,10 @@ impl<'t> Section<'t> {
         Err(self.source.error(key.span(), &self.path_of(name), format!("unknown key `{name}`{hint}")))
     }
 
-    /// Where a key stands that was written into another table, or above all of them.
+    /// A hint that names the tables which have the key `name`, for a key that was written into another table or above all of
+    /// them.
     fn home(&self, name: &str) -> Option<String> {
-        // Keys of faults and steps are others, whatever they are called.
+        // Keys of faults and steps are unrelated to settings of the same name.
         if self.path.contains(['[', '.']) {
             return None;
         }
@@ -181,7 +182,7 @@ impl<'t> Section<'t> {
         self.tables(key)?.into_iter().map(|section| section.refuse_unknown(keys)).collect()
     }
 
-    /// The tables `[[key]]`, in order, whose keys nobody has looked at.
+    /// The tables `[[key]]`, in order. Their keys are not checked.
     pub(super) fn tables(&self, key: &str) -> Result<Vec<Self>, ScenarioError> {
         let Some(value) = self.value(key) else { return Ok(Vec::new()) };
         let Some(array) = value.get_ref().as_array() else {

@@ -226,7 +226,8 @@ fn timed_fault() -> Value {
     depending(fault, "action", kinds, faults::PARAMETER_KEYS)
 }
 
-/// `table`, whose key `by` decides which of `keys` it may have: each of its words comes with those that go with it.
+/// Adds rules to `table` so that the value of its key `by` decides which of `keys` it may have. `words` has each value with
+/// the keys that it allows.
 fn depending<'w>(
     mut table: Value,
     by: &str,

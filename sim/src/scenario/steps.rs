@@ -43,7 +43,7 @@ fn read_list(section: &Section<'_>, scope: &mut Scope) -> Result<Vec<Step>, Scen
 
 fn read_step(section: Section<'_>, scope: &mut Scope) -> Result<Step, ScenarioError> {
     let words: Vec<_> = WORDS.iter().map(|word| (word.word, word)).collect();
-    // Who does not know of `do` has made up another key for it, so this comes first.
+    // A step without `do` probably has a made-up key in its place, so this error comes before that about unknown keys.
     let Some(word) = section.word("do", &words)? else {
         let message = "missing: what is to be done? As in { do = \"crash\", nodes = \"n1\" }";
         return Err(section.error("do", message));

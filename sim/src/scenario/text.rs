@@ -17,7 +17,7 @@ pub fn read(path: &Path) -> Result<String, String> {
         Some(place) => format!("{file}: {error}; did you mean {}?", place.display()),
         None => format!("{file}: {error}; `cargo sim list` shows the scenarios that there are"),
     })?;
-    // Without a word it would be a scenario with all defaults; but mostly it was not saved.
+    // An empty file would be a scenario with all defaults, but more likely it was not saved.
     if bytes.trim_ascii().is_empty() {
         return Err(format!("{file}: the file is empty; `cargo sim new NAME` writes one to begin with"));
     }
@@ -28,15 +28,15 @@ pub fn read(path: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// The scenario's file if only its name was said.
+/// `path` with `.toml` appended, for a scenario that was named without its ending.
 pub(crate) fn with_ending(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".toml");
     PathBuf::from(name)
 }
 
-/// Where a file is that is not at `path`: above this folder, as for a command that was printed there, or under the name
-/// with the ending that was left out.
+/// Looks for a file that is not at `path`: with `.toml` appended, or from a folder above the current one, where the command
+/// may have been printed.
 pub(crate) fn elsewhere(path: &Path) -> Option<PathBuf> {
     let whole = with_ending(path);
     if whole.is_file() {

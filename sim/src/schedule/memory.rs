@@ -10,7 +10,7 @@ use eraft::history::{Operation as Asked, OperationResult};
 
 use super::OperationKind;
 
-/// Makes questions to the store of a client's operations.
+/// Turns a client's planned operations into requests to the store.
 #[derive(Debug, Default)]
 pub struct Memory {
     /// The number of writes so far.

@@ -149,7 +149,8 @@ impl Cluster {
     }
 
     /// The answer of the group at `source` to another one, and whether it had to write anything for that. A pull is answered
-    /// from the older state `behind`, if there is one. If that serves the shard, the pull goes on to the leader.
+    /// from the older state `behind`, if there is one. If the shard is still served in that state, the leader freezes it and
+    /// answers.
     pub fn answer(
         &mut self,
         source: usize,

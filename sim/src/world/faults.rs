@@ -348,7 +348,7 @@ impl World {
             FaultKind::DiskFull => disk.full,
             FaultKind::DiskIoError => disk.write_errors,
             FaultKind::DiskBitrot => disk.rotten,
-            // What is over at once is counted when it happens, and these as soon as the node is started wrongly.
+            // Faults that do not last are counted when they happen; these two as soon as the node is started wrongly.
             FaultKind::OpsNoMount | FaultKind::OpsOtherGroup => 0,
             kind => {
                 assert!(!lasts(kind), "{kind} lasts, and nothing counts its effects");

@@ -112,8 +112,7 @@ pub(crate) fn judge(
     })
 }
 
-/// What the oracles of the clients' history come to. A lost write is certain, so it counts more than a search that came to
-/// no end.
+/// Combines the results of the two oracles of the clients' history. A lost write is certain, so it outweighs an undecided search.
 fn of_clients(
     searched: Option<(Verdict, Violation)>,
     lost: Option<Violation>,

@@ -43,8 +43,8 @@ impl World {
         }
     }
 
-    /// The group whose members are to change: the one that stands alone, or one that is joined. Of a group that has left,
-    /// the controllers would not take other addresses, although others may still have to get its shards.
+    /// The group whose members are to change: the one that stands alone, or one that is joined. The controllers would not
+    /// take new addresses for a group that has left, although other groups may still have to pull its shards.
     fn changing(&self, draw: &mut Draw) -> Option<Place> {
         if self.plan.configuration.cluster.groups == 0 {
             return Some(Place::Alone);

@@ -28,9 +28,9 @@ use crate::scenario::FaultKind;
 const SHORT_LIST_SHARE: f64 = 0.1;
 /// The numbers of a group's nodes are at most this.
 const NUMBER_MAX: u64 = 9;
-/// No node has this number, so its address is nobody's.
+/// No node has this number, so nothing listens at its address.
 const NOBODY: NodeId = NodeId(99);
-/// The oracle that judges a node in another group: nobody without a vote there has a say.
+/// The oracle that judges a node in another group: a node without a vote in that group must have no say there.
 const ORACLE: &str = "raft.quorum";
 
 /// What is wrong with the way in which a node is started.
@@ -60,7 +60,7 @@ impl World {
         matches!(self.mistake_of(id), Some(Mistake::NoMount | Mistake::OtherGroup))
     }
 
-    /// Has operators make the mistake of a fault of this kind with members that run. Returns those with whom they did.
+    /// Restarts the running members among `hit` with the mistake that `kind` stands for. Returns the nodes that were restarted.
     pub(super) fn mislead(&self, kind: FaultKind, hit: &[Party]) -> Vec<NodeId> {
         let mistake = match kind {
             FaultKind::OpsNoMount => Mistake::NoMount,
@@ -169,7 +169,7 @@ impl World {
         self.net.link()
     }
 
-    /// Who observes a starting node.
+    /// The observer for a starting node: the run's watcher, or `Apart` if the node is in another group.
     pub(super) fn observer_of(&self, id: NodeId) -> Arc<dyn Observer> {
         if self.mistake_of(id) == Some(Mistake::OtherGroup) {
             return Arc::new(Apart(self.watcher.clone()));
@@ -203,8 +203,8 @@ fn confuse(identity: &mut Identity, strange: &[SocketAddr], draw: &mut Draw) {
     }
 }
 
-/// The network of a node in another group. That group has clients of its own, so the run's clients get nothing there:
-/// nobody could tell them that it is not the group that they mean.
+/// The network of a node in another group. That group has clients of its own, so the run's clients get nothing there: they
+/// could not tell it from their own group.
 struct WithoutClients(SimNet);
 
 impl Hook for WithoutClients {
@@ -237,8 +237,8 @@ impl Hook for WithoutClients {
     }
 }
 
-/// Observes a node in another group. What happens there is no part of the run, but nobody else belongs to that group, so it
-/// listens to nobody.
+/// Observes a node in another group. What happens there is no part of the run, but the node is that group's only member, so
+/// any message that reaches its core is a violation.
 struct Apart(Arc<Watcher>);
 
 impl Observer for Apart {

@@ -153,7 +153,7 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
                 true => ("sim.no_lost_wakeup", "every task waits for ever".to_owned()),
                 false => ("sim.panic", format!("a node panicked at {}: {}", panic.location, panic.message)),
             };
-            // Whatever the scenario checks: the run is over, and nothing that comes later was judged.
+            // A violation even if the scenario does not check this oracle: the run is over, and nothing later was judged.
             world.watcher.violate(Violation::new(oracle, what));
             None
         }

@@ -38,7 +38,7 @@ use crate::schedule::FaultEvent;
 const CONFIG_POLL_MS: u64 = 1_000;
 const CALL_TIMEOUT_MS: u64 = 1_000;
 const BACKOFF_MS: (u64, u64) = (20, 500);
-/// How often the worker looks for tasks: the first time if there may be some, otherwise the second.
+/// How often the worker looks for tasks: the first value if entries were applied, the second in any case.
 const LOOK_MS: (u64, u64) = (20, 300);
 /// The time after which a node that ended by itself is started again, as by a service manager.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    /// The replica of a node that runs and has opened its disk, in a run with a script.
+    /// The replica of a node that runs and has opened its disk, in a group that stands alone; see `expect_replica`.
     pub(crate) fn replica(&self, id: NodeId) -> Option<Handle<KvMachine>> {
         match self.reached(id)? {
             Reached::Kv(handle) => Some(handle),
@@ -269,7 +269,7 @@ impl World {
         })
     }
 
-    /// The status of a node's replica, if it runs; only in a run with a script.
+    /// The status of a node's replica, if it runs; see `expect_replica`.
     pub(crate) async fn status(&self, id: NodeId) -> Option<Status> {
         match self.reached(id)? {
             Reached::Kv(handle) => handle.status().await,
@@ -278,7 +278,8 @@ impl World {
         }
     }
 
-    /// Prepares the place where a starting node leaves its replica's handle.
+    /// Prepares the place where a starting node leaves its replica's handle. Only in a run with a script, transfers or
+    /// changes of members; otherwise returns `None`.
     fn expect_replica<M: StateMachine>(
         &self,
         id: NodeId,

@@ -72,8 +72,8 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     world.bootstrap().await;
     world.start_clients();
     let operators = world.start_operators();
-    // One task for all: madsim draws at each step of a task, so one for each would shift every draw of a run if any
-    // fault were left out, and not only those after it. One that never comes keeps that task alike when it has few
+    // All faults share one task: madsim draws at each step of a task, so with a task per fault, leaving one out would shift
+    // every draw of the run, not only those after it. The future that never resolves makes the task behave alike with few
     // faults or none: a set of futures wakes itself once more when it has polled all that it has.
     let all = world.plan.faults.iter().cloned().map(|fault| world.clone().fault(fault));
     let all: FuturesUnordered<_> = all.map(Either::Left).chain([Either::Right(pending())]).collect();
@@ -222,7 +222,7 @@ async fn no_leak(world: &World, healthy: &[NodeId]) {
     if world.plan.configuration.cluster.groups == 0 {
         return;
     }
-    // Who has left a group keeps what it had.
+    // A node that has left its group keeps its data, so it is not checked.
     let is_member =
         |node: &NodeId| world.watcher.voters(Place::of(*node)).is_none_or(|voters| voters.contains(node));
     let members: Vec<NodeId> = healthy.iter().copied().filter(is_member).collect();

@@ -20,7 +20,7 @@ impl World {
         true
     }
 
-    /// Has the replicas of a group that stands alone compared. Returns the entry at which they are.
+    /// Asks `leader`, of a group that stands alone, to compare the replicas' states. Returns the index of the mark.
     pub(crate) async fn compare(&self, leader: NodeId) -> Option<Index> {
         match self.replica(leader)?.compare(Moment(std::time::Duration::MAX)).await {
             Decision::Done((), index) => Some(index),

@@ -150,7 +150,7 @@ pub async fn run(work: Arc<Work>, pipeline: u64) {
     if let Some(Leak(leak)) = &work.leak {
         madsim::time::sleep(Duration::from_millis(leak())).await;
     }
-    // An early read opens the connections, so that those which are judged after the faults have lived through them.
+    // An early read opens the connections of `patient`, which is judged after the faults, so that they live through the faults.
     let early = work.clone();
     tokio::spawn(async move {
         let read = Operation { kind: OperationKind::Get, key: 0, think_ms: 0 };

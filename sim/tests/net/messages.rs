@@ -165,7 +165,7 @@ fn a_slow_link_passes_so_many_bytes() {
     });
 }
 
-/// What had been sent arrived as late as if the link had stayed slow: half a minute after the fault was over.
+/// Otherwise waiting messages would arrive as if the link had stayed slow, which can be half a minute after the fault.
 #[test]
 fn what_waits_for_a_slow_link_departs_when_it_is_fast_again() {
     run(15, with_link(|link| link.bytes_per_second = Some(100)), |net| async move {

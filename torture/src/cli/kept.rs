@@ -21,7 +21,7 @@ pub(super) struct Made {
 }
 
 impl Made {
-    /// By `program`, of a scenario.
+    /// Identifies a result of `program` on the scenario `source`.
     pub(super) fn by(program: &Path, source: &Source, seed: u64, minutes: u64) -> Result<Self, Failure> {
         let about = fs::metadata(program).and_then(|about| Ok((about.len(), about.modified()?)));
         let (program_bytes, modified) =

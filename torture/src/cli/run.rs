@@ -338,7 +338,7 @@ fn again(arguments: &Arguments, seed: u64) -> String {
     command
 }
 
-/// Steps wait for what nodes do after their timeouts, and these are so many times as long.
+/// Multiplies the time of `wait` steps by `patience`: they wait for timeouts of nodes, which are that many times as long.
 fn wait_longer(steps: &mut [Step], patience: u64) {
     for step in steps {
         match step {

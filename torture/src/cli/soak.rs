@@ -43,12 +43,12 @@ const USUAL: [&str; 12] = [
     "scenarios/scripted/quota_is_reached_and_left.toml",
 ];
 
-/// A cluster goes on for so many minutes. One whose rounds use it up has a single round.
+/// The minutes that one cluster runs. A cluster that a round uses up (see `uses_up`) has a single round.
 const CLUSTER_MINUTES: u64 = 1;
 /// A cluster that takes so much longer is given up. At the usual patience whatever a round waits for ends sooner, with a
 /// verdict.
 const OVERTIME_MAX: Duration = Duration::from_secs(15 * 60);
-/// Then it has this much time to end in order.
+/// The time that a cluster which is given up gets to shut down.
 const END_MAX: Duration = Duration::from_secs(20);
 /// The time between two status lines on a terminal, and elsewhere.
 const SAY_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
@@ -236,7 +236,7 @@ impl Soak {
         let words = |error: std::io::Error| format!("{}: {error}", log.display());
         fs::create_dir_all(&self.arguments.keep).map_err(words)?;
         let errors = File::options().create(true).append(true).open(log).map_err(words)?;
-        // It ends its nodes and removes their data if this process ends before it.
+        // With SIGTERM the child ends its nodes and removes their data if this process ends first.
         let mut command = signalled(&self.tool, Signal::TERM);
         command.args(["run", &source.file, "--output", "json", "--seed", &seed.to_string()]);
         command.args(["--patience", &self.arguments.patience.to_string()]);

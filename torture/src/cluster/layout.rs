@@ -10,9 +10,9 @@ use eraft::types::NodeId;
 use eraft_sim::places::{self, Place};
 use eraft_sim::scenario::Cluster;
 
-/// The first port that is given out. The range is below the ports that systems give to outgoing connections, so that a
-/// node finds its own port free again after a restart. It is above that of `tests/common`, where a port that nobody listens on
-/// may stand for a node that is down.
+/// The first port that is given out. The range is below the ports that systems give to outgoing connections, so that a node
+/// finds its own port free again after a restart. It is above that of `tests/common`, where a port without a listener may
+/// stand for a node that is down.
 const PORT_FIRST: u16 = 21_000;
 /// The blocks of ports, and the ports of each.
 const BLOCKS: u16 = 125;
@@ -125,8 +125,8 @@ impl Layout {
     }
 }
 
-/// Ports that this process has for itself, so that others which run at the same time take none of its nodes' while these are
-/// down. A block belongs to the process that holds the UDP port of its first one, up to its end.
+/// Ports that this process has for itself, so that other runs cannot take the port of a node that is down. A process claims a
+/// block by holding the UDP port with the block's first number until it ends.
 struct Block {
     first: u16,
     /// How many were given out.
@@ -148,7 +148,7 @@ impl Block {
     }
 }
 
-/// A port that nobody listens on. Each is given out once.
+/// Binds a free port. Each port is given out once.
 fn free_port() -> io::Result<(TcpListener, SocketAddr)> {
     static TAKEN: Mutex<Vec<Block>> = Mutex::new(Vec::new());
     let mut blocks = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);

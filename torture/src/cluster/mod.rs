@@ -54,7 +54,7 @@ struct Slot {
     owner: Option<String>,
     /// It stays as it is.
     is_retired: bool,
-    /// Somebody waits for the end of the process.
+    /// `Cluster::stop` has signalled the process and waits for its end.
     is_stopping: bool,
     /// A machine whose node has not begun yet.
     is_idle: bool,
@@ -162,8 +162,8 @@ impl Cluster {
         given.unwrap_or(directory)
     }
 
-    /// The directory that a node is given as `--db`. One that joins a group looks there for the data of a node that has joined,
-    /// so each of these has one of its own.
+    /// The directory that a node is given as `--db`. A joining node looks there for the data of an earlier join, so each
+    /// spare machine has a directory of its own.
     fn db_of(&self, id: NodeId) -> PathBuf {
         match self.layout.is_spare(id) {
             true => self.db().join("spares").join(self.layout.nodes()[&id].name()),
@@ -310,8 +310,8 @@ impl Cluster {
         self.slots().get_mut(&id).is_some_and(|slot| slot.kill(owner))
     }
 
-    /// Kills nodes like [`Cluster::kill`], and then lets `change` have the directory and the orders of each. Nobody can start
-    /// a node before that is done. Returns how many were killed.
+    /// Kills nodes like [`Cluster::kill`], and then lets `change` have the directory and the orders of each. No node can be
+    /// started before that is done. Returns how many were killed.
     pub fn kill_and(
         &self,
         ids: impl Iterator<Item = NodeId>,
@@ -331,7 +331,7 @@ impl Cluster {
         Ok(killed.len())
     }
 
-    /// Stops a node in order. Returns false if it does not run, or is being stopped: a second signal would end it at once.
+    /// Stops a node gracefully. Returns false if it does not run, or is being stopped: a second signal would end it at once.
     pub async fn stop(&self, id: NodeId) -> bool {
         {
             let mut slots = self.slots();
@@ -374,8 +374,8 @@ impl Cluster {
         }
     }
 
-    /// Brings back what was to stay dead. A node whose data is damaged comes back with an empty disk: it may not have read that
-    /// part yet, and would end much later, when nobody expects it.
+    /// Restarts the nodes that were to stay dead. A node whose data is damaged comes back with an empty disk: it may not have
+    /// read that part yet, and would end much later, when no fault explains it.
     pub fn revive(&self) -> io::Result<()> {
         let ids: Vec<NodeId> = self.layout.nodes().keys().copied().collect();
         for id in ids {

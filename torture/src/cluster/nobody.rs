@@ -1,5 +1,5 @@
-//! Addresses at which nobody is, for groups that exist in operators' commands only. The ports are taken, and nothing
-//! listens there, so no other program is ever dialled.
+//! Addresses without a node, for groups that exist in operators' commands only. The ports are taken, and nothing listens
+//! there, so no other program is ever dialled.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

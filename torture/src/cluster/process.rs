@@ -1,6 +1,6 @@
 //! One node's process.
 //!
-//! Invariant: only a child that was not waited for is signalled, so its id cannot belong to anybody else.
+//! Invariant: only a child that was not waited for is signalled, so its id cannot belong to another process.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -82,7 +82,7 @@ impl Process {
         }
     }
 
-    /// Asks it to stop in order; [`Process::ended`] tells when it has.
+    /// Asks the process to stop gracefully; [`Process::ended`] tells when it has.
     pub fn terminate(&mut self) -> bool {
         self.resume();
         self.signal(Signal::TERM)

@@ -40,7 +40,7 @@ pub async fn at(address: SocketAddr) -> Option<Status> {
         {
             return Some(status);
         }
-        // There was none, or the process at its other end is gone.
+        // There is no connection yet, or the process at its other end is gone.
         let admin = AdminClient::connect(format!("http://{address}")).await.ok()?;
         let ask: Ask = Box::new(move || {
             let mut admin = admin.clone();
@@ -63,8 +63,8 @@ pub async fn of_all(layout: &Layout, nodes: &[NodeId]) -> BTreeMap<NodeId, Statu
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// The status of each of `nodes`, which are looked up for each attempt. None of them may say nothing for as long as
-/// `patience`: what is claimed of silent nodes would hold of nothing.
+/// The status of each of `nodes`, which are looked up for each attempt. Fails if a node is still silent after `patience`: a
+/// claim about the nodes would otherwise hold without being checked.
 pub async fn of_each(
     layout: &Layout,
     nodes: impl Fn() -> Vec<NodeId>,

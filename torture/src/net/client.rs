@@ -44,7 +44,7 @@ impl Secure for Named {
     }
 
     fn see(&self, stream: &TcpStream) {
-        // One without an address is closed already.
+        // Naming fails only for a connection without an address, which is closed already.
         let _ = self.name(stream);
     }
 }

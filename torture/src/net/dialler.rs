@@ -1,4 +1,4 @@
-//! Who dials: finds the process at the other end of a connection on this machine.
+//! Finds the process that has dialled a connection on this machine.
 //!
 //! The kernel tells the inode of a TCP socket, and lists the inodes that a process has open below `/proc/PID/fd`. Only the
 //! tool's own children are looked at.
@@ -45,7 +45,7 @@ fn asked_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     let mut answer = [0; ANSWER_BYTES_MAX];
     let (length, _) = rustix::net::recv(&kernel, &mut answer[..], RecvFlags::DONTWAIT).ok()?;
     match NetlinkMessage::deserialize(&answer[..length]).ok()?.payload {
-        // Without such a connection it names a socket that listens at `local`.
+        // If there is no such connection, the kernel answers with a socket that listens at `local`.
         NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => {
             (found.header.socket_id.destination_port == remote.port()).then_some(found.header.inode.into())
         }

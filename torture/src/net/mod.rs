@@ -1,6 +1,6 @@
-//! The network between nodes and clients: a proxy at the address of each node, which knows who dials.
+//! The network between nodes and clients: a proxy at the address of each node, which knows the party that dials.
 //!
-//! A cut holds what comes, as a network does whose packets are repeated until they arrive; nobody is told of it. When it
+//! A cut holds data back, like a network whose packets are repeated until they arrive; neither end is told. When the cut
 //! ends, connections that both ends still have go on.
 
 mod client;
@@ -23,7 +23,7 @@ use tokio::task::AbortHandle;
 
 pub use links::{Effect, Fault, How, Links, Way};
 
-/// The party that stands for commands and whoever else dials; no fault names it.
+/// The party that stands for commands and any other program that dials; no fault names it.
 pub const STRANGER: Party = Party::Client(0);
 
 /// What becomes of an open connection.
@@ -123,7 +123,7 @@ impl Net {
     }
 }
 
-/// The place of a connection among the open ones; it is given up with this.
+/// A connection's entry in the table of open ones; dropping this removes it.
 struct Entry {
     shared: Arc<Shared>,
     number: u64,

@@ -35,7 +35,7 @@ pub async fn serve(net: Net, node: Party, listener: TcpListener, target: SocketA
     }
 }
 
-/// Who has dialled from this address.
+/// The party that has dialled `at` from the address `from`.
 async fn party_at(net: &Net, from: SocketAddr, at: SocketAddr) -> Party {
     let client = || net.shared.clients.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
     if let Some(client) = client() {
@@ -105,7 +105,7 @@ async fn sealed(fate: &mut watch::Receiver<Fate>) -> Fate {
 
 /// Lets the other end be told that the connection is broken, once this one is closed.
 fn reset(stream: &TcpStream) {
-    // A failure means that there is nobody left to tell.
+    // A failure means that the connection is gone already.
     let _ = set_socket_linger(stream, Some(Duration::ZERO));
 }
 

@@ -43,7 +43,7 @@ struct Seat {
     db: PathBuf,
 }
 
-/// A node of somebody else.
+/// A node that the user has started, not this tool.
 #[derive(Debug)]
 pub struct Foreign {
     /// Its name: `n1`, `s1`, `g100n1`.

@@ -19,7 +19,7 @@ use crate::net::Effect;
 
 pub use foreign::{Foreign, Wanted, find};
 
-/// A new leader has to be there after this time; otherwise nobody leads.
+/// The time to wait for a new leader before the group is reported to have none.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// A cluster that was just started has to have one after this time.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ pub enum Line {
     Pause(NodeId),
     /// A node goes on.
     Resume(NodeId),
-    /// Who leads.
+    /// The status of each node is shown.
     Status,
     /// Time passes.
     Wait(Duration),
@@ -99,7 +99,7 @@ impl Line {
 pub enum Shell {
     /// One of our own: everything is possible.
     Own(Box<Arena>),
-    /// Somebody else's, whose links go through no proxies.
+    /// One that the user has started; its links go through no proxies.
     Foreign(Vec<Foreign>),
 }
 
@@ -154,7 +154,7 @@ impl Shell {
         }
     }
 
-    /// Who leads a group, and in which term. Nobody does without a majority that answers, whatever a node believes.
+    /// The leader of a group, and its term. `None` unless a majority of the group answers, whatever a node believes.
     async fn leader(&self, place: Place) -> Option<(NodeId, u64)> {
         let mut said = self.said().await;
         said.retain(|id, _| Place::of(*id) == place);
@@ -164,7 +164,7 @@ impl Shell {
         leader.map(|leader| (leader, said[&leader].term))
     }
 
-    /// Waits until somebody leads in every group. Returns false if that takes too long.
+    /// Waits until every group has a leader. Returns false if that takes too long.
     pub async fn is_ready(&self) -> bool {
         let begun = Instant::now();
         for name in self.names() {
@@ -181,7 +181,7 @@ impl Shell {
         true
     }
 
-    /// Who leads after a line that has touched `id`, in a sentence.
+    /// Says in a sentence which node leads after a line that has touched `id`.
     async fn leadership(
         &self,
         place: Place,

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use eraft_sim::scenario::Stores;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The clocks: two of them, of which the first number names the one that counts.
+/// The offset of the clocks: a number that says which of the two counts, then both clocks.
 const CLOCKS_AT: u64 = 8;
 const CLOCK_BYTES: usize = 32;
 const FILES_AT: u64 = 176;

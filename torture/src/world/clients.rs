@@ -21,7 +21,7 @@ use crate::net::STRANGER;
 
 /// One attempt at one node takes at most this, and at most a third of the operation's deadline.
 const ATTEMPT_MS_MAX: u64 = 1_000;
-/// After the faults an attempt may take this part of the deadline.
+/// After the faults an attempt may take the deadline divided by this, and at least `ATTEMPT_MS_MAX`.
 const PATIENT_ATTEMPTS: u64 = 30;
 /// One in so many clients speaks gRPC, as those do that have TLS. The others have direct streams.
 const ON_GRPC_EVERY: u64 = 4;

@@ -45,7 +45,7 @@ impl World {
         for id in nodes(hit) {
             if self.cluster.is_up(id) && self.cluster.may_lose_data(id) {
                 let emptied = self.cluster.kill_and([id].into_iter(), owner, |directory, _| {
-                    // A node that has only just begun has none.
+                    // A node that has only just begun has no directory yet.
                     there(fs::remove_dir_all(directory)).map(drop)
                 });
                 replaced += emptied.map_err(words)?;
@@ -192,7 +192,7 @@ fn largest(stores: &Path, store: RotStore) -> io::Result<Option<PathBuf>> {
     Ok(largest.filter(|(bytes, _)| *bytes >= ROTTING_BYTES_MIN).map(|(_, path)| path))
 }
 
-/// Turns a bit in the first half of a file, so that it is not one of what was written last.
+/// Flips a bit in the first half of a file, so that it does not hit what was written last.
 fn turn_a_bit(path: &Path, draw: &mut Draw) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let at = draw.below(file.metadata()?.len() / 2);

@@ -118,7 +118,7 @@ impl World {
             Action::ClockJump { jump_ms } => Some(self.jump(hit, jump_ms)?),
             Action::OpsTransfer => return self.transfer_leadership(hit).await,
             Action::OpsMembers => return self.change_members(draw).await,
-            // `set_disks` makes them, by `Condition`.
+            // `set_disks` applies these faults, through `Condition`.
             Action::DiskSlow { .. }
             | Action::DiskStall
             | Action::DiskFull { .. }
@@ -183,7 +183,7 @@ impl World {
         lock(&self.clients).values().for_each(|client| _ = client.progress.paused.send_replace(false));
     }
 
-    /// Stops nodes in order and starts them, and those that are down as well.
+    /// Stops nodes gracefully and starts them again; those that are down already are started too.
     async fn restart(&self, ids: Vec<NodeId>) -> Result<usize, String> {
         let cluster = self.cluster.clone();
         // In a task of its own, because a node that was asked to stop has to be started although the faults end.

@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use super::lock;
 
-/// Writes to a key that have no answer: those under way, and those of unknown outcome. With so many the checker has decided
-/// rounds of thousands of operations within a million steps, and hardly begun with them where there was no bound.
+/// The limit of a key's writes without an answer: those under way, and those of unknown outcome. With this limit the checker
+/// decides rounds of thousands of operations within a million steps; without one it hardly gets started in as many.
 const UNANSWERED_MAX: usize = 8;
 /// Operations on a key.
 const OPERATIONS_MAX: usize = 5_000;

@@ -38,8 +38,8 @@ impl World {
         let voters: Vec<_> = status.members.iter().filter(|member| member.role == "voter").collect();
         let leaving = draw.pick(&voters).filter(|_| voters.len() > 2);
         let leaving = leaving.map(|member| (member.id.to_string(), layout.at(&member.address)));
-        // A new node takes whichever place is free, so there may be one place at a time, and one node that looks for it: the
-        // one that is left over if the group has refused it or could not be asked.
+        // A new node takes whichever place in the group is free, so only one place may be open at a time, and only one node
+        // may look for it. A node is left over if the group refused it or could not be asked; that one is taken first.
         let is_awaited = status.members.iter().any(|member| member.role == "awaited");
         let is_outside = |id: &NodeId| {
             let is_member = addresses.contains(&layout.nodes()[id].address.to_string());

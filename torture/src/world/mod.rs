@@ -180,7 +180,7 @@ impl World {
 
     /// Ends what is left of a run that was given up in the middle.
     pub fn give_up(&self) {
-        // Nobody else holds the tasks then.
+        // No other task holds this lock once the run is given up.
         if let Ok(mut tasks) = self.tasks.try_lock() {
             tasks.abort_all();
         }

@@ -78,7 +78,7 @@ struct Group {
 }
 
 impl Config {
-    /// What a change of it is chosen from. The first config has no groups.
+    /// The placement that an operator's change is chosen from. The first config has no groups, so no rollback goes to it.
     fn placed(&self) -> Placed {
         Placed {
             shards: self.shards.iter().map(|at| (at.group.map(GroupId), at.pinned)).collect(),

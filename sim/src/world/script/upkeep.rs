@@ -15,9 +15,9 @@ use crate::scenario::Step;
 
 /// The script's client that fills the group.
 const FILLER: &str = "filler";
-/// The size of the values by which it does. One is a small part of any quota worth a scenario.
+/// The size of the values that it writes: small compared with any quota that a scenario would set.
 const FILLER_BYTES: usize = 200;
-/// What a group says that refuses what needs room.
+/// Words in the refusal of a write for which the group has no room.
 const FULL: &str = "takes only deletes";
 /// The time for one write, which no fault disturbs for long.
 const WRITE_MS: u64 = 10_000;
@@ -91,7 +91,7 @@ impl Script {
                 Ok(None)
             }
             Outcome::Refused(refused) if refused.detail.contains(FULL) => Ok(Some(refused.detail)),
-            // Its first attempt was at a leader that has crashed.
+            // The outcome is unknown because the first attempt went to a leader that has crashed.
             Outcome::Unknown(detail) if detail.contains(FULL) => Ok(Some(detail)),
             other => Err(format!("the put of {key} ended otherwise: {other:?}")),
         }
@@ -132,7 +132,7 @@ impl Script {
             let (judged, given_up) = self.given_up(index).await;
             let is_over = judged && given_up == different;
             if is_over || begun.elapsed() >= Duration::from_millis(within_ms) {
-                sleep(CALM).await; // nobody else follows
+                sleep(CALM).await; // to see that no further node gives up its state
                 let (_, given_up) = self.given_up(index).await;
                 return match given_up == different {
                     true => Ok(()),
@@ -147,7 +147,8 @@ impl Script {
         }
     }
 
-    /// Whether all running nodes have summed up their states at `index`, and those that have given them up for it.
+    /// Returns whether all running nodes have summed up their states at `index`, and the nodes that gave up a state that
+    /// differed.
     async fn given_up(&self, index: Index) -> (bool, BTreeSet<NodeId>) {
         let (mut are_summed_up, mut given_up) = (true, BTreeSet::new());
         for node in self.running() {

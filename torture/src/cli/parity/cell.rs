@@ -65,7 +65,8 @@ impl Cell<'_> {
         format!("{what}, {}", self.world.word())
     }
 
-    /// The result, if it is kept in the folder of `table`, or else of a run, which is kept then. Also says which of the two.
+    /// Returns the result that is kept in the folder of `table`, or else runs the cell and keeps its result. The flag is true
+    /// for a result that was kept before.
     pub(super) async fn seen(&self, table: &Arguments) -> Result<(Seen, bool), Failure> {
         let minutes = if self.mutant.is_some() { table.minutes } else { 0 };
         let made = Made::by(&self.program(table)?, self.source, table.seed, minutes)?;

@@ -10,9 +10,9 @@ use super::{Held, LOOK_EVERY, Script};
 
 /// The script's client that fills the group.
 const FILLER: &str = "filler";
-/// The size of the values by which it does. One is a small part of any quota worth a scenario.
+/// The size of the values that it writes: small compared with any quota that a scenario would set.
 const FILLER_BYTES: usize = 200;
-/// What a group says that refuses what needs room.
+/// Words in the refusal of a write for which the group has no room.
 const FULL: &str = "takes only deletes";
 
 impl Script {
@@ -51,7 +51,7 @@ impl Script {
                 Ok(None)
             }
             Outcome::Refused(refused) if refused.detail.contains(FULL) => Ok(Some(refused.detail)),
-            // Its first attempt was at a leader that has crashed.
+            // The outcome is unknown because the first attempt went to a leader that has crashed.
             Outcome::Unknown(detail) if detail.contains(FULL) => Ok(Some(detail)),
             other => Err(format!("the put of {key} ended otherwise: {other:?}")),
         }
