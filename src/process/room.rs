@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// makes some dozens at a time.
 const FILES_RESERVE_MAX: u64 = 256;
 
-/// A disk that was short of room has enough again once there is one more of this many parts of the reserve.
+/// A disk that was short of room has enough again once its free space exceeds the reserve by the reserve divided by this.
 const RESERVE_PARTS: u64 = 4;
 
 /// The free space that a node leaves on its disk: what its log, its store and deletes need to go on.

@@ -60,8 +60,9 @@ impl Signals {
         }
     }
 
-    /// Waits for `step`, without which a node cannot begin. A signal ends the process meanwhile, because there is nothing
-    /// to stop in order. The first process of a container would otherwise not be ended by it.
+    /// Waits for `step`, without which a node cannot begin. A signal meanwhile ends the process at once, because there is
+    /// nothing to stop in order. That is done by hand, because the first process of a container ignores signals that it does
+    /// not handle.
     pub async fn end_before<T>(&mut self, step: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;

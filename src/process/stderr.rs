@@ -13,7 +13,7 @@ const LINE_PATIENCE: Duration = Duration::from_millis(10);
 /// The time that the last message of a process waits to be written.
 const LAST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A pipe that takes anything takes this much at once. The rest of a longer line would wait for the reader.
+/// A pipe that is ready for writing takes this many bytes at once. The rest of a longer line would wait for the reader.
 const PART_BYTES_MAX: usize = 4096;
 
 /// Whether the last line of the log was lost.

@@ -18,28 +18,28 @@ use crate::types::NodeId;
 /// The target of the log lines about it.
 const TARGET: &str = "eraft::node";
 
-/// A leader that has made another one lead before it stops answers for this much longer. So clients that come back to it
-/// learn who leads, instead of waiting for a node that ends.
+/// A node that has transferred its leadership in order to stop keeps answering for this long. So clients that come back to it
+/// learn the new leader, instead of waiting for a node that ends.
 const FAREWELL: Duration = Duration::from_millis(100);
-/// A drained leader looks for somebody to take over for this long, and answers its operator then.
+/// A drained leader looks for a successor for this long, and then answers its operator.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-/// A node looks this often whether its certificate is valid: after the first value, and up to the second while it leads and
-/// nobody can take over, because each attempt interrupts writes.
+/// The pause between two checks of the node's own certificate. It grows from the first value to the second while the
+/// certificate is invalid and no member can take over the leadership, because each attempt interrupts writes.
 const OPEN_LOOK: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
-/// A leader hands over once its certificate has not been valid for this long. Those that were made together end together, and
-/// it has to hear that first.
+/// A leader transfers its leadership once its certificate has been invalid for this long. Certificates that were made
+/// together expire together, so the leader first has to hear whether those of the other members are still valid.
 const CLOSED_MIN: Duration = Duration::from_secs(10);
 /// A drained node looks this often whether it leads all the same.
 const DRAINED_LOOK: Duration = Duration::from_secs(1);
-/// A drained leader that nobody relieves asks the same members again after the first value. The pause doubles each time,
-/// up to the second: if only drained members are left, each makes another one lead, which interrupts writes.
+/// A drained leader that finds no successor asks the same members again after the first value. The pause doubles each time,
+/// up to the second: if only drained members are left, they pass the leadership round, which interrupts writes.
 const TURN_PAUSE: (Duration, Duration) = (DRAINED_LOOK, Duration::from_secs(600));
 
 /// Takes a node out of service (`true`) or back into it. Returns whether it leads afterwards.
 pub type Drain = Box<dyn Fn(bool) -> BoxFuture<Result<bool, String>> + Send + Sync>;
 
-/// Prepares a replica for its end: if it leads, lets another member take over, within `within` at most, and then lets its
-/// clients know who leads.
+/// Prepares a replica for its end: if it leads, lets another member take over, within `within` at most, and then waits a
+/// moment so that its clients learn the new leader.
 pub async fn take_leave<M: StateMachine>(handle: &Handle<M>, clock: &Clock, within: Duration) {
     let has_led = handle.leadership().term().is_some();
     transfer(handle, clock, within, &mut BTreeSet::new(), true).await;
@@ -48,8 +48,8 @@ pub async fn take_leave<M: StateMachine>(handle: &Handle<M>, clock: &Clock, with
     }
 }
 
-/// The member that should lead next: the one with the longest log that was not `tried`. With `ends`, because this node is about
-/// to end, it may be one that no client can connect to, if there is no other.
+/// Returns the member that should lead next: of the voters that answer and were not `tried`, the one with the longest log. A
+/// member that clients cannot connect to is chosen only if there is no other and this node `ends`.
 fn successor(status: &Status, tried: &BTreeSet<u64>, ends: bool) -> Option<NodeId> {
     let others = status.members.iter().filter(|member| member.id != status.node_id && member.answers);
     let others = others.filter(|member| member.role == "voter" && !tried.contains(&member.id));
@@ -85,9 +85,9 @@ async fn transfer<M: StateMachine>(
     }
 }
 
-/// Lets others lead for as long as no client can open a connection to this node, because its certificate is not valid. Who is
-/// connected goes on, the other members too, so the group would keep a leader that new clients do not reach. Never ends by
-/// itself.
+/// Transfers the leadership away for as long as no client can open a connection to this node, because its certificate is not
+/// valid. Open connections go on working, also those of the other members, so the group would otherwise keep a leader that
+/// new clients cannot reach. Never ends by itself.
 pub async fn lead_while_open<M: StateMachine>(handle: Handle<M>, is_open: impl Fn() -> bool) {
     let (clock, mut pause) = (Clock::default(), OPEN_LOOK.0);
     let mut closed_since: Option<Moment> = None;
@@ -97,7 +97,7 @@ pub async fn lead_while_open<M: StateMachine>(handle: Handle<M>, is_open: impl F
         handle.set_closed(closed_since.is_some());
         let is_due = closed_since.is_some_and(|since| now.since(since) >= CLOSED_MIN);
         if is_due {
-            // If all are closed, those who are connected to the leader are still served.
+            // If all other members are closed too, this node keeps leading and serves the clients that are connected.
             transfer(&handle, &clock, DRAIN_MAX, &mut BTreeSet::new(), false).await;
         }
         let still_leads = is_due && handle.leadership().term().is_some();
@@ -152,7 +152,7 @@ impl Turn {
         &mut self.tried
     }
 
-    /// Ends the turn, because nobody else could take over.
+    /// Ends the turn, because no other member could take over.
     fn end(&mut self, now: Moment) {
         if self.next.is_none() {
             self.next = Some(now.after(self.pause));
@@ -166,7 +166,7 @@ async fn stay_drained<M: StateMachine>(handle: Handle<M>, watch: Arc<Watch>) {
     let (clock, mut turn) = (Clock::default(), Turn::new());
     while watch.is_drained() {
         if handle.leadership().term().is_some() {
-            // Another drained node does the same. So the next one is somebody else, until all have had their turn.
+            // Another drained node hands the leadership back. So ask a different member each time, until all were asked.
             transfer(&handle, &clock, DRAIN_MAX, turn.tried(clock.now()), false).await;
             if handle.leadership().term().is_some() {
                 turn.end(clock.now());

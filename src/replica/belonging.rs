@@ -32,12 +32,12 @@ use notices::has_come;
 /// What a node knows about its group; see the module.
 pub(super) struct Belonging {
     identity: Identity,
-    /// Whether an operator adds this node to a group, so that it was not told who the members are.
+    /// Whether an operator adds this node to a group, so that it was not given the list of members.
     joins: bool,
     /// This node's data directory; 0 if it was opened without a record of that.
     store: StoreId,
     place: Mutex<Place>,
-    /// The members of the group that this node heard of last while it had none; nobody if it has heard of none.
+    /// The members of the group that this node heard of last while it had none; empty if it has heard of none.
     found: Mutex<Membership>,
     /// The data directories that other nodes named, as long as the group has no record of them.
     heard: Mutex<BTreeMap<NodeId, StoreId>>,
@@ -58,7 +58,7 @@ pub(super) struct Belonging {
     claimed_by: Mutex<Option<NodeId>>,
     /// The members that have come back of a cluster which this node has left, because an operator let it go on alone.
     returned: Mutex<BTreeSet<NodeId>>,
-    /// Notified when a node asks a question that this node has not met yet.
+    /// Notified when a question comes from a node that this node has not met yet.
     stirred: Notify,
     /// Set once the group has said that this node is not a member any more.
     removed: AtomicBool,
@@ -167,8 +167,8 @@ impl Belonging {
         pb::Hello { store, known_store, address, run, ..self.identity.hello(to) }
     }
 
-    /// Where the group has recorded the node that says `hello`, if it speaks from another place. `None` for a process without
-    /// a name, which nobody could tell from another one.
+    /// Returns the recorded address of the node that says `hello`, if that node speaks from another one. `None` for a process
+    /// without a name (`run`), because it cannot be told apart from another process.
     pub fn left(&self, hello: &pb::Hello) -> Option<String> {
         let place = self.place();
         let Place::Group(known) = &*place else { return None };
@@ -285,7 +285,7 @@ impl Belonging {
         // entry that added that member. A node that knows this node's data directory belongs to the same group.
         let is_of_group = hello.known_store != 0 && hello.known_store == self.store.0;
         if known.committed.0.has_lost(from) {
-            // Who gets this word believes it as long as it runs. So a node of another group must not get it.
+            // A node that gets this error counts as removed until it restarts. So a node of another group must not get it.
             let is_told = is_of_group || hello.known_store == 0;
             return Err(format!("{from} {}", if is_told { REMOVED } else { "is no member of this group" }));
         }
@@ -295,8 +295,8 @@ impl Belonging {
         let store = StoreId(hello.store);
         let record = known.members.records.get(&from);
         let is_other = record.is_none_or(|record| record.store != StoreId(0) && record.store != store);
-        // A member may know no directory of this node because it began before these were recorded. Whoever is no member, and
-        // knows none, is of a group that has added a node at this address and waits for it.
+        // A member may know no directory of this node because it began before directories were recorded. A sender that is no
+        // member and knows none is of another group, which has added a node at this address and waits for it.
         let may_be_early = hello.known_store == 0 && known.members.members().contains(&from);
         let mut is_foreign = !may_be_early && store != StoreId(0) && is_other;
         planted!(self.mutants, FoundingOtherGroupHeard => is_foreign = false);
@@ -367,7 +367,7 @@ impl Belonging {
         self.strangers.present(at)
     }
 
-    /// Resolves when a node has asked a question that this node has not met yet.
+    /// Resolves when a question has come from a node that this node has not met yet.
     pub async fn stirred(&self) {
         self.stirred.notified().await;
     }
@@ -390,9 +390,9 @@ impl Belonging {
         *self.place() = Place::Group(Known::of(raft));
     }
 
-    /// Returns the records that the group of `membership` should have, or `None` if it has them. New in them are the
-    /// data directories that are not recorded yet, once all members have named theirs, the empty directory that a member
-    /// comes with `now` and whose old one `is_silent`, and the addresses of members that have moved.
+    /// Returns the records that the group of `membership` should have, or `None` if it has them. Three things may be new in
+    /// them: data directories that are not recorded yet, once all members have named theirs; the empty directory that a
+    /// member comes with `now`, if its old one `is_silent`; and the addresses of members that have moved.
     pub fn to_record(
         &self,
         membership: &Membership,

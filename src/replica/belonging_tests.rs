@@ -74,7 +74,7 @@ fn a_member_of_another_group_with_the_same_name_is_turned_away() {
     assert!(alone.admit(&first(21, 0)).is_err(), "the group of n1 has added an n2, which has not come yet");
 }
 
-/// The leader's list had another machine under the number of the new member, and nobody found that member any more: a
+/// The leader's list had another machine under the number of the new member, so the group lost touch with that member: a
 /// learner speaks only when it is spoken to.
 #[test]
 fn an_added_member_is_recorded_where_it_was_added_whatever_the_leaders_list_says() {

@@ -6,8 +6,8 @@
 //! from somewhere else is heard only if no other process answers for it at the recorded place. If one does, the node ends.
 //! Service managers start such a node again and again, so it is not let in either while the other one restarts.
 //!
-//! A copy of a whole cluster may run beside it, at other addresses. What answers at a recorded place then knows the one who
-//! asks by another address, and is of no concern to it.
+//! A copy of a whole cluster may run beside the original, at other addresses. The process at a recorded place then has
+//! another address on record for the node that asks, and so is ignored.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -89,7 +89,7 @@ impl TurnedAway {
     }
 }
 
-/// Asks the node at `address` how it is. Returns `None` if nobody answers.
+/// Asks the node at `address` for its status. Returns `None` if no answer comes in time.
 async fn ask(
     around: &Surroundings,
     from: NodeId,
@@ -117,15 +117,16 @@ fn is_other(status: &Status, cluster_id: &str, node: NodeId, store: StoreId, run
     is_node && is_store && status.run != run
 }
 
-/// Whether of two processes for one member the one that speaks is the right one, and not the one at the recorded place. Its
-/// group has gone on with it since it moved, and this node's record is an old one, because this node was away.
+/// Whether, of two processes for one member, the `speaker` is the right one and not the one at the `recorded` address. That
+/// is so if the speaker has committed more: the group has gone on with it since it moved, and this node, which was away, has
+/// an old record.
 fn is_ahead(speaker: &Status, run: u64, recorded: &Status) -> bool {
     speaker.run == run && speaker.commit > recorded.commit
 }
 
 impl Context {
-    /// As [`Belonging::admit`]. Turns away who says `hello` from another place than the recorded one as long as another
-    /// process answers there.
+    /// As [`Belonging::admit`], but refuses a sender of `hello` that is not at its recorded address for as long as another
+    /// process answers for it there.
     pub(super) async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
         if let Some(recorded) = self.belonging.left(hello) {
             self.check_is_alone(hello, &recorded).await?;

@@ -18,9 +18,9 @@ pub const FORMAT_VERSION: u32 = 1;
 /// | 1 | shards that are served until they are pulled |
 pub(super) const LOG_VERSION: u32 = 1;
 
-/// Ends the cluster's name in that of a group which an operator has let go on after its majority was lost: `CLUSTER~2`. Its
-/// peers go by the whole name, so that the lost members stay out. All others go by the cluster's, so that controllers and
-/// groups still find each other.
+/// Separates the cluster's name from a number in the name of a group that an operator has let go on after its majority was
+/// lost: `CLUSTER~2`. Peers compare the whole name, so that the lost members stay out. All others compare only the cluster's
+/// name, so that controllers and groups still find each other.
 pub const RECOVERED: char = '~';
 
 /// The name of the cluster that a group with the name `cluster_id` belongs to. Only a number is an ending: `prod~a` and `prod~b`

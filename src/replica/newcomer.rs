@@ -64,8 +64,9 @@ struct Pace {
 }
 
 impl Pace {
-    /// The pause after one of `pause_ms` and an answer that came `now`. An obstacle lasts for seconds at least, and often
-    /// until an operator removes it; without one this node `is_nearly_there`.
+    /// Returns the next pause, given the last one (`pause_ms`) and an answer that came `now`. The pause is short only while
+    /// this node `is_nearly_there`, with no obstacle: an obstacle lasts for seconds at least, and often until an operator
+    /// removes it.
     fn next_ms(&mut self, pause_ms: u64, is_nearly_there: bool, now: Moment) -> u64 {
         self.agreeing_since = self.agreeing_since.or(Some(now)).filter(|_| is_nearly_there);
         match self.agreeing_since {
@@ -94,8 +95,8 @@ impl From<&str> for Unanswered {
     }
 }
 
-/// Whether a node has ended a call because of who makes it, or because it does not know the call. Other errors may come from
-/// the way to it.
+/// Whether the node itself has refused a call, because it rejects the caller or does not know the call. Other errors may come
+/// from the network.
 fn is_refusal(status: &tonic::Status) -> bool {
     use tonic::Code::{FailedPrecondition, PermissionDenied, Unauthenticated, Unimplemented};
     matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated | Unimplemented)
@@ -220,7 +221,7 @@ impl<M: StateMachine> Newcomer<M> {
         self.belonging.founding(in_words).unwrap_or_default()
     }
 
-    /// Asks `node` after a pause, or at once when a node asks that this one has not met yet.
+    /// Asks `node` after a pause. The pause ends early if a question comes from a node that this one has not met yet.
     fn ask_after(&self, node: NodeId, pause_ms: u64) -> BoxFuture<Answer> {
         let Setup { identity, options, surroundings, .. } = &self.setup;
         let question = Question {

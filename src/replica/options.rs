@@ -39,7 +39,7 @@ pub struct Options {
     /// After a snapshot stream has failed, the sender keeps the snapshot, and the receiver its part, for this long.
     pub snapshot_hold_ms: u64,
     /// A leader whose state has this many bytes of keys and values, or more, refuses to put, append and compare-and-set.
-    /// 0: no limit. The application of an own machine is not limited.
+    /// 0: no limit. The commands of an application's own machine are not limited.
     pub quota_bytes: u64,
     /// The states of the replicas are compared this often. 0: only on demand.
     pub compare_every_ms: u64,

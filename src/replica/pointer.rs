@@ -1,9 +1,9 @@
 //! The small file that names the store of the state, and says whether that store can be trusted.
 //!
-//! An empty store takes the place of a damaged one, until a snapshot comes; log and vote stay. The damaged one is kept as long,
-//! because nobody knows yet whether another member is left. Damage in the middle of a store is only found when it is read,
-//! and a read may also fail for a passing reason. So a replica that cannot read its state marks the store as suspect and ends.
-//! The next start verifies the whole store before it decides.
+//! An empty store takes the place of a damaged one, until a snapshot comes; log and vote stay. The damaged one is kept as
+//! long, because the replica does not know yet whether another member is left. Damage in the middle of a store is only found
+//! when it is read, and a read may also fail for a passing reason. So a replica that cannot read its state marks the store as
+//! suspect and ends. The next start verifies the whole store before it decides.
 
 use super::ReplicaError;
 use crate::storage::{StorageError, Volume};

@@ -66,8 +66,8 @@ fn payloads(frames: Streaming<pb::Frame>) -> Payloads {
     frames.map(|frame| frame.map(|frame| frame.payload)).boxed()
 }
 
-/// The frames of a member's messages. gRPC cuts them out of a buffer that they share, and the log keeps what comes here for
-/// long: a copy keeps an entry from holding hundreds of heartbeats.
+/// Copies each frame of a member's messages. gRPC cuts frames out of a shared buffer, and the log keeps entries for long:
+/// without the copy, one entry would keep hundreds of heartbeats in memory.
 fn own_payloads(frames: impl Stream<Item = Result<pb::Frame, Status>> + Send + 'static) -> Payloads {
     frames.map(|frame| frame.map(|frame| Bytes::copy_from_slice(&frame.payload))).boxed()
 }

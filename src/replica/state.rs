@@ -31,7 +31,7 @@ pub const APPLIED_KEY: &[u8] = b"\0applied";
 /// The page size for reading through the whole state.
 const WALK_PAGE: PageLimit = PageLimit { pairs_max: 4096, bytes_max: 4 << 20 };
 
-/// A key of up to 32 bytes lies in the layer itself. Comparing keys that lie elsewhere takes most of the time of a look-up.
+/// A key of up to 32 bytes is stored inline. Comparing keys behind pointers would take most of the time of a look-up.
 pub(super) type LayerKey = SmallVec<[u8; 32]>;
 type Layer = BTreeMap<LayerKey, Option<Vec<u8>>>;
 
@@ -259,8 +259,8 @@ impl State {
         self.durable = summary;
     }
 
-    /// Replaces the state by a snapshot that was installed in `store`. The snapshot covers everything that was applied
-    /// before.
+    /// Replaces the state, overlay included, by the one in `store`: an installed snapshot, or an empty store from which the
+    /// state is rebuilt.
     pub fn replace(&mut self, store: Arc<dyn Store>, members: &Membership) -> Result<(), StorageError> {
         *self = Self::open(store, members, self.mutants)?;
         Ok(())

@@ -43,7 +43,7 @@ impl Strangers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that `who` asks `now` under the id `node`. Returns whether it is news.
+    /// Notes that the stranger `who` asks `now` under the id `node`. Returns whether it is new, or differs from the last one.
     pub fn note(&self, node: NodeId, who: Stranger, now: Moment) -> bool {
         let before = self.lock().insert(node, (who.clone(), now));
         before.is_none_or(|(before, _)| before != who)
@@ -73,7 +73,7 @@ mod tests {
     }
 
     /// A node was started once without its disk. Later the group gave the member's place to the directory of that start,
-    /// which nobody used any more, and parted with the one that held the data.
+    /// which was out of use by then, and gave up the one that held the data.
     #[test]
     fn a_stranger_is_forgotten_when_it_asks_no_more() {
         let (strangers, node) = (Strangers::default(), NodeId(2));

@@ -2,7 +2,7 @@
 //! directly on TCP, and otherwise over gRPC.
 //!
 //! - The queue to a peer is bounded and never blocks: what does not fit is lost, and Raft sends it again. A dead
-//!   peer costs one attempt to connect per backoff (eRaft span at 90% of a core: B5).
+//!   peer costs one attempt to connect per backoff (eRaft spun at 90% of a core: B5).
 //! - A stream opens when there is something to send. It is opened anew, with jittered backoff, when it breaks or may be
 //!   dead. It may be dead if requests were not answered for `peer_silence_ms`, or if the peer opened its own stream
 //!   anew and has answered nothing since: a peer does that when it hears no answers. Other messages of the peer prove
@@ -176,7 +176,7 @@ impl Transport {
     }
 }
 
-/// Says why the answers of a peer have ended. It sends none on this stream.
+/// Returns why the peer has ended the stream, given the first item of its answers. It sends no real answers on this stream.
 fn why(ended: Option<Result<Bytes, Status>>) -> String {
     let status = ended.and_then(Result::err);
     status.map_or_else(|| "closed by the peer".to_owned(), |status| status.message().to_owned())
@@ -256,8 +256,8 @@ impl Outbound {
             // the other silent for ever.
             let now = self.surroundings.clock.now();
             let is_good = now.since(started) > ms(backoff_max.min(self.options.peer_silence_ms));
-            // A stream that ends at once was refused: another node has the address of this one. Where somebody has hung up, gRPC
-            // comes first.
+            // A stream that ends at once was refused: another node has the peer's address, so try its other one. But after a
+            // hang-up on a direct stream, first try gRPC at the same address.
             let has_held = self.opened.take().is_some_and(|opened| now.since(opened) >= ms(backoff_min));
             if !has_held && !self.hung_up {
                 self.belonging.missed(self.to);

@@ -15,7 +15,7 @@ use crate::storage::memory::MemoryVolume;
 use crate::types::{Index, StoreId, Term};
 
 /// A node of an earlier version hangs up on a stream that it does not know. The next attempt once went to the address in the
-/// group's record, where nobody answered, and the one after it was the first again: none was ever over gRPC.
+/// group's record, where no node answered, and the one after it was the first again: none was ever over gRPC.
 #[tokio::test]
 async fn a_member_of_an_earlier_version_is_reached_over_grpc() {
     let member = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -6,14 +6,14 @@ use crate::env::names::one_dialable;
 use crate::raft::MemberRecord;
 use crate::types::StoreId;
 
-/// Whether the member of `record`, which says from the data directory `store` that others reach it at `address`, has
-/// moved there. An address that means the asker's own machine is no news: a node may be told that of itself.
+/// Whether the member of `record` has moved to `address`, which it announces from the data directory `store`. A local address
+/// such as 127.0.0.1 does not replace one that is not local: a node may have been given such an address for itself.
 pub(super) fn has_moved(record: &MemberRecord, store: StoreId, address: &str) -> bool {
     let is_news = address != record.address && (!is_local(address) || is_local(&record.address));
     is_news && store != StoreId(0) && record.store == store && one_dialable(address).is_some()
 }
 
-/// Whether `address` means another machine for each machine that uses it.
+/// Whether `address` is empty or names whichever machine uses it, as 127.0.0.1, 0.0.0.0 and localhost do.
 fn is_local(address: &str) -> bool {
     match address.parse::<SocketAddr>() {
         Ok(address) => address.ip().is_loopback() || address.ip().is_unspecified(),

@@ -22,7 +22,7 @@ const METHODS: &[(&str, Needed)] = &[
     ("/eraft.admin.v1.Admin/Settings", &[Operator]),
     ("/eraft.admin.v1.Admin/Profile", &[Operator]),
     ("/eraft.backup.v1.Backup/Read", &[Operator]),
-    // A supervisor needs a certificate like everybody else, or asks the admin port.
+    // A supervisor needs a certificate like any other caller, or asks the admin port.
     ("/grpc.health.v1.Health/Check", &[Client, Operator, Peer]),
     ("/grpc.health.v1.Health/Watch", &[Client, Operator, Peer]),
     // What each request on a session needs is said below.

@@ -1,9 +1,9 @@
-//! Passes replies from where they are made to whoever waits for them.
+//! Passes replies from where they are made to the stream or call that waits for them.
 //!
 //! The replica's loop makes most of them, many in one turn. A stream is woken once for all of its replies that are there, and a
 //! request that the loop answers needs neither a task nor a future meanwhile.
 //!
-//! A client that sends reads and takes no replies has the loop make only some of them: what it reads may be large.
+//! If a client sends reads and takes no replies, the loop answers only some of the reads, because replies may be large.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,8 +21,8 @@ use crate::replica::{Decision, Denial, Recipient};
 /// While replies of so many bytes wait for a stream, its further reads wait in the replica's loop.
 pub(super) const REPLY_BYTES_PER_STREAM_MAX: usize = 8 << 20;
 
-/// The same for the replies that wait for all streams of a node. Those of a stream with fewer bytes than
-/// [`REPLY_BYTES_FREE`] are not counted, and its reads do not wait: others that take nothing cannot stop it.
+/// The same bound for the replies that wait for all streams of a node. The first [`REPLY_BYTES_FREE`] bytes of each stream
+/// are not counted, and below them its reads never wait. So clients that take nothing cannot stop other streams.
 const REPLY_BYTES_MAX: usize = 128 << 20;
 const REPLY_BYTES_FREE: usize = 64 << 10;
 
@@ -39,9 +39,9 @@ struct Replies {
     /// Each with its bytes.
     made: VecDeque<(Begun, Reply, usize)>,
     bytes: usize,
-    /// Whether nobody takes them any more.
+    /// Whether the stream has ended, so that replies are dropped.
     is_closed: bool,
-    /// Whom to wake for the next one.
+    /// Wakes the task that waits for the next reply.
     waker: Option<Waker>,
 }
 

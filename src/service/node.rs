@@ -138,7 +138,7 @@ pub(crate) struct Asked {
     pub controls: Option<Arc<dyn Controls>>,
     /// Bounds the requests of each client, if it is given.
     pub pace: Option<Arc<Pace>>,
-    /// Finds out who calls. Without it everybody is trusted.
+    /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub door: Option<Arc<dyn Door>>,
     /// Set while the node is drained or about to stop, so that clients go elsewhere.
@@ -253,8 +253,8 @@ pub(crate) struct Recovery {
 
 #[cfg(not(madsim))]
 impl Recovery {
-    /// Whether the node may go on alone as the cluster `name`. That is another one than its group has, unless it was given by an
-    /// attempt that was interrupted.
+    /// Whether the node may go on alone as the cluster `name`. The name has to be new, unless the node is the only member or
+    /// got this name from an attempt that was interrupted.
     pub fn may_become(&self, name: &str) -> bool {
         let is_free = name != self.cluster_id || self.members.members().len() < 2 || self.is_interrupted;
         is_free && !name.is_empty()
@@ -371,8 +371,8 @@ async fn check_identity(
         if found.store != 0 && !stores.is_empty() {
             return Ok(StoreId(found.store));
         }
-        // Older data directories have no id yet. One that was made a moment ago has no stores yet, and nobody knows its
-        // id.
+        // Give the directory a new id. Older data directories have none yet. One without stores was emptied, or was made a
+        // moment ago, so that no other node knows its id.
         volume.replace_file(IDENTITY_FILE, own.encode_to_vec()).await?;
         Ok(StoreId(own.store))
     }

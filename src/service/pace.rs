@@ -10,7 +10,7 @@ use crate::env::timers::Moment;
 
 /// A client may use up the requests of this time at once.
 const BURST: Duration = Duration::from_secs(1);
-/// From so many clients on, those are forgotten that have not used up anything.
+/// Once this many clients are known, those with their full allowance left are forgotten.
 const CLIENTS_MIN: usize = 4096;
 
 /// The pace of all clients of a node.

@@ -120,8 +120,8 @@ impl<M: Served> ClientService<M> {
         Self { observer, ..self }
     }
 
-    /// Begins to execute an encoded request of `caller`. The reply comes in `answered`, once the work that is returned is done.
-    /// `trace` counts if the request itself has none.
+    /// Begins to execute an encoded request of `caller`. The reply comes in `answered`; if work is returned, the caller has
+    /// to run it first. `trace` is used if the request itself has none.
     pub(super) fn begin_encoded(
         self: &Arc<Self>,
         bytes: Bytes,
@@ -193,7 +193,7 @@ impl<M: Served> ClientService<M> {
         }
     }
 
-    /// Tells others of the `reply` to a request, and completes it.
+    /// Reports the `reply` to the audit log and the observer, and adds the addresses that the client may need.
     pub(super) fn end(&self, begun: Begun, reply: &mut pb::Reply) {
         let Begun { id: _, operation, shard, placement, at, watched } = begun;
         if let Some(placement) = placement {
@@ -323,8 +323,8 @@ impl<M: Served> ClientService<M> {
                 }));
             }
         };
-        // The command goes on without its client, also while nobody polls the client's stream. A client that gets no
-        // answer for long closes the connection, and its retry on the next one can only join a command that has gone on.
+        // The command goes on without its client, also while the client's stream is not polled. A client that gets no answer
+        // for long closes the connection, and its retry on the next one joins this command, which therefore must not stall.
         let opens = matches!(command, command::Operation::OpenSession(_));
         if !opens && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
             self.execute_in_loop(first, command, shard, deadline, owed);
@@ -412,7 +412,8 @@ impl<M: Served> ClientService<M> {
 
     /// Runs a query. If an entry is needed first, has it applied, which only a leader can. While the answer is still awaited,
     /// runs the query again whenever entries were applied. The state only gets newer, so the repeated queries need not be
-    /// linearizable. The replica's loop makes the reply, which counts for the stream although nobody may poll this.
+    /// linearizable. The replica's loop makes the reply, so it counts towards the stream's bound even if this future is not
+    /// polled.
     async fn query(
         self: Arc<Self>,
         query: M::Query,

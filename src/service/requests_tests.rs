@@ -132,7 +132,7 @@ async fn large_values_are_only_read_as_their_client_takes_them() {
     assert_eq!(service.reply_bytes.load(Ordering::Relaxed), 0);
 }
 
-/// Configs and chunks of shards are read like this. While the client takes nothing, nobody polls what waits for them.
+/// Configs and chunks of shards are read like this. While the client takes nothing, their futures are not polled.
 #[tokio::test]
 async fn large_answers_to_queries_wait_for_their_client_too() {
     let (service, _) = serve_value().await;

@@ -34,8 +34,8 @@ pub trait Served: StateMachine<Query: Clone + Sync> {
         false
     }
 
-    /// The entry that the group has to apply before `query` has its answer, if `answer` is what there is until then. Applying
-    /// it twice does no harm.
+    /// Returns the entry that the group has to apply before `query` can be answered, judging by the preliminary `answer`.
+    /// Applying it twice does no harm.
     fn needed(_answer: &Self::Answer, _query: &Self::Query) -> Option<Bytes> {
         None
     }

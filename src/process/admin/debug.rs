@@ -43,8 +43,8 @@ async fn operators_only() -> Response {
     (StatusCode::FORBIDDEN, message).into_response()
 }
 
-/// The pages below `/debug`. Where operators need a certificate (`has_roles`), they answer nobody, because this port asks
-/// for none.
+/// The pages below `/debug`. If operators need a certificate (`has_roles`), the pages refuse every request, because this port
+/// asks for no certificate.
 pub fn pages(has_roles: bool) -> Router {
     let (profile, heap) = match has_roles {
         true => (get(operators_only), get(operators_only)),

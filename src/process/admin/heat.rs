@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::machine::ctrler::SHARDS_MAX;
 use crate::types::ShardId;
 
-/// Requests of this time are of late.
+/// The length of a window: requests of this last span of time count as recent.
 const OF_LATE: Duration = Duration::from_secs(60);
 
 /// The requests for each shard; see the module. Times are those since the process began.
@@ -19,7 +19,7 @@ pub(super) struct Heat(Mutex<Counts>);
 
 #[derive(Default)]
 struct Counts {
-    /// How many times [`OF_LATE`] had passed when `now` began.
+    /// The number of the present window: how many times [`OF_LATE`] had passed when it began.
     window: u64,
     shards: BTreeMap<ShardId, Shard>,
 }

@@ -122,8 +122,8 @@ pub struct Metrics {
     flushes: Counter,
     requests: Family<Words<2>, Counter>,
     request_seconds: Times<1>,
-    /// The members of these two for users' operations that succeed, in the order of [`OF_USERS`]: to find them by their labels
-    /// takes longer than to count.
+    /// The series of `requests` and `request_seconds` for users' operations that succeed, in the order of [`OF_USERS`]. They
+    /// are cached because finding them by their labels takes longer than counting.
     succeeded: [OnceLock<(Counter, Histogram)>; OF_USERS.len()],
     log_sync_seconds: Histogram,
     flush_seconds: Histogram,
@@ -261,7 +261,7 @@ impl Metrics {
         }
     }
 
-    /// Whether the node is drained or about to stop, which its status says, from here on.
+    /// The shared flag that is set while the node is drained or about to stop. The node's status reports it.
     pub(super) fn is_draining(&self) -> Arc<AtomicBool> {
         self.vitals.is_draining.clone()
     }

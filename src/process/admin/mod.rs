@@ -1,7 +1,7 @@
 //! The admin port of a node: metrics and health over HTTP, for Prometheus and for supervisors.
 //!
-//! It changes nothing and shows no user's data, but a reader learns sizes, addresses and the leader, and may take a
-//! profile where nobody needs a certificate. It answers even while the node is still opening its stores.
+//! It changes nothing and shows no user's data, but a reader learns sizes, addresses and the leader, and may take a profile
+//! unless operators need a certificate. It answers even while the node is still opening its stores.
 
 mod debug;
 mod heat;
@@ -90,7 +90,7 @@ impl Watch {
         self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// Whether the node is out of service, from here on.
+    /// The shared flag that is set while the node is out of service.
     pub fn draining(&self) -> Arc<AtomicBool> {
         self.is_draining.clone()
     }

@@ -1,8 +1,8 @@
 //! A log file that begins anew at a size, and of which a bounded number is kept: `x.log`, `x.log.1`, `x.log.2`, ….
 //!
-//! A thread writes the lines, so that a slow disk holds up nobody. What cannot be written, because the disk is full or
-//! the thread is behind, is lost; the process goes on. (The crates for this panic or print to standard error when a
-//! rename fails, and either would end a node whose standard error is closed.)
+//! A thread writes the lines, so that a slow disk holds up no caller. What cannot be written, because the disk is full or the
+//! thread is behind, is lost; the process goes on. (The crates for this panic or print to standard error when a rename fails,
+//! and either would end a node whose standard error is closed.)
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -135,7 +135,7 @@ impl Files {
 
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let bytes_max = self.options.bytes_max;
-        // Nobody can read a file that was removed, though it can still be written.
+        // A removed file can still be written, but its lines could never be read. So open a new one.
         let is_removed =
             |(file, _): &(File, u64)| file.metadata().is_ok_and(|metadata| metadata.nlink() == 0);
         if self.is_moved.swap(false, Ordering::Relaxed) || self.current.as_ref().is_some_and(is_removed) {

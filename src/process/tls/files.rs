@@ -136,7 +136,7 @@ impl<T> Kept<T> {
         Ok(Self { files, make, state: Mutex::new(state) })
     }
 
-    /// Returns the value that the files make. While they make none, as in the middle of a renewal, it is the last one.
+    /// Returns the value built from the files. While they are unusable, as in the middle of a renewal, returns the last good one.
     pub fn get(&self) -> Arc<T> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.looked.elapsed() >= LOOK_EVERY {

@@ -1,4 +1,4 @@
-//! Accepts connections to a node, with or without TLS, and finds out who calls.
+//! Accepts connections to a node, with or without TLS, and identifies the caller.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,12 +19,12 @@ use crate::env::caller::{Caller, Party, Refusals as _, Role, Why};
 use crate::env::wire::BoxWire;
 use crate::service::Door;
 
-/// A caller that has not shown who it is within this time is given up.
+/// A connection is closed if its caller has not identified itself within this time.
 const GREETING_MAX: Duration = Duration::from_secs(10);
 /// A connection that begins with this byte has TLS. HTTP/2 without TLS begins with another one.
 const HANDSHAKE: u8 = 22;
 
-/// The rules for those who connect to a node.
+/// The rules for incoming connections to a node.
 #[derive(Clone)]
 pub struct Server {
     rules: Arc<Rules>,
@@ -126,7 +126,7 @@ impl Server {
         Ok(Self { rules: Arc::new(Rules { clients, wants_certificates, peers, is_optional, refused }) })
     }
 
-    /// Whether clients can connect, as far as the time of this node's certificate goes.
+    /// Whether clients can connect: false while this node's certificate for clients has expired or is not valid yet.
     pub fn is_open(&self) -> bool {
         self.rules.clients.as_ref().is_none_or(Kept::is_valid)
     }
@@ -141,7 +141,7 @@ impl Server {
 }
 
 impl Rules {
-    /// A caller without TLS. It has the rights of those who need none.
+    /// A caller without TLS. It gets every role for which this node does not require TLS.
     fn plain(&self, from: SocketAddr) -> Caller {
         let mut roles = Vec::new();
         if self.is_optional || self.clients.is_none() {
@@ -163,7 +163,8 @@ impl Rules {
         let (mut name, mut id) = (from.to_string(), from.ip().to_string());
         match names {
             Some(names) => {
-                // What a CA for clients has signed makes nobody a node, and the other way round.
+                // A certificate checked against the clients' CA never gives the peer role, and one checked against the peers'
+                // CA gives no other.
                 let counts = |role: &Role| (*role == Role::Peer) == is_peer;
                 roles.extend(names.roles.iter().map(|(role, _)| *role).filter(counts));
                 nodes = names.nodes();
@@ -179,7 +180,7 @@ impl Rules {
     async fn greet(&self, stream: TcpStream, from: SocketAddr) -> io::Result<(BoxWire, Caller)> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into()); // it only looked whether somebody listens
+            return Err(io::ErrorKind::UnexpectedEof.into()); // the caller only probed the port
         }
         if first[0] != HANDSHAKE {
             return Ok((Box::new(stream), self.plain(from)));

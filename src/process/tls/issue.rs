@@ -23,7 +23,7 @@ pub struct Pair {
     pub key: String,
 }
 
-/// Whom a certificate is for.
+/// The holder of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
     /// The name for people.

@@ -1,4 +1,4 @@
-//! TLS: who may connect to a node, and whom a node or a command trusts.
+//! TLS: which callers may connect to a node, and which nodes a node or a command trusts.
 //!
 //! A node has one port. Nodes and clients that connect to it differ by the protocol that they name in the handshake
 //! (ALPN), so each kind gets its own certificates and rules. docs/SECURITY.md describes them for users.
@@ -6,10 +6,10 @@
 //! | file | what |
 //! |---|---|
 //! | `files.rs` | reads certificates and keys, and notices when they are renewed |
-//! | `names.rs` | reads from a certificate whom it stands for |
-//! | `incoming.rs` | accepts connections, and finds out who calls |
+//! | `names.rs` | reads the holder's name and roles from a certificate |
+//! | `incoming.rs` | accepts connections, and identifies the caller |
 //! | `outgoing.rs` | secures connections to nodes, and explains why that failed |
-//! | `refused.rs` | logs and counts whom a node refuses |
+//! | `refused.rs` | logs and counts the callers that a node refuses |
 //! | `issue.rs` | makes certificates for trying out |
 
 mod files;
@@ -28,7 +28,7 @@ pub use incoming::Server;
 pub use outgoing::{client, peer};
 pub use refused::Refused;
 
-/// The algorithms. Only the key exchange against quantum computers is missing from *ring*, which builds everywhere.
+/// The algorithms of *ring*, which builds everywhere and lacks only a post-quantum key exchange.
 #[allow(deprecated, reason = "it is for want of that key exchange")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())

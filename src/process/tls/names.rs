@@ -1,6 +1,6 @@
-//! Reads from a certificate whom it stands for.
+//! Reads the holder's name and roles from a certificate.
 //!
-//! The URIs among its alternative names say that: `eraft://client/anna`, `eraft://operator/anna`, `eraft://peer/n1`,
+//! The roles are URIs among its alternative names: `eraft://client/anna`, `eraft://operator/anna`, `eraft://peer/n1`,
 //! `eraft://peer/ctrler/n1`, `eraft://peer/g100/n1`. There may be several.
 
 use std::ops::RangeInclusive;
@@ -16,7 +16,7 @@ use crate::env::caller::Role;
 /// The beginning of the URIs that count.
 const SCHEME: &str = "eraft://";
 
-/// Whom a certificate stands for.
+/// The name and roles of a certificate's holder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     /// The name for people: the subject's common name, or what the URIs say.
@@ -45,7 +45,7 @@ fn role(uri: &str) -> Option<(Role, String)> {
     (!name.is_empty()).then(|| (role, name.to_owned()))
 }
 
-/// Reads whom `certificate` stands for. One that cannot be read stands for nobody.
+/// Reads the name and roles in `certificate`. A certificate that cannot be parsed has neither.
 pub fn read(certificate: &CertificateDer<'_>) -> Names {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return Names::default() };
     let others = certificate.subject_alternative_name().ok().flatten();

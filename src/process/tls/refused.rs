@@ -1,4 +1,4 @@
-//! Logs and counts whom a node refuses.
+//! Logs and counts the callers that a node refuses.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// See [`PERIOD`].
 const LINES_MAX: u32 = 20;
 
-/// Logs and counts whom a node refuses.
+/// Logs and counts the callers that a node refuses.
 pub struct Refused {
     metrics: Arc<Metrics>,
     lines: Mutex<Lines>,

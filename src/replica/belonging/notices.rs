@@ -35,7 +35,7 @@ fn claim(from: NodeId, own: NodeId) -> String {
     )
 }
 
-/// Says that a member has come back without which an operator has let this node go on.
+/// Says that `node` has come back, although an operator has let this node go on without it.
 fn has_returned(node: NodeId) -> String {
     format!(
         "{node} belongs to the cluster that this node was recovered from, and with others of it may serve beside this one: stop \
@@ -44,7 +44,7 @@ fn has_returned(node: NodeId) -> String {
 }
 
 impl Belonging {
-    /// Remembers who says `hello` if that is a member of another cluster, and looks there for this very data directory.
+    /// Remembers the sender of `hello`, and warns once, if it is of another cluster that has recorded this very data directory.
     pub fn note_returned(&self, hello: &pb::Hello) {
         let is_known = self.store != StoreId(0) && hello.known_store == self.store.0;
         if !is_known || hello.cluster_id == self.identity.cluster_id {
@@ -73,7 +73,7 @@ impl Belonging {
         let Place::Group(Known { members: membership, .. }) = &*place else { return String::new() };
         let members = membership.members();
         let strangers = self.strangers(now);
-        // Whoever has just founded the group came with an empty directory. A member that has left waits for no place.
+        // Skip the founders, which also came with empty directories but are recorded with them, and members that have left.
         let waits = |(node, who): &(&NodeId, &Stranger)| {
             members.contains(node) && membership.store_of(**node) != Some(who.store)
         };

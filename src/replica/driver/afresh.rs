@@ -38,7 +38,8 @@ impl<M: StateMachine> Driver<M> {
         self.answer_all();
 
         let old = pointer::store_name(self.state_number);
-        // A log with all entries needs no other member. The old state must not come back then, should its store outlive this.
+        // A complete log rebuilds the state without a snapshot. Then the pointer says `Whole`, so that the old state cannot
+        // come back even if its store is not removed.
         let has_all = self.raft.log().base().index == Index(0);
         let trust = if has_all { Trust::Whole } else { Trust::Rebuilding };
         let next = StatePointer { number: self.state_number + 1, trust };

@@ -62,8 +62,8 @@ impl<M: StateMachine> Driver<M> {
         now < *self.apply_until.get_or_insert(now.after(time))
     }
 
-    /// Whether applying cannot keep up with what is committed. What waits for nothing but the next turn of the loop is no sign of
-    /// that, unless it is more than may wait in the inbox.
+    /// Whether applying cannot keep up with what is committed. Entries that only wait for the next turn of the loop do not
+    /// count, unless there are at least as many as the inbox holds.
     pub(super) fn lags(&self) -> bool {
         let is_late = !self.has_more_to_apply || self.unapplied.len() >= self.options.inbox_capacity;
         is_late && !self.unapplied.is_empty()

@@ -165,7 +165,7 @@ impl<M: StateMachine> Driver<M> {
         sums.insert(self.identity.id, own);
         let membership = self.raft.membership();
         let at = own.index;
-        // It is taken back as soon as a member of that majority has lost its state: the others need theirs then.
+        // The agreed sum is withdrawn once its majority is gone, as when a member loses its state: the others need theirs then.
         let mut agreed = agreed(membership, &sums).copied();
         planted!(self.raft.config().mutants, CompareLeaderIsRight => agreed = Some(own));
         self.condition.tell(|told| told.agreed = agreed);
@@ -197,7 +197,7 @@ impl<M: StateMachine> Driver<M> {
     pub(super) fn give_up_state(&mut self) {
         self.comparison.differs = false;
         if let Some(own) = &mut self.comparison.own {
-            (own.under_way, own.damaged) = (false, true); // nobody waits for a sum that will not come
+            (own.under_way, own.damaged) = (false, true); // so the leader does not wait for this sum
         }
         self.comparison.given_up = Index(self.comparison.own.map_or(0, |own| own.index));
         let found = self.found().unwrap_or_default();
@@ -221,7 +221,7 @@ impl<M: StateMachine> Driver<M> {
 
     /// The last sum of the state here, for the status.
     pub(super) fn compared(&self) -> Option<Compared> {
-        // The state that was given up may have been replaced before anybody looked.
+        // The state that was given up may have been replaced before the status was asked for.
         let replaced = Some(self.comparison.given_up).filter(|index| *index != Index(0));
         let replaced = replaced.map(|index| pb::Sum { index: index.0, damaged: true, ..pb::Sum::default() });
         let pb::Sum { index, hash, keys, bytes, damaged, under_way } = self.comparison.own.or(replaced)?;

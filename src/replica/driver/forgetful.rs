@@ -1,8 +1,8 @@
-//! Notices a member that has lost entries which it had acknowledged, because somebody has put back an older copy of its data
-//! directory.
+//! Notices a member that has lost entries which it had acknowledged, because an operator has put back an older copy of its
+//! data directory.
 //!
-//! A leader sends a member nothing from before its last acknowledgement. So such a member would refuse whatever comes, for as
-//! long as that leader leads. A refusal may also be an old one that was late; but those end.
+//! A leader sends a member nothing from before its last acknowledgement. So such a member would refuse every append for as
+//! long as that leader leads. A refusal may also be an old message that came late, so only refusals that go on count.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::machine::StateMachine;
 use crate::raft::{Body, Input, Role};
 use crate::types::{Index, NodeId};
 
-/// A member has lost what it refuses for this many of the longest election timeouts …
+/// A member counts as having lost entries once it has refused them for this many of the longest election timeouts …
 const REFUSED_FOR_TIMEOUTS: u64 = 4;
 
 /// … in at least this many messages.

@@ -18,8 +18,7 @@ type Tell = Box<dyn FnOnce(Option<NodeId>) + Send>;
 /// The answers that wait; see the module.
 #[derive(Default)]
 pub(super) struct Handover {
-    /// True from the beginning of a transfer until it is known who leads. Ends after an election timeout without a
-    /// leader, too.
+    /// True from the beginning of a transfer until the next leader is known, or an election timeout has passed without one.
     is_under_way: bool,
     waiting: Vec<Tell>,
 }
@@ -69,7 +68,7 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    /// Gives the answers that wait if `timer` shows that nobody has taken over.
+    /// Gives the answers that wait if `timer` shows that no member has taken over.
     pub(super) fn end_late_handover(&mut self, timer: Timer) {
         if timer == Timer::Election && !self.raft.is_leader() {
             self.handover.end(None);

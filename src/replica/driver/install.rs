@@ -71,7 +71,7 @@ impl<M: StateMachine> Driver<M> {
         Ok(())
     }
 
-    /// Tells the snapshots that are on their way how busy this node is, and how long the log waits for them.
+    /// Tells the snapshots that are being sent how many requests have come, and by how many bytes the log may still grow.
     pub(super) fn tell_load(&self) {
         if !self.sending.is_empty() {
             let log_bytes_max = SNAPSHOT_LOG_FACTOR * self.options.log_bytes_max;

@@ -167,8 +167,8 @@ pub(super) struct Driver<M: StateMachine> {
     next_request: u64,
     /// Proposals that the core does not have yet, in their order.
     admitted: Vec<(RequestId, Bytes)>,
-    /// The waiters for those, and for what was handed to the core in this step, until it says where it went. Each with the time at
-    /// which it was taken.
+    /// The waiters for the `admitted` proposals and for those handed to the core in this step, until the core names their
+    /// index. Each has the time at which its proposal was taken.
     proposing: BTreeMap<RequestId, (Moment, Answer<M::Reply>)>,
     /// Proposals in the log, by index.
     proposed: BTreeMap<Index, (Term, Moment, Answer<M::Reply>)>,
@@ -290,7 +290,7 @@ impl<M: StateMachine> Driver<M> {
     /// Runs until `shutdown` resolves, every handle is dropped, or something fails.
     pub(super) async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), ReplicaError> {
         let result = self.run_until(shutdown).await;
-        // A state that is being rebuilt stays marked as that; what could not be read is the one before it.
+        // Mark the unreadable store as suspect, unless the state is being rebuilt: then the failed read was of the old store.
         if let Err(ReplicaError::View(_)) = &result
             && !self.raft.lacks_state()
         {

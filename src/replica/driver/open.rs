@@ -45,7 +45,7 @@ pub(in crate::replica) async fn open(
     open_stores(volume, config, members, false).await
 }
 
-/// As [`open`], for the last replica that is left of its group. Nobody has another copy of its state, so a damaged one is an
+/// As [`open`], for the last replica that is left of its group. No other copy of its state exists, so a damaged one is an
 /// error and stays as it is, also if an earlier start has put an empty one in its place.
 #[cfg(not(madsim))]
 pub(in crate::replica) async fn open_survivor(
@@ -144,7 +144,7 @@ async fn open_stores(
     Ok(Opened { raft, armed, log_store, state, state_number: pointer.number, has_leftover, damaged })
 }
 
-/// Whether a store could not be read for want of something that the process lacks. That says nothing of what is in it.
+/// Whether a store could not be read because the process lacks files, memory or permission. The store may be intact then.
 fn is_want(error: &StorageError) -> bool {
     let text = error.to_string();
     ["Too many open files", "Cannot allocate memory", "Permission denied"]
@@ -152,8 +152,8 @@ fn is_want(error: &StorageError) -> bool {
         .any(|want| text.contains(want))
 }
 
-/// Opens the state. If its store is damaged, an empty one takes its place, durably, unless the replica `is_last`. Then it comes
-/// back to a damaged one that can be read after all.
+/// Opens the state. If its store is damaged, an empty one takes its place, durably. A replica that `is_last` never does that;
+/// it goes back to a store that was set aside as damaged, if that can be read after all.
 async fn open_state(
     volume: &dyn Volume,
     members: &Membership,

@@ -1,4 +1,4 @@
-//! Tests of how the stores of a replica are opened after a crash, or after somebody has removed a part of them.
+//! Tests of how the stores of a replica are opened after a crash, or after an operator has removed a part of them.
 
 use prost::Message as _;
 
@@ -47,8 +47,8 @@ async fn a_state_ahead_of_the_log_resets_the_log_at_open_and_one_behind_it_refus
     );
 }
 
-/// A member's state can be had from the others, also if somebody has removed it. If only the small file is gone that names
-/// its store, that store stays: it was once deleted before the replica refused to start.
+/// A member whose state was removed gets it from the others. If only the pointer file is gone, the store that it named stays:
+/// that store was once deleted before the replica refused to start.
 #[tokio::test]
 async fn a_state_that_is_gone_is_fetched_and_one_that_is_not_named_is_kept() {
     let members = Membership::of([NodeId(1), NodeId(2)]);

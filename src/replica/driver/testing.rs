@@ -11,7 +11,7 @@ use crate::storage::memory::MemoryVolume;
 #[derive(Clone, Default)]
 pub(super) struct TestDisk {
     pub volume: MemoryVolume,
-    /// No write to a store whose name begins with `stops` ends while somebody holds the lock.
+    /// While this lock is held, no write ends in a store whose name begins with `stops`.
     pub held: Arc<Mutex<()>>,
     pub stops: &'static str,
     /// Why the first state cannot be read, if it cannot.

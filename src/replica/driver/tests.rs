@@ -355,7 +355,7 @@ async fn another_pace_counts_at_once_unless_it_contradicts_itself() {
     running.abort();
 }
 
-/// The disk of n3 was replaced, and somebody has put the old one back. The group ignores it, and has to say so.
+/// The disk of n3 was replaced, and an operator has put the old one back. The group ignores it, and has to say so.
 #[tokio::test]
 async fn a_member_on_a_directory_that_was_given_up_is_named() {
     let record =
@@ -411,8 +411,8 @@ async fn a_follower_whose_state_is_not_written_keeps_a_bounded_log() {
     running.abort();
 }
 
-/// Its leader sent it the same megabyte with each answer to a heartbeat. Later it sent nothing for ever if an earlier stream was
-/// the last to bring that the log is full.
+/// Regression: the leader sent such a member the same megabyte after each answer to a heartbeat. In another bug it never sent
+/// entries again if the last word that the log is full came on an earlier stream.
 #[tokio::test]
 async fn a_member_whose_log_is_full_is_sent_no_entries() {
     let replica = replica(3, Options::default(), Arc::default(), Arc::default()).await;

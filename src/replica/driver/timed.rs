@@ -1,4 +1,4 @@
-//! Notes when the log was committed, and written here, for those who want to know where the time of a proposal went.
+//! Notes when entries were committed and when they were durable here, so that a proposal's time can be split into stages.
 //!
 //! A note is taken for each step of the log, not for each proposal: many share one.
 
@@ -8,7 +8,7 @@ use crate::env::timers::Moment;
 use crate::env::trace::Stages;
 use crate::types::Index;
 
-/// The times at which the log had come so far, the earliest first.
+/// The indexes that the log has reached, each with the time at which it did, the earliest first.
 #[derive(Default)]
 struct Marks(VecDeque<(Index, Moment)>);
 

@@ -50,8 +50,8 @@ async fn a_transfer_ends_with_who_leads_or_is_given_up() {
     running.abort();
 }
 
-/// What a client has asked during a transfer is answered when it can be told who leads: an earlier answer would
-/// have it search, with pauses. If nobody takes over, it is answered after an election timeout.
+/// A request that comes during a transfer is answered once the next leader is known: an earlier answer would make the client
+/// search, with pauses. If no member takes over, the request is answered after an election timeout.
 #[tokio::test]
 async fn requests_wait_for_the_end_of_a_transfer_and_learn_who_leads() {
     for next in [Some(NodeId(2)), None] {

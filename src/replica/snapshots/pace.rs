@@ -1,14 +1,14 @@
 //! How a snapshot on its way gives way to clients.
 //!
-//! At full speed it takes what it can get of processors, disks and network. What that costs clients depends on the
-//! machines and on the load, so it is measured. The stream works in stretches at full speed, with a pause after each one,
-//! and the leader counts requests. In the second half of a pause clients are alone; what comes less than that in the
-//! rest of the time, they have lost to the stretch. The pauses are so long that they lose one request in
-//! [`LOSS_PARTS`]. A snapshot that costs them nothing is hardly held up, and one without clients not at all.
+//! At full speed a snapshot takes what it can get of processors, disks and network. What that costs clients depends on the
+//! machines and on the load, so it is measured. The stream works in stretches at full speed, with a pause after each one, and
+//! the leader counts requests. The second half of a pause shows the rate of requests without a snapshot; whatever the rest of
+//! the time falls short of that rate is lost to the stretch. The pauses are made long enough that clients lose only one
+//! request in [`LOSS_PARTS`]. A snapshot that costs them nothing is hardly held up, and one without clients not at all.
 //!
-//! A snapshot that came too late would be of no use: the log has to go on where it ends, and has a bound. So the pauses
-//! take no more of the log's room than belongs to what has been sent, and a transfer that is in time at full speed is in
-//! time with them, too.
+//! A snapshot that came too late would be of no use: the log has to go on where the snapshot ends, and the log has a bound.
+//! So the pauses let the log use up no larger share of its room than the share of the snapshot that has been sent. A snapshot
+//! that is in time at full speed is then in time with the pauses, too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

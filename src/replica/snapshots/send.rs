@@ -36,8 +36,8 @@ const CHUNK_PAIRS_MAX: usize = 16 << 10;
 /// After the last chunk the receiver has this many times `snapshot_silence_ms` to install the snapshot.
 const INSTALL_SILENCES: u32 = 6;
 
-/// The reason of a receiver that takes another stream for alive. It may be an earlier one of the same snapshot, of which the
-/// receiver then has a part.
+/// The reason that a receiver gives while it believes another snapshot stream to be alive. That may be an earlier stream of
+/// the same snapshot, of which the receiver then has a part.
 pub(in crate::replica) const BUSY: &str = "another snapshot is being received";
 
 /// The snapshot to send, and its receiver.

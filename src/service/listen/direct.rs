@@ -27,8 +27,8 @@ use crate::service::streams::Replies;
 const METHOD: &str = "/eraft.kv.v1.Kv/Session";
 const MESSAGES_METHOD: &str = "/eraft.raft.v1.Raft/Messages";
 
-/// A connection on which no request has come and no reply has left for this long is closed: nobody uses it, or its
-/// client takes nothing. A client opens another with its next request. No request takes that long.
+/// A connection on which no request has come and no reply has left for this long is closed: it is unused, or its client takes
+/// nothing. A client opens another with its next request. No request takes that long.
 const QUIET_MAX: Duration = Duration::from_secs(120);
 
 /// A connection that has sent this much lets others have their turn before it goes on.
@@ -52,7 +52,7 @@ pub trait Streams: Send + Sync + 'static {
     ) -> BoxFuture<Result<(), String>>;
 }
 
-/// Returns the connections that are no client streams. Serves the others as long as it is there.
+/// Serves the direct streams among `connections` until the result is dropped. The result yields all other connections.
 pub(super) fn others(
     connections: impl Stream<Item = io::Result<Connection>> + Send,
     streams: Arc<dyn Streams>,
@@ -60,10 +60,10 @@ pub(super) fn others(
 ) -> impl Stream<Item = io::Result<Connection>> + Send {
     async_stream::stream! {
         let mut connections = pin!(connections);
-        // Each waits for the caller's first words by itself, so a slow one keeps nobody else waiting.
+        // Each connection waits for its first bytes in a task of its own, so a slow caller holds up no other.
         let mut callers = JoinSet::new();
         loop {
-            // Those who have spoken come first: while they wait, they keep their files from the next.
+            // Pass on connections that have spoken before accepting new ones: each holds an open file while it waits.
             let other = tokio::select! {
                 biased;
                 attended = callers.join_next(), if !callers.is_empty() => match attended {
@@ -185,7 +185,7 @@ async fn receive(
     let admitted = admitted.and_then(|()| admit_peer(state)).map_err(Status::permission_denied);
     writer.push_answer(admitted.as_ref().err());
     poll_fn(|context| writer.poll_flush(context)).await?;
-    // The log keeps what comes here for long. A copy keeps it from holding all that was read together with it.
+    // The log keeps entries for long. Copy each frame, or it would keep the whole read buffer in memory.
     let own = |frame: Result<bytes::Bytes, Status>| frame.map(|frame| bytes::Bytes::copy_from_slice(&frame));
     if admitted.is_ok()
         && let Err(reason) = streams.receive(Reader::new(read).map(own).boxed(), caller).await

@@ -1,4 +1,4 @@
-//! The first exchange on an incoming connection, which shows who calls.
+//! The first exchange on an incoming connection, which identifies the caller.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::env::BoxFuture;
 use crate::env::caller::Caller;
 use crate::env::wire::BoxWire;
 
-/// Receives incoming connections and finds out who calls.
+/// Receives incoming connections and identifies their callers.
 pub trait Door: Send + Sync + 'static {
     /// Greets the caller at `from`. Returns the stream to go on with. An error ends the connection.
     fn greet(&self, stream: TcpStream, from: SocketAddr) -> BoxFuture<io::Result<(BoxWire, Caller)>>;
@@ -22,8 +22,8 @@ pub trait Door: Send + Sync + 'static {
 /// The caller of a connection, once it is known.
 pub type Known = Arc<OnceLock<Caller>>;
 
-/// A stream that first greets the caller. The connection's own task does that when it first reads or writes, so a slow
-/// caller keeps nobody else waiting.
+/// A stream that first greets the caller. The connection's own task does that when it first reads or writes, so a slow caller
+/// holds up no other.
 pub struct Greeted {
     stage: Stage,
     known: Known,

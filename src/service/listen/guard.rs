@@ -30,7 +30,7 @@ impl<S> Guarded<S> {
         Self { service, admission }
     }
 
-    /// Lets the service know who calls. Refuses a call before anything is taken from it.
+    /// Checks the caller's rights and attaches the caller to `request`. Refuses a call before anything is read from its body.
     #[allow(clippy::result_large_err, reason = "tonic's type")]
     fn admit(&self, request: &mut Request<Body>) -> Result<(), Status> {
         // The server gives each request the state of its connection.

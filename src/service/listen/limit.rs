@@ -63,8 +63,8 @@ pub(super) struct ConnectionLimit {
     pending: Mutex<Pending>,
 }
 
-/// The pending connections, in the order in which they are closed if others need their files. The connection that a
-/// sender belongs to is closed by a message, and may stay if the sender is dropped.
+/// The pending connections, in the order in which they are closed if others need their files. A message on a sender closes
+/// its connection; dropping the sender lets the connection stay.
 #[derive(Default)]
 struct Pending {
     last: u64,
@@ -221,15 +221,15 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Checks the same for writers. A server writes first, and that waits until the caller is known. Then the reader's
-    /// check is enough.
+    /// As `check`, for writes, but only until the caller is known: a server writes first, and that write waits for the
+    /// greeting. Afterwards the check on reads is enough.
     fn check_greeting(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.state.known.get().is_some() { Ok(()) } else { self.check(context) }
     }
 }
 
 impl Connection {
-    /// Whether the caller begins a client stream directly on TCP. Returns an error once the limit closes the
+    /// Whether the caller, a client or a member, begins a stream directly on TCP. Returns an error once the limit closes the
     /// connection.
     pub(super) async fn is_direct(&mut self) -> io::Result<bool> {
         std::future::poll_fn(|context| {
@@ -239,7 +239,7 @@ impl Connection {
         .await
     }
 
-    /// Returns the stream of a client. It is connected as long as the state is held.
+    /// Returns the TCP stream and its state. The connection counts against the limit as long as the state is held.
     pub(super) fn into_parts(self) -> (TcpStream, Arc<ConnectionState>) {
         (self.stream, self.state)
     }

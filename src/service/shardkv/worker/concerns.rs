@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::Worker;
 use crate::types::GroupId;
 
-/// A step is told once it has failed this often in a row. That takes some seconds, in which most failures pass by themselves,
-/// such as a source that elects a leader.
+/// Operators are told of a step once it has failed this often in a row. That takes some seconds, in which most failures pass
+/// by themselves, such as a source that elects a leader.
 pub(super) const TOLD_AFTER_FAILURES: u32 = 6;
 
 /// The part of the work that a concern is about.

@@ -71,8 +71,8 @@ fn concerns(waiting: &BTreeMap<TaskId, Waiting>, all: &BTreeSet<TaskId>, now: Mo
     concerns
 }
 
-/// The tasks of `todo` to start beside those `under_way`. A shard that may stand still goes first, and takes no place: those
-/// that have the places may wait for the end of its turn.
+/// Returns the tasks of `todo` to start beside those `under_way`. A shard that its source may have frozen goes first and
+/// needs no place, because the tasks that hold the places may be waiting for the end of its turn.
 fn starts(
     todo: Vec<(ShardId, Task)>,
     waiting: &BTreeMap<TaskId, Waiting>,
@@ -445,8 +445,8 @@ mod tests {
         assert_eq!(told(&waiting, Duration::ZERO), [behind, of_two], "those behind it wait as well");
     }
 
-    /// Once a shard stood still, because the answer to the first question for it was lost, until those had come that were before
-    /// it in the queue, however large they were.
+    /// Regression: when the answer to the first pull of a shard was lost, the shard stayed frozen until all shards before it
+    /// in the queue had arrived, however large they were.
     #[test]
     fn a_shard_that_may_stand_still_goes_on_though_all_places_are_taken() {
         let tenure = |group, epoch| TenureId { group: GroupId(group), epoch: ConfigNum(epoch) };

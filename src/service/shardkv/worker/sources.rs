@@ -1,4 +1,4 @@
-//! The groups that shards come from: whose turn it is there, how much is asked for at once, and how long that may take.
+//! The groups that shards come from: which shard is pulled next, how much is asked for at once, and how long that may take.
 //!
 //! What is slow and what is gone look alike: nothing comes. So after a question for data that was not answered in time a small
 //! one is asked first ([`Source::is_silent`]). If that is answered, the source is slow: from then on it is asked for less at
@@ -27,11 +27,11 @@ const MORE_TIME: u64 = 4;
 /// … or is asked for so many times fewer pairs.
 const FEWER_PAIRS: u64 = 8;
 
-/// If the pairs of a shard have this many bytes on average, fewer of them are hardly less.
+/// If the pairs of a shard have this many bytes on average, asking for fewer of them hardly makes a chunk smaller.
 const LARGE_BYTES: u64 = 64 << 10;
 
-/// A shard keeps its turn at a silent source for this long. The next ones may have been frozen before, and for those a single
-/// replica is enough.
+/// A shard keeps its turn at a silent source for this long. Then the next shards get theirs: they may have been frozen
+/// earlier, and a single replica of the source can hand over a frozen shard.
 const TURN_KEPT: Duration = Duration::from_secs(60);
 
 /// How much a source is asked for at once, and how long one attempt to get it may take.
@@ -168,7 +168,7 @@ impl Source {
         self.state().silent_since.get_or_insert(now);
     }
 
-    /// Notes that a small question was answered. If one for data of `shard` was not, that was too much.
+    /// Notes that a small question was answered. If the last question for data of `shard` was not, slows the pace down.
     pub fn is_there(&self, shard: Content) {
         let mut state = self.state();
         if state.silent_since.take().is_some() {
@@ -253,7 +253,7 @@ mod tests {
         panic!("it never comes")
     }
 
-    /// Once a chunk that took longer than a second never came, whatever was in it, and nobody served its shard any more.
+    /// Regression: a chunk that took longer than a second never came, whatever was in it, and no group served its shard any more.
     #[test]
     fn a_slow_source_is_asked_for_less_or_given_more_time_until_its_data_comes() {
         let (small, large) = (shard(1_000_000, 100_000_000), shard(20, 160 << 20));
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(pace.after(Duration::ZERO, FIRST_MS), FIRST);
     }
 
-    /// Others may fill the link. Once each pair of a shard came alone then, for good.
+    /// Other traffic may fill the link. Regression: from then on, each chunk of a shard held a single pair.
     #[test]
     fn a_source_whose_answers_all_take_long_is_asked_for_more_again() {
         let mut pace = Pace { pairs_max: 1, attempt_ms: MORE_TIME * FIRST_MS };
