@@ -56,7 +56,7 @@ pub struct Args {
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     pub initial: Option<String>,
 
-    /// How the files are written. Whoever names it may also check a file in which nothing was recorded.
+    /// How the files are written. If this is not auto, a file in which nothing was recorded is accepted too.
     #[arg(long, default_value = "auto")]
     pub format: Format,
 

@@ -34,8 +34,8 @@ pub const STEPS_MAX_DEFAULT: u64 = 20_000_000;
 /// The memory that the search may use by default.
 pub const MEMORY_BYTES_MAX_DEFAULT: usize = 1 << 30;
 
-/// What takes more steps than this, about a tenth of a second, is worth all threads. In the tests of this crate nearly
-/// everything is.
+/// A partition that takes more steps than this, about a tenth of a second, is searched by all threads. In the tests of this
+/// crate that is nearly every partition.
 pub(crate) const ALONE_STEPS_MAX: u64 = if cfg!(test) { 1 << 6 } else { 1 << 18 };
 
 /// Steps for finding the first impossible return of a partition that was searched.

@@ -140,7 +140,7 @@ fn listed<M: Model>(model: &M, operations: &[&OperationOf<M>]) -> String {
     }
 }
 
-/// Tells a contradiction of these operations alone, if there are any and it is not told of just these.
+/// Makes `needed` the core of the contradiction, with a new sentence, unless it is empty or the sentence names just these.
 pub(crate) fn tell_of<'a, M: Model>(
     contradiction: &mut Contradiction<'a, M>,
     model: &M,
@@ -243,7 +243,7 @@ pub(crate) fn not_failed<'a, M: Model>(
         Reveal::Writes(new) | Reveal::Swaps { new, .. } => new == content,
         _ => false,
     };
-    // What was there once is read too late, and so is what was put together.
+    // If the other operations wrote the content or put it together, the read is stale and no failed operation is to blame.
     if others().any(left) || matches!(content, Content::Bytes(text) if is_made_of(text, others())) {
         return None;
     }
@@ -340,7 +340,7 @@ pub(crate) fn suspect_initial<M: Model>(report: &mut Report, model: &M, history:
         operation.returned().is_some_and(|returned| returned.event < suspect.invoked.event)
             && model.key(&operation.op) == key
     };
-    // It may have happened all the same, as what was there at first would hide.
+    // A failed write may have taken effect all the same, and a hint at the initial content would hide that.
     let may_have_left_it = |failed: &Failed<M::Op>| {
         text_in(model.reveal(&failed.op, None))
             .is_some_and(|new| new.is_empty() == shown.is_empty() && memmem::find(shown, new).is_some())

@@ -110,9 +110,9 @@
 //! steps, so it is always the same. Only where time is the bound and not steps do several threads search one partition, each
 //! in one of these ways: whichever comes first is right ([`Options::jobs`]).
 //!
-//! Three kinds of answers are told to be impossible before any of that, whoever timed out: a state that no operation can
-//! have left; one that was there before the first change and that nothing brings back; and accounts that hold more, or
-//! less, than all that may have come in and gone out.
+//! Three kinds of answers are found to be impossible before any of that, whichever operations timed out: a state that no
+//! operation can have left; one that was there before the first change and that nothing brings back; and accounts that hold
+//! more, or less, than all that may have come in and gone out.
 //!
 //! [`Online`] does the same while the history is being recorded, and keeps no more than what can still matter.
 //!

@@ -144,8 +144,8 @@ fn not_empty<H>(file: &str, args: &Args, checked: (H, Report)) -> Result<(H, Rep
     Ok(checked)
 }
 
-/// Writes what else was asked for: the violation alone, the order that explains, the picture. What there is nothing to say
-/// about is not written, not even an empty file; that is an error only if it was the budget that did not suffice.
+/// Writes the other files that were asked for: the minimized violation, the witness, the picture. A file without content is
+/// not created; that is an error only if the budget did not suffice.
 fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) -> Result<(), String> {
     if let Some(target) = &args.minimize {
         let wanted = report.verdict == Verdict::Violation;
@@ -172,7 +172,7 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
     Ok(())
 }
 
-/// Why something cannot be written where it is asked for: it would go over the history, or over something else.
+/// Returns why an output file is refused: it is `-`, it would overwrite the history, or two outputs name the same file.
 fn overwritten(args: &Args) -> Option<String> {
     let written: Vec<&Path> =
         [&args.html, &args.minimize, &args.witness].into_iter().flatten().map(|path| &**path).collect();

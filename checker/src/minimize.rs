@@ -191,7 +191,7 @@ impl<M: Model> Shrinker<'_, M> {
     }
 
     fn shrink(&mut self, operations: &mut Vec<OperationOf<M>>) {
-        // The query of a controller is one as well, although its answer may settle where shards are.
+        // A controller's query counts as a read too, although its answer may settle where shards are.
         let is_read = |operation: &&OperationOf<M>| {
             let answers = [operation.ret(), None];
             answers.into_iter().any(|ret| self.model.class(&operation.op, ret) == Class::ReadOnly)

@@ -11,7 +11,7 @@ use crate::engine::OperationOf;
 use crate::engine::part::Part;
 use crate::model::Model;
 
-/// Room for as many parts as many histories have.
+/// The initial room for parts, which is enough for many histories.
 const ROOM_PARTS: usize = 28;
 
 /// How many numbers of keys are close at hand, by some bits of their hash.
@@ -74,7 +74,7 @@ impl<K: Clone + Ord + std::hash::Hash> Partitions<K> {
             unknown += usize::from(operation.ret().is_none());
         }
         keys.sort_unstable();
-        // Without a key is before all others.
+        // `None`, the key of an operation on the whole object, sorts before all others.
         if keys[0].0.is_none() {
             return whole(None, unknown);
         }

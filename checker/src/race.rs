@@ -68,7 +68,7 @@ impl<'a, M: Model> Race<'a, M> {
     /// What is to be done next: the partition that is searched in the fewest ways gets another one. `None` if there is none.
     fn next(&self) -> Option<(usize, usize, Arc<AtomicBool>)> {
         let is_late = self.rules.deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        // What was not begun in time says so itself.
+        // After the deadline a partition that was not begun still gets one search, which reports that the time is up.
         let ways_max = if is_late { 1 } else { WAYS.len() };
         let mut entrants = self.entrants();
         let open =

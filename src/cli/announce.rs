@@ -23,9 +23,9 @@ use crate::types::{ConfigNum, GroupId, NodeId};
 /// What came of telling the controllers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Told {
-    /// They have no use for it, or know it already.
+    /// The controllers need no update, or know the addresses already.
     Nothing,
-    /// They have made this config of it.
+    /// The controllers have recorded the addresses in this config.
     Config(ConfigNum),
     /// They could not be told. Holds the command that tells them.
     Not(String),
@@ -56,14 +56,14 @@ fn voters(status: &Status) -> BTreeMap<NodeId, String> {
     voters.map(|member| (NodeId(member.id), member.address.clone())).collect()
 }
 
-/// If one of the nodes that the command line names has left, says what commands and nodes need that start from here on.
+/// If a node that the command line names has left, prints the addresses that commands and nodes need from here on.
 pub(super) fn tell_operator(group: &Group, given: &Cluster, status: &Status) {
     let members: BTreeSet<&str> = status.members.iter().map(|member| member.address.as_str()).collect();
     let is_gone = |address: SocketAddr| {
         let address = written(address);
         group.seen.contains(&address) && !members.contains(address.as_str())
     };
-    // With their numbers, if some are missing: a node that is started with --id would take another one's address for its own.
+    // The list has ids if there are gaps in them: otherwise a node started with --id would take another node's address.
     let Ok(now) = Cluster::numbered(voters(status)) else { return };
     if !given.nodes().into_values().any(is_gone) {
         return;
@@ -152,8 +152,8 @@ fn is_same(one: &Addresses, other: &Addresses) -> bool {
     set(one) == set(other)
 }
 
-/// Whether `config` has other addresses for the group `gid` than `now`. Returns an error if the group has left, and if it has
-/// none that this command knows: clients may reach the nodes at other addresses than the nodes reach each other.
+/// Whether `config` has other addresses for the group `gid` than `now`. Returns an error if the group has left, or if none
+/// of the config's addresses is in `seen`: clients may reach the nodes at other addresses than the nodes reach each other.
 fn is_news(config: &Config, gid: GroupId, now: &Addresses, seen: &BTreeSet<String>) -> Result<bool, Untold> {
     let Some(known) = config.addresses(gid).filter(|known| !is_same(known, now)) else { return Ok(false) };
     if !config.groups.contains_key(&gid) {

@@ -22,7 +22,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Cert {
-    /// Make a CA: ca.crt, which everybody may have, and ca.key, which makes certificates.
+    /// Make a CA: ca.crt, which is public, and ca.key, which makes certificates.
     #[command(after_help = "Examples:
   eraft cert ca --out certs")]
     Ca {

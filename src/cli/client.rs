@@ -120,7 +120,7 @@ impl CtrlersArgs {
     }
 }
 
-/// The surroundings of a process that talks to nobody, or without TLS.
+/// The surroundings of a command that makes no connections, or makes them without TLS.
 pub(super) fn surroundings() -> Result<Surroundings, Failure> {
     process::surroundings("client")
         .map_err(|error| Failure::new(Code::Internal, format!("no randomness from the system: {error}")))

@@ -1,5 +1,4 @@
-//! One group as the commands see it that change its members: its leader, what has to be done next, and what is waited
-//! for.
+//! One group as seen by the commands that change its members: its leader, the next step, and what a command waits for.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,14 +23,13 @@ use crate::types::NodeId;
 
 /// The pause between two readings of the group's state.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The same once a command has waited for so long that it says so. Each reading is work for all members.
+/// The pause once a command has printed what it waits for. It is longer, because each reading is work for all members.
 const LOOK_LATER: Duration = Duration::from_millis(300);
 /// A command says what it waits for after this long, because most of it is over sooner.
 const SAY_AFTER: Duration = Duration::from_millis(500);
 /// The least pause between two such lines.
 const SAY_EVERY: Duration = Duration::from_secs(2);
-/// A member has the data once it has caught up with the end of the log within this time, or lacks no more entries than
-/// this.
+/// A member has the data once a [`Round`] takes no longer than `ROUND_MAX`, or leaves it at most `BEHIND_MAX` entries behind.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 const BEHIND_MAX: u64 = 1_000;
 
@@ -171,8 +169,8 @@ impl Group {
         }
     }
 
-    /// Waits until the member `id`, which comes with an empty directory, has the data. `then` is what it gets next, and
-    /// `expected` says that it is still to come.
+    /// Waits until the member `id`, which comes with an empty directory, has the data. `then` tells in progress lines what
+    /// the member gets next, and `expected` makes the line for a member that has not come yet.
     pub(super) async fn caught_up(
         &mut self,
         id: u64,
@@ -201,7 +199,7 @@ impl Group {
     /// Says how much of the data a member has.
     fn part_of(&self, member: &MemberStatus, leader: &Status) -> String {
         let own = self.heard.iter().find(|own| own.node_id == member.id);
-        // The log alone does not help a member that ends before it begins.
+        // A member whose log ends before the leader's begins needs a snapshot.
         let needs_state = member.matched + 1 < leader.log_first;
         match own.map(|own| own.snapshot_received_bytes) {
             Some(received) if needs_state => format!("{} of {}", ByteSize(received), ByteSize(leader.bytes)),
@@ -246,7 +244,7 @@ fn changing(status: &Status) -> String {
     format!("the members are changing; the voters will be {}", names(&voters))
 }
 
-/// Says why nobody leads, and what to do.
+/// Says why no node leads, and what to do.
 pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     let there: BTreeSet<u64> = answers.iter().flatten().map(|status| status.node_id).collect();
     let waiting = answers.iter().flatten().find(|status| status.role == "waiting");
@@ -274,7 +272,7 @@ pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     )
 }
 
-/// Says that somebody has still to start a member, with the command for it.
+/// Says that the operator still has to start a member, and gives the command for it.
 pub(super) fn expected(member: &MemberStatus, status: &Status) -> String {
     let (node, address) = (NodeId(member.id), &member.address);
     let there = status.members.iter().find(|known| known.id == status.node_id);

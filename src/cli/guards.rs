@@ -1,4 +1,4 @@
-//! The flags by which a node guards its data: against a full disk, and against damage that nobody reads.
+//! The flags by which a node guards its data: against a full disk, and against damage that no read would notice.
 
 use std::path::Path;
 use std::time::Duration;

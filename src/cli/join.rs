@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use crate::proto::admin::MemberStatus;
 
-    /// Whoever added it as a new member would leave the old one in the group, for ever silent.
+    /// Adding the node as a new member would leave the old member in the group, silent for ever.
     #[tokio::test]
     async fn a_member_that_lost_its_disk_is_told_from_a_new_one() {
         let listen = || TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -74,7 +74,7 @@ impl Loader {
         Ok(())
     }
 
-    /// So many of the first writes are done, without a gap.
+    /// The number of writes that are done, counted from the first one up to the first that is still under way.
     pub(super) fn done(&self) -> u64 {
         self.numbers.first().copied().unwrap_or(self.begun)
     }

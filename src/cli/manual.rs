@@ -1,4 +1,4 @@
-//! What stands below the flags in help and in manual pages, and `man`, which makes these of the definition of the command line.
+//! Formats the text below the flags in help and manual pages; and `man`, which makes the pages from clap's definitions.
 
 use std::io;
 use std::path::Path;

@@ -46,7 +46,7 @@ A drained node keeps its vote and its data, and leads only if nobody else can. /
 Kubernetes send clients elsewhere. It lasts until --end, or until the node is started again.
 Exit codes: 0 done, 1 there is no such member, or it leads on because nobody can take over, 3 it does not answer.")]
     Drain(Drain),
-    /// Who belongs to the group.
+    /// List the members of the group.
     #[command(after_help = "Examples:
   eraft member list --cluster db1:5001,db2:5001,db3:5001
 

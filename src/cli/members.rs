@@ -84,7 +84,7 @@ pub(super) struct Replace {
     at: ChangeArgs,
 }
 
-/// Ends a change: tells those who have to know, and prints the members of the group.
+/// Ends a change: tells the controllers and the operator the new addresses if they need them, and prints the members.
 async fn done(output: &Output, mut group: Group, at: &ChangeArgs, what: &str) -> Result<(), Failure> {
     let status = group.settled().await?;
     let told = tell_controllers(&group, &status, at.ctrlers.as_ref()).await;
@@ -155,7 +155,7 @@ impl Promote {
         for id in self.ids.iter().copied() {
             let (_, status) = group.leader().await?;
             let member = status.members.iter().find(|member| member.id == id);
-            // What else may be wrong with it the leader says.
+            // Only a learner that answers is waited for. If anything else is wrong with the member, the leader reports it.
             if member.is_some_and(|member| member.role == "learner" && member.answers) && !self.force {
                 group.caught_up(id, ", and then a vote", expected).await?;
             }
@@ -250,10 +250,10 @@ impl Replace {
 /// What is to be done to put the node at an address in the place of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
-    /// It is added, unless it is there, and takes the place. It gets a vote if the other one has one.
+    /// Add the node, unless it is a member already, in the old member's place. It gets a vote if the old member has one.
     Add { votes: bool },
-    /// The other one is no member. If it was one, and the node at the address is a member, that is because the change was
-    /// made before. Holds the id of that node.
+    /// The old node is no member. If it once was, and the node at the address is a member, the change was made earlier.
+    /// Holds the id of the member at the address.
     Confirm(Option<u64>),
     /// It would do harm, for this reason.
     Refuse(String),

@@ -16,7 +16,7 @@ pub(super) fn planted(id: Option<NodeId>) -> Result<Mutants, Failure> {
     Ok(Mutants::with(mutant).in_process(id.unwrap_or_default().0))
 }
 
-/// None.
+/// Returns no planted bug: this build lacks the feature `mutants`.
 #[cfg(not(feature = "mutants"))]
 #[allow(clippy::unnecessary_wraps, reason = "the other one may fail")]
 pub(super) fn planted(_: Option<NodeId>) -> Result<Mutants, Failure> {

@@ -51,7 +51,7 @@ pub(super) const DEFAULT_CLUSTER_ID: &str = "eraft";
 /// The data directory if the user gives none.
 pub(super) const DEFAULT_DB: &str = "eraft-data";
 
-/// The node's certificates are looked at this often, even if nobody connects.
+/// The node's certificates are checked this often, even if no connection comes in.
 const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -366,8 +366,8 @@ impl NodeArgs {
         let around = surroundings("node").map_err(|error| internal("randomness from the system", error))?;
         let around = Surroundings { link: tls.link()?, ..around };
         let mut signals = signals()?;
-        // A node that has no file to read or open again ends when its terminal closes. Others have to live through the signal
-        // while they wait, because systemd takes such an end for an orderly one.
+        // A node without a configuration file or log file ends on SIGHUP, when its terminal closes. Other nodes have to
+        // survive the signal even while they wait to start, because systemd takes such an end for an orderly one.
         let hangups = (self.config.is_some() || log_file().is_some()).then(Hangups::catch).transpose();
         let hangups = hangups.map_err(|error| internal("catching signals", error))?;
         let (Joined { id, nodes }, joins) = match &self.seat {

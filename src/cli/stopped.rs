@@ -94,7 +94,7 @@ fn open(directory: &Path) -> Result<LevelDbVolume, Failure> {
     if !directory.is_dir() {
         return Err(Failure::usage(format!("{}: there is no such directory", directory.display())));
     }
-    // Opening it would make a data directory of it.
+    // Opening any other directory would turn it into a data directory.
     if !directory.join(IDENTITY_FILE).exists() {
         return Err(Failure::usage(format!("{}: {NO_NODE}", directory.display())));
     }
@@ -153,7 +153,7 @@ impl Recover {
                         status.cluster_id
                     )),
                     Ok(_) => None,
-                    // Without the right certificate it does not say who it is, and it may well be the member.
+                    // Without the right certificate the node does not tell its identity, and it may well be the member.
                     Err(status) if is_refusal(&status) => {
                         Some(format!("{id} at {address} (it says: {})", status.message()))
                     }

@@ -129,12 +129,12 @@ impl NodeTls {
         self.peers.clone().map_or(Ok(Link), |files| tls::peer(files, self.is_insecure).map_err(unusable))
     }
 
-    /// Whether a caller's certificate says what it may do, so that not everybody is an operator.
+    /// Whether a caller's certificate says what it may do, so that not every caller is an operator.
     pub(super) fn has_roles(&self) -> bool {
         !self.is_insecure && self.clients.as_ref().is_some_and(|files| files.ca.is_some())
     }
 
-    /// The rules for those who connect to the node; `None` if everybody is trusted.
+    /// The TLS rules for incoming connections; `None` if the node has no TLS and trusts every caller.
     pub(super) fn server(&self, refused: Arc<Refused>) -> Result<Option<Server>, Failure> {
         if self.clients.is_none() && self.peers.is_none() {
             return Ok(None);
@@ -144,8 +144,8 @@ impl NodeTls {
             .map_err(unusable)
     }
 
-    /// Returns a warning if others than processes of this machine reach the node at `listen` without TLS, and nobody has
-    /// said that this is meant.
+    /// Returns a warning if other machines can reach the node at `listen` without TLS, unless `--insecure` says that this
+    /// is intended.
     pub(super) fn exposed(&self, listen: SocketAddr) -> Option<String> {
         let (whom, remedy) = match (&self.clients, &self.peers) {
             (Some(_), Some(_)) => return None,

@@ -210,7 +210,7 @@ fn increments_hold_what_changed_and_a_damaged_backup_is_refused_by_name() {
     let list = run(eraft().args(["backup", "list", path]));
     assert_eq!(list.text().lines().count(), 3, "{list:?}");
 
-    // Later saves do not build on a file of somebody's own, who may move it away.
+    // Later saves do not build on a file that the user has named, because the user may move it away.
     let own = backups.join("own.eraft");
     saved(&node.run(&["backup", "save", own.to_str().unwrap(), "-o", "json"]));
     let next = save(&[]);

@@ -51,7 +51,7 @@ impl Shown {
     }
 }
 
-/// Whether `text` stands on the page or in what it says to people who do not see it.
+/// Whether `text` is on the page, or in its labels for screen readers.
 fn shows(page: &mut Page, text: &str) -> Option<()> {
     let page = page.says("document.querySelector('main')?.outerHTML");
     page.as_str().is_some_and(|page| page.contains(text)).then_some(())

@@ -11,13 +11,13 @@ fn inspect(cluster: &str, patience: &str) -> Said {
     run(eraft().args(["inspect", "-o", "json", "--cluster", cluster, "--patience", patience]))
 }
 
-/// The findings that need somebody. What is said of the machine's own disk is left out.
+/// The findings that need an operator. Those about the machine's own disk are left out.
 fn needing(report: &Value) -> Vec<&Value> {
     let findings = report["findings"].as_array().expect("a list").iter();
     findings.filter(|finding| finding["severity"] != "advice" && finding["check"] != "disk").collect()
 }
 
-/// Waits until nothing but the disk needs somebody.
+/// Waits until nothing but the disk needs an operator.
 fn wait_until_healthy(cluster: &str) {
     wait_until(|| {
         let report = inspect(cluster, "1s").json();

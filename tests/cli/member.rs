@@ -117,7 +117,7 @@ fn a_drained_node_hands_over_and_stays_until_it_is_put_back() {
     let drained =
         || trio.run(&["status", "-o", "json"]).json()["nodes"][first as usize - 1]["drained"] == true;
     assert!(drained());
-    // Somebody makes it the leader all the same, and it transfers its leadership again.
+    // An operator makes the drained node the leader all the same, and it transfers its leadership again.
     trio.run(&["member", "transfer", "--to", id]);
     wait_for("another leader", || (trio.leader() != first).then_some(()));
     trio.run(&["member", "drain", id, "--end"]).printed(&format!("n{first} is in service\n"));

@@ -132,7 +132,7 @@ fn an_added_node_that_was_interrupted_joins_and_founds_nothing() {
         let joined = members["members"][1]["role"] == "learner" && members["members"][1]["behind"] == 0;
         if joined { Ok(()) } else { Err(members) }
     });
-    // One that knows nobody waits.
+    // A node that knows no member waits.
     let directory = group.disk(3).join("n3");
     fs::create_dir_all(&directory).unwrap();
     fs::write(directory.join("address"), group.address(3)).unwrap();
@@ -157,7 +157,7 @@ fn a_leader_leaves_without_a_pause() {
     assert!(left.err.contains(&now), "one of the nodes that the command names is gone: {left:?}");
 }
 
-/// The entry that removes it never comes to such a node, so those whom it asks for votes have to tell it.
+/// Such a node never gets the entry that removes it, so the members that it asks for votes have to tell it.
 #[test]
 fn a_node_that_was_away_when_it_was_removed_learns_it_and_disturbs_nobody() {
     // The others have no election of their own although the machine is busy.

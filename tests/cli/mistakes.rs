@@ -119,7 +119,7 @@ fn a_group_does_not_join_at_the_addresses_of_somebody_else() {
     say(&here, &["join", "--force", &format!("101={other}")]).printed("OK: config 2\n");
 }
 
-/// Whoever is not told may let a group join on nodes that still hold another group's data.
+/// An operator who is not told may let a group join on nodes that still hold another group's data.
 #[test]
 fn if_all_groups_leave_that_is_told_with_the_way_back() {
     let directory = tempfile::tempdir().unwrap();

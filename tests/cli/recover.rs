@@ -57,7 +57,7 @@ fn a_surviving_node_goes_on_alone_and_the_group_grows_again() {
     assert!(joining.1.text().ends_with("the voters are n1, n4\n"), "{:?}", joining.1);
 }
 
-/// Nobody had deleted the directories of the lost members, and they came back as a majority.
+/// The directories of the lost members were not deleted, and these members came back as a majority.
 #[test]
 fn a_recovered_node_tells_of_lost_members_that_come_back() {
     let db = tempfile::tempdir().unwrap();

@@ -31,7 +31,7 @@ fn sigterm_and_sigint_stop_in_order_and_lose_nothing() {
     node.run(&["get", "k1"]).printed("v");
 }
 
-/// Nobody can take over, so the leader waits for that until it may not wait any longer, or somebody loses patience.
+/// No member can take over, so the leader waits for one until `--drain` is over or a second signal comes.
 #[test]
 fn a_second_signal_ends_a_node_that_has_not_stopped_yet() {
     let mut group = Watched::start(&["--drain", "60s"]);

@@ -1,4 +1,4 @@
-//! Tests of TLS with real processes: who gets in and who does not, what both sides say about it, and renewal.
+//! Tests of TLS with real processes: which callers get in and which do not, what both sides say about it, and renewal.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -109,7 +109,7 @@ fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
         ask(Some("own/anna"), Some("own"), call).failed(1, &["with the role operator"]);
     }
     let backup = db.path().join("all.eraft").display().to_string();
-    // Whoever comes without the right certificate learns what is wrong.
+    // A client without the right certificate is told what is wrong.
     for (own, ca, told, reason) in [
         (None, None, "wants TLS: give --tls-ca", "no_tls"),
         (None, Some("own"), "wants a certificate: give --tls-cert", "no_certificate"),
@@ -128,7 +128,7 @@ fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
     let transfer = ask(Some("own/anna"), Some("own"), &transfer);
     transfer.failed(1, &["TransferLeadership needs a certificate with the role operator; anna"]);
     ask(Some("own/anna"), Some("own"), &["get", "a"]).printed("1");
-    // The admin port asks nobody who they are, so only operators get a profile, and elsewhere.
+    // The admin port does not identify callers, so it refuses profiles: only operators get one, with `eraft profile`.
     for path in ["/debug/heap", "/debug/pprof/profile?seconds=1"] {
         let (code, said) = get(admin, path);
         assert!(code == 403 && said.contains("eraft profile"), "{path}: {said}");
@@ -183,7 +183,7 @@ fn a_node_gets_in_only_as_the_member_of_its_certificate() {
         .show(eraft().args(["put", "a", "1", "--timeout", "30s"]), Some("own/anna"), Some("own"))
         .args(["--cluster", &cluster]));
     put.printed("OK\n");
-    // The others still answer, though not everybody.
+    // The other nodes still answer, though only to callers with a certificate.
     drop(third);
     let recover = ["data", "recover", "--new-cluster-id", "eraft-2"];
     let recover = run(eraft().args(recover).arg(db.path().join("n3")));

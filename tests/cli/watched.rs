@@ -51,7 +51,8 @@ impl Watched {
         })
     }
 
-    /// Lets node `id` give up after another time in this range: a leader that has no majority, or nobody to take over.
+    /// Sets the election timeout of node `id` to the range `time`. A leader without a majority, or without a member to take
+    /// over, gives up after that time.
     pub fn gives_up_after(&self, id: u16, time: &str) {
         let at = self.cluster.split(',').nth(usize::from(id) - 1).expect("its address");
         let set = self.run(&["config", "set", "election-timeout", time, "--node", at]);

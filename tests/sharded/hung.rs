@@ -74,7 +74,7 @@ fn eraft_b27_a_source_that_takes_connections_and_never_answers_delays_its_own_sh
             |of: &eraft::proto::admin::ShardStatus| !others.contains(&of.shard) || of.state == "Serving";
         (held(1).chain(held(2)).all(|of| is_over(&of))).then_some(())
     });
-    // A group that got a shard back serves it on, because nobody has pulled it. Another group waits for the data.
+    // A group that got a shard back keeps serving it, because no group has pulled it. Another group waits for the data.
     let impatient = cluster.client_with(|options| options.deadline_ms = 500, None);
     for shard in hung {
         match cluster.run(impatient.get(key_of(shard))) {

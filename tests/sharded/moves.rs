@@ -272,7 +272,7 @@ fn shards_that_wait_for_their_turn_are_served() {
     assert_eq!(cluster.statuses(1).iter().map(leaving).max(), Some(4), "half of the ten, but for the first");
 }
 
-/// An operator who mistypes an address takes nothing away from anybody.
+/// An operator who mistypes an address takes no shard out of service.
 #[test]
 fn shards_that_are_given_to_a_group_that_does_not_run_are_served() {
     let cluster = all_at_one(Cluster::new(&[1]));

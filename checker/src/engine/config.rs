@@ -79,7 +79,7 @@ impl<const WORDS: usize> Antichain<WORDS> {
     }
 
     fn place_of(&self, state: StateId) -> Option<usize> {
-        // A place says the round after its own, so that no place is of the first round by chance.
+        // An entry stores its round plus 1, so that a zeroed entry does not count as one of the first round.
         let (round, place) = *self.places.get(state as usize)?;
         (round == self.round + 1).then_some(place as usize)
     }

@@ -8,9 +8,9 @@ use crate::engine::part::Part;
 use crate::engine::search::Found;
 use crate::model::Model;
 
-/// The first return that makes the partition impossible, which it is, with an order of all that was known before.
-/// `order_until` tells an order of what was known when some event was about to happen, `None` if there is none. If it
-/// gives up, the return may be a later one, and nothing is told of what was before.
+/// Finds the first return that makes the partition impossible, and an order of all that was known before it. The partition
+/// must be impossible. `order_until` returns an order of what was known just before an event, `None` if there is none. If
+/// `order_until` gives up, the result may be a later return, without an order.
 pub(crate) fn first_dead_end<M: Model>(
     part: Part<'_, '_, M>,
     wanted: Wanted,

@@ -140,7 +140,7 @@ impl<M: Model> Guess<'_, '_, '_, M> {
             let returned = operation.returned().map_or(NEVER, |returned| returned.event);
             self.last_return = self.last_return.max(returned);
             if returned == NEVER {
-                // Even a read: that it is one is a hint, which nothing has tested.
+                // This holds for a read too: that it only reads is a hint, which nothing has tested.
                 self.forced = false;
                 if class != Class::ReadOnly {
                     self.scratch.unknown.push(place);

@@ -240,7 +240,7 @@ pub(crate) fn explain<'a, M: Model>(
     support.dedup();
     let named = |places: Vec<u32>| places.iter().map(|place| part.get(*place as usize)).collect::<Vec<_>>();
     let mut core = named(proof.why.core());
-    // If what came last is none of these, its answer ruled out that it was what one of them needs.
+    // If the operation that returned last is not in the core, its answer ruled it out as what an operation of the core needs.
     let last = part.iter().find(|operation| operation.returned().is_some_and(|at| at.event == event));
     let unnamed = last.filter(|last| !core.contains(last));
     core.extend(unnamed);

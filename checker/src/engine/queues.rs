@@ -44,8 +44,8 @@ impl Element {
     }
 }
 
-/// Where an operation takes effect: before an event, or behind it if that is true; there by the rank of the element; and then
-/// it comes, it leaves, and others find nothing.
+/// When an operation takes effect, as a sort key: an event; whether it is after that event and not before; the rank of the
+/// element; and last the kind: enqueue, then dequeue, then a dequeue that finds nothing.
 type Moment = (usize, bool, usize, u8);
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ struct Queue {
     is_strange: bool,
 }
 
-/// Decides a partition that is a queue of different elements. `None` if it is not, or if this does not see how it ends.
+/// Decides a partition that is a queue of different elements. `None` if it is no such queue, or if no verdict is found.
 pub(crate) fn search<M: Model>(
     model: &M,
     part: Part<'_, '_, M>,
@@ -71,7 +71,7 @@ pub(crate) fn search<M: Model>(
         return Some(Err(Failure::Exhausted { exhausted, returned: 0 }));
     }
     if queue.is_impossible() {
-        // With all answers it is. The caller finds out which one is the first that leaves no order.
+        // The partition is impossible with all answers, so the last return is reported. The caller finds the first such return.
         let returned =
             |(place, operation): (u32, &OperationOf<M>)| Some((operation.returned()?.event, place));
         let (event, place) = (0..).zip(part.iter()).filter_map(returned).max()?;
@@ -114,9 +114,9 @@ impl Queue {
     }
 
     /// Whether a few instants leave no order, whatever the operations of unknown outcome did:
-    /// - what had certainly come before an element was to come left before it, and what had come before a dequeue was invoked
-    ///   that found nothing left before that one. So all this was asked to leave before the dequeue returned; and where nobody
-    ///   saw it leave, a dequeue of unknown outcome took it, each one of them;
+    /// - an element whose enqueue returned before that of another was invoked leaves first; likewise before a dequeue that
+    ///   was invoked later and found nothing. So its own dequeue was invoked before that later dequeue returned; and each such
+    ///   element that no answer shows leaving needs a dequeue of unknown outcome of its own;
     /// - at no instant of a dequeue that found nothing was there certainly an element.
     fn is_impossible(&self) -> bool {
         let mut certain: Vec<&Element> =
@@ -205,8 +205,8 @@ impl Queue {
         Some(moments.into_iter().map(|(_, place)| place).collect())
     }
 
-    /// Lets dequeues of unknown outcome take what must have left although nobody saw it, since something else left that came
-    /// later, or since nothing was found later. `None` if they are too few.
+    /// Assigns dequeues of unknown outcome to the elements that must have left although no answer shows it: a later element
+    /// left, or a later dequeue found nothing. Returns `None` if there are too few such dequeues.
     fn take_unseen(&mut self) -> Option<()> {
         let seen = self.elements.iter().filter(|element| element.left.is_some());
         let asked = seen.map(|element| element.came.invoked).chain(self.idle.iter().map(|idle| idle.invoked));

@@ -205,7 +205,7 @@ pub(crate) fn search<'a, M: Model + 'a>(
     let mut deep_is_over = budget.engine == Engine::Breadth;
     let mut ledger: Option<Ledger> = None;
     let mut beam: Option<Beam<'a, M>> = None;
-    // The others drown in operations that timed out. Where all have returned, it only takes their time.
+    // The beam search is for operations that timed out, in which other searches drown. Without any, it would only cost time.
     let mut beam_is_over = !is_whole || (0..part.len()).all(|place| part.get(place).returned().is_some());
     let mut returned = 0;
     let mut turn = ALONE_STEPS_MIN;

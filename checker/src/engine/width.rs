@@ -70,7 +70,7 @@ impl Frontier {
         if !states.constrains(operation) {
             return Ok(None);
         }
-        // Before the kind has a number, which nothing stands on as yet.
+        // Tidy before the kind gets a number: no configuration needs that number yet, so it would be forgotten.
         self.tidy(states.any())?;
         let kind = states.kind_of(operation)?;
         self.open(states.any(), (place, kind), returned, budget).map(Some)

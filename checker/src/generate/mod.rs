@@ -200,7 +200,7 @@ fn run<T: Object>(
     builder.finish()
 }
 
-/// The last read is answered like the first read of the same that had returned something else before.
+/// Plants a stale read: the last read that can gets the answer of the first earlier, equal read that returned something else.
 fn plant_stale_read<T: Object>(history: &mut HistoryOf<T>) {
     let is_read = |number: &usize| history.operations[*number].ret().is_some_and(T::shows);
     let reads: Vec<usize> = (0..history.operations.len()).filter(is_read).collect();

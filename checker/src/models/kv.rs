@@ -113,7 +113,7 @@ impl KvState {
     }
 }
 
-/// However a value came about.
+/// States with the same bytes are equal, whether these were put or appended.
 impl PartialEq for KvState {
     #[inline]
     fn eq(&self, other: &KvState) -> bool {

@@ -171,7 +171,7 @@ impl Model for WholeSet {
         match (op, ret) {
             (WholeSetOp::Add(element), None | Some(WholeSetRet::Done)) => Reveal::Appends(element.as_bytes()),
             (WholeSetOp::Read, Some(WholeSetRet::Elements(read))) => Reveal::Reads(Content::Set(read)),
-            // A set is there always: this is legal nowhere.
+            // A set is never absent, so this makes the read illegal in every state.
             (WholeSetOp::Read, Some(WholeSetRet::Repeated(_))) => Reveal::Reads(Content::Absent),
             _ => Reveal::Nothing,
         }

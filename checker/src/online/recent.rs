@@ -169,8 +169,8 @@ impl<M: Model> Recent<M> {
         (self.operations, self.open)
     }
 
-    /// Says whether all that is known is possible. The history begins later if as many appends can be forgotten as events come
-    /// between two probes.
+    /// Says whether all that is known is possible. Also moves the beginning of the history forward, if that lets at least
+    /// `probe_every` appends be forgotten.
     pub(super) fn probe(&mut self, options: &OnlineOptions) -> Seen<'_, M> {
         let part = Part::whole(&self.operations);
         match Known::new(&self.model, part, usize::MAX).decide() {
@@ -180,7 +180,7 @@ impl<M: Model> Recent<M> {
             },
             Fast::Illegal(_) if options.confirm && is_possible(&self.model, part) => Seen::Unclear,
             Fast::Illegal(proof) => {
-                // Up to there all is possible, or else it is not known which return is the first that is not.
+                // Report it only if all before the return is possible; otherwise the first impossible return is unknown.
                 let part = Part::whole(&self.operations);
                 let contradiction = explain(&self.model, part, Some(proof), usize::MAX);
                 let contradiction = contradiction.filter(|found| found.before.is_some());
@@ -218,8 +218,9 @@ impl<M: Model> Recent<M> {
         found
     }
 
-    /// Forgets what can never matter again. `order` explains all that is known, and leads to `state`. False, and nothing is
-    /// forgotten, if that is to be confirmed and what would be kept does not lead there: then something revealed is wrong.
+    /// Forgets what can never matter again. `order` explains all that is known, and leads to `state`. With
+    /// `options.confirm`, returns false and forgets nothing if what would be kept does not lead to `state`: then the model
+    /// revealed something wrong.
     fn forget(&mut self, order: &[u32], state: &M::State, options: &OnlineOptions) -> bool {
         let settled = self.open.first().copied().unwrap_or(usize::MAX);
         let epochs = self.epochs(order);

@@ -283,7 +283,7 @@ impl<M: Model> Stream<M> {
             }
         }
         let (event, place) = returns[high];
-        // Once more, and it stays there.
+        // Run up to that return once more, so that the frontier stands there for the description.
         let ran = self.run(0, event, false, &mut budget.again());
         self.describe(event, place, returns.len() - high, matches!(ran, Ok(Ran::DeadEnd)))
     }

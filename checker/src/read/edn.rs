@@ -264,7 +264,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Its escapes mean something in an expression only.
+    /// Reads a regular expression. Its escapes are kept as they are, because they mean something only in the expression.
     fn pattern(&mut self, opened: Place) -> Result<String, Malformed> {
         self.advance();
         let start = self.at;

@@ -9,7 +9,7 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::read::lines::Malformed;
 
-/// As many first bytes as tell one encoding from another, and in which lines end.
+/// The number of first bytes that are looked at to tell the encoding and the kind of line ends.
 const SAMPLE_BYTES_MAX: usize = 1 << 12;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];

@@ -22,7 +22,7 @@ const SHARDS_MAX: usize = 1 << 16;
 pub(crate) const NO_HEADER: &str = "no header, so the model is not known: name it (--model), or expected \
                          {\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}";
 
-/// What is said where it is missing.
+/// The error for a bank's history that does not say what the accounts have at first.
 const BANK_HEADER: &str = "a history of model bank needs a header that says what the accounts have at first, as in \
                            {\"format\":\"eraft-history\",\"version\":1,\"model\":\"bank\",\"accounts\":{\"1\":10,\"2\":0}}, \
                            or --initial '{\"1\":10,\"2\":0}'";

@@ -335,7 +335,8 @@ pub(crate) fn write_events<M: Wire>(
     let [closes, notes, happens] = [0, 1, 2];
     let mut lines: Vec<(usize, u8, String)> =
         history.notes.iter().map(|note| (note.event, notes, note.content.to_string())).collect();
-    // What each process left behind, by the index at which it took effect: closed if the process goes on or to say so.
+    // Each process's operation of unknown outcome, with its log index if that is known. It gets an `info` line if the
+    // process goes on, or to record the index.
     let mut left_open: BTreeMap<u64, Option<u64>> = BTreeMap::new();
     let info =
         |process, index| serde_json::to_string(&Event { index, ..Event::new(process, EventType::Info) });

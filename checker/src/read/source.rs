@@ -96,7 +96,7 @@ impl Source {
         }
         match (self.model.map(|_| own()), jepsen_edn::read_json(&objects, self)) {
             (Some(Ok(read)), _) | (_, Ok(read)) => Ok(read),
-            // The reader that came farther knows better what is wrong; but where a model is named, no other one is missing.
+            // Report the error of the reader that came farther; but a missing header is no error where a model is named.
             (Some(Err(wrong)), Err(other)) if wrong.line >= other.line || other.message == NO_HEADER => {
                 Err(wrong)
             }
@@ -188,7 +188,7 @@ impl Source {
         Ok(report)
     }
 
-    /// The format is always of one model.
+    /// Returns an error if the source names another model than `format`, the only one that the file's format can hold.
     fn agrees(&self, format: ModelKind) -> Result<(), Malformed> {
         match self.model {
             Some(asked) if asked != format => {

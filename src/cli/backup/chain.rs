@@ -140,8 +140,8 @@ impl Iterator for State {
     }
 }
 
-/// The name of a backup that `save` makes in a directory, which is where a later one goes on from. Files with other names
-/// are of people, who may move them away.
+/// The name of a backup that `save` makes in a directory. Later saves build only on files with such names: any other was
+/// named by a user, who may move it away.
 pub(super) fn name_in_series(saved_ms: u64, is_increment: bool) -> String {
     format!("{}{}", stamp(saved_ms), if is_increment { INCREMENT } else { FULL })
 }
@@ -153,12 +153,12 @@ pub(super) fn is_in_series(path: &Path) -> bool {
         && (name.ends_with(FULL) || name.ends_with(INCREMENT))
 }
 
-/// A time in the form of names, which are in order then.
+/// Formats a time as in the names of backups, so that the names sort by time.
 fn stamp(ms: u64) -> String {
     time(ms).replace(['-', ':'], "")
 }
 
-/// When a backup was saved, in the form of names. One that cannot be read may have it in its own.
+/// When a backup was saved, as a text that sorts like a [`stamp`]. If the file cannot be read, its name may tell.
 fn saved_at(path: &Path) -> String {
     match Backup::open(path) {
         Ok(backup) => stamp(backup.manifest.saved_ms),
@@ -191,8 +191,8 @@ pub(super) fn newest(path: &Path) -> Result<PathBuf, Failure> {
     backups(path)?.pop().ok_or_else(|| none(path))
 }
 
-/// Returns the newest backup of each chain that `path` has: itself, or all of a directory. One that cannot be read is
-/// among them, so that whoever opens it says why.
+/// Returns the newest backup of each chain in the directory `path`, or `path` itself if it is no directory. Backups that
+/// cannot be read are included, so that the caller reports the reason when it opens them.
 pub(super) fn ends(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);

@@ -60,8 +60,8 @@ impl<'a> Difference<'a> {
         Ok(())
     }
 
-    /// Takes the pairs after the key `after`, or from the first one, up to the key `up_to` as they were before. What is left
-    /// of the range before them was deleted.
+    /// Takes the pairs after the key `after` (or from the first one) up to the key `up_to` unchanged from the state before.
+    /// Earlier keys of that state that were not taken yet count as deleted.
     pub(super) fn same(&mut self, after: Option<&Bytes>, up_to: &Bytes) -> Result<(), Trouble> {
         if let Some(after) = after {
             self.leave_while(|old| old <= after)?;

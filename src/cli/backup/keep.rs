@@ -147,7 +147,7 @@ impl Prune {
 }
 
 /// Returns the backups, oldest first, that neither the newest one nor any since `oldest` builds on. Those that cannot be
-/// read are not among them, because nobody knows their age; the failures name them.
+/// read are not among them, because their age is unknown; the failures name them.
 pub(super) fn to_remove(
     directory: &Path,
     oldest: SystemTime,

@@ -1,7 +1,7 @@
 //! `backup`: users' keys in files, from which a new cluster of any shape can be made.
 //!
 //! A backup holds keys and values, and neither logs nor sessions nor members: a restored cluster is a new one, to which
-//! nobody's old promises apply, and it may have another number of nodes, groups and shards.
+//! no promise of the old nodes applies, and it may have another number of nodes, groups and shards.
 //!
 //! | file | what |
 //! |---|---|

@@ -22,7 +22,7 @@ const UNFINISHED: &str = ".eraft.partial";
 /// The mark of increments in them. What is left of one is not worth reading: the next one is as small.
 const INCREMENT: &str = "-increment.";
 
-/// An unfinished file that nobody writes any more.
+/// An unfinished file that no save is writing any more.
 pub(super) struct Rest {
     path: PathBuf,
     file: Arc<File>,
@@ -31,8 +31,8 @@ pub(super) struct Rest {
 }
 
 impl Rest {
-    /// Takes the largest of what interrupted saves to the file `path` have left, and removes the others. With
-    /// `in_directory` that are all saves to its directory.
+    /// Takes the largest unfinished file that interrupted saves to `path` have left, and removes the others. With
+    /// `in_directory`, the unfinished files of all saves to that directory count.
     pub(super) fn take(path: &Path, in_directory: bool) -> Option<Self> {
         let own = hidden(path, ".rest.eraft");
         let left: Vec<PathBuf> = match in_directory {

@@ -111,7 +111,7 @@ impl Restore {
         output.line(&format!("restored {written} keys, {}, from {file}", size(bytes)))
     }
 
-    /// The config by which keys are found whose shards the command line names; `None` if it names none.
+    /// Returns the config that tells which keys are in the shards of `--shard`; `None` without that flag.
     async fn config(&self, loader: &Loader) -> Result<Option<Arc<Config>>, Failure> {
         if self.shards.is_empty() {
             return Ok(None);

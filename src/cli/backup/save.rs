@@ -61,7 +61,7 @@ struct Owner {
     group: Option<u64>,
     nodes: Vec<SocketAddr>,
     shards: Vec<u64>,
-    /// Whether it had the shards before their owner. Then it serves them until that one pulls them, or is not needed any more.
+    /// Whether the group is the shards' previous owner. It serves them until the new owner pulls them, or is not needed any more.
     is_last: bool,
 }
 

@@ -92,7 +92,7 @@ impl Source {
         Err(Failure::new(Code::Unavailable, message))
     }
 
-    /// Asks one node. The inner error is the leader's address, or empty.
+    /// Asks one node. If it does not lead, the inner error holds the leader's address, which is empty if it is unknown.
     async fn ask(
         node: SocketAddr,
         request: &ReadRequest,

@@ -197,7 +197,7 @@ fn what_is_needed_stays() {
         [old.clone(), old_increment.clone()],
         "the newest and what it builds on: {newest:?}"
     );
-    // Nobody knows how old it is, or what it holds. It does not keep the others.
+    // A damaged backup stays, since its age and content are unknown. It does not keep the others from being removed.
     fs::write(&old, "damaged").unwrap();
     let (removed, failures) = keep::to_remove(directory.path(), since(1_000)).unwrap();
     assert_eq!(removed, [old_increment]);

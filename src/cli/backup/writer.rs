@@ -20,7 +20,7 @@ use crate::proto::backup::{Chunk, Pair};
 /// A frame is written once its keys and values have this many bytes.
 const FRAME_BYTES: usize = 256 << 10;
 
-/// Users' data: nobody else reads it.
+/// A backup holds users' data, so only the file's owner may read it.
 const FILE_MODE: u32 = 0o600;
 
 pub(super) struct Writer {
@@ -166,7 +166,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // After `finish` there is none.
+        // After `finish` there is no temporary file to remove.
         if !self.stays || self.offset == MAGIC.len() as u64 {
             let _ = fs::remove_file(&self.temporary);
         }

@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Dashboard {
-    /// Where the page is. Whoever reaches it sees the state of the cluster, and no data.
+    /// The address of the page. Any visitor sees the state of the cluster, but no data.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     listen: String,
     /// Let the page move shards, transfer leadership and drain nodes. Only for an address that is reached from this

@@ -57,7 +57,7 @@ impl Own {
     }
 }
 
-/// The page for browsers, and a list of the paths for everybody else.
+/// Answers browsers with the page, and other clients with a list of the paths.
 async fn index(State(own): State<Own>, headers: HeaderMap) -> Response {
     let accepts =
         |value: &axum::http::HeaderValue| value.to_str().is_ok_and(|text| text.contains("text/html"));

@@ -93,8 +93,7 @@ pub(super) fn page(token: &str, view: &str) -> Response {
     ([(CONTENT_TYPE, "text/html; charset=utf-8")], page).into_response()
 }
 
-/// Whether a browser that was sent to `host` has been sent here: by an address, or by a name that is known to be of this
-/// machine.
+/// Whether the `Host` header `host` means this server: it is an IP address, `localhost`, or the `name` in `--listen`.
 fn is_own(host: &str, name: &str) -> bool {
     let host = match host.rsplit_once(':') {
         Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,

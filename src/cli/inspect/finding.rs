@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::env::timers::Moment;
 
-/// How soon somebody has to do something.
+/// How soon an operator has to act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::cli) enum Severity {
@@ -48,8 +48,8 @@ pub(in crate::cli) struct Finding {
     /// The command for it, to be pasted into a shell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// Set if it may pass by itself. Then it counts only once it has lasted for a while with the same text here, which
-    /// therefore names what it is about, and how far that has got.
+    /// Set if the finding may pass by itself. It then counts only once this text has stayed the same for a while, so the
+    /// text names the subject and its progress.
     #[serde(skip)]
     pub standstill: Option<String>,
 }

@@ -90,7 +90,7 @@ impl<'a> RaftGroup<'a> {
         leaders.max_by_key(|status| status.term)
     }
 
-    /// The members, as the node knows them that has got furthest.
+    /// The members according to the node with the highest term and commit index.
     pub(super) fn members(&self) -> &'a [MemberStatus] {
         let latest =
             self.answers().map(|(_, status)| status).max_by_key(|status| (status.term, status.commit));
@@ -132,8 +132,8 @@ impl<'a> RaftGroup<'a> {
         Cluster::numbered(members).map(|cluster| cluster.to_string()).unwrap_or_default()
     }
 
-    /// The command that starts node `id` again. The shell refuses it until its reader has said where the data is: with an
-    /// empty directory the node would come back without its data.
+    /// The command that starts node `id` again. The shell refuses it until the operator has set `DIR` to the data
+    /// directory: with an empty directory the node would come back without its data.
     pub(super) fn start(&self, id: u64) -> String {
         let (id, cluster) = (id.to_string(), self.cluster());
         let gid = self.id.map(|group| group.to_string());

@@ -1,4 +1,4 @@
-//! Checks of one Raft group: who is there, who leads, who is behind.
+//! Checks of one Raft group: which members answer, which one leads, and which are behind.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
     found
 }
 
-/// Nodes that belong to no group yet, if none of the others does.
+/// A finding if the group has not begun: every node that answers is still waiting.
 fn waiting(group: &RaftGroup<'_>) -> Option<Finding> {
     let first = group.nodes.iter().find_map(|node| node.status())?;
     let is_new = group.answers().next().is_none();

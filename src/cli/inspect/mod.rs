@@ -45,7 +45,7 @@ pub(super) struct Inspect {
 /// The result of all checks, which is the JSON output. Fields may be added but are never renamed.
 #[derive(Serialize)]
 pub(super) struct Verdict {
-    /// `healthy`, or the severity of the worst finding that needs somebody.
+    /// `healthy`, or the severity of the worst finding that needs an operator.
     pub verdict: &'static str,
     /// The verdict in one sentence.
     pub summary: String,

@@ -160,7 +160,7 @@ fn lost(id: GroupId, groups: &[RaftGroup<'_>], shards: &[&ShardStatus]) -> Findi
     }
 }
 
-/// Copies of group `id` for which nobody will ask any more, because the next owners have long had the shards.
+/// Copies at group `id` that no group will pull any more, because the next owners have long had the shards.
 fn old_copies(config: &Config, id: GroupId, leader: &Status, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
     let is_elsewhere = |shard: &&ShardStatus| {
         let placement = config.placement(ShardId(shard.shard)).copied().unwrap_or_default();

@@ -127,7 +127,7 @@ fn a_group_without_a_majority_or_a_leader_is_critical() {
         *status = waiting;
     }));
     assert_eq!((new.check, &new.why[..]), ("begun", "waits for n3"));
-    // Nothing is lost where nothing was, so nobody is sent to recover it.
+    // A group that never began has no data to lose, so no finding advises a recovery.
     let missing = gathered(nodes(Service::Kv, 3, |id, status| match status {
         Some(status) if id < 3 => status.role = "waiting".to_owned(),
         _ => *status = None,
@@ -135,7 +135,7 @@ fn a_group_without_a_majority_or_a_leader_is_critical() {
     assert_eq!(names(&missing), ["begun"]);
 }
 
-/// With the command for a member that is down it would not find its number.
+/// The remedy has to be `--join`: started like a member that is down, the node would not find its id.
 #[test]
 fn a_member_that_was_added_and_has_not_come_is_found_once() {
     let found = gathered(nodes(Service::Kv, 4, |id, status| match status {
@@ -146,7 +146,7 @@ fn a_member_that_was_added_and_has_not_come_is_found_once() {
     assert!(finding.check == "awaited" && finding.remedy.contains("--join"), "{finding:?}");
 }
 
-/// Who is told to start or to replace a node that runs may do harm.
+/// An operator who is told to start or to replace a running node may do harm.
 #[test]
 fn a_node_that_runs_and_does_not_answer_this_command_is_not_to_be_started() {
     let found = |refusing: &[u64], silent: &[u64]| {

@@ -100,7 +100,7 @@ pub(super) struct Join {
     /// The groups, with the addresses of their nodes in the order of their ids.
     #[arg(value_name = "GID=A,B,C", required = true)]
     groups: Vec<GroupAt>,
-    /// Do not look who is at the addresses.
+    /// Do not check which nodes are at the addresses.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -140,7 +140,7 @@ pub(super) struct Update {
     /// The groups, with the addresses of their nodes in the order of their ids.
     #[arg(value_name = "GID=A,B,C", required = true)]
     groups: Vec<GroupAt>,
-    /// Do not look who is at the addresses.
+    /// Do not check which nodes are at the addresses.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -1,7 +1,7 @@
-//! Looks who is at the addresses that groups are about to get, because they join or have moved.
+//! Checks which nodes are at the addresses that groups are about to get, because they join or have moved.
 //!
-//! The controllers take any addresses, since a group may be started later. If others are there, what moves to the group never
-//! arrives, and to let it leave again does not help.
+//! The controllers accept any addresses, since a group may be started later. If other nodes are there, the shards that move
+//! to the group never arrive, and letting the group leave again does not help.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -19,8 +19,8 @@ use crate::proto::admin::Status;
 use crate::replica::{Service, cluster_name};
 use crate::types::GroupId;
 
-/// Returns an error if one of the addresses is somebody else's. Otherwise returns what there is to know of groups that do not
-/// answer. `command` is the one that gives them the addresses.
+/// Returns an error if a node of another group or cluster is at one of the addresses. Otherwise returns a warning for each
+/// group of which no node answers. `command` names, for messages, the command that gives the groups their addresses.
 pub(super) async fn visit(
     command: &str,
     groups: &[GroupAt],
@@ -39,7 +39,7 @@ pub(super) async fn visit(
     // Controllers of the first release do not say enough to tell them from others.
     let can_tell = own.iter().any(|status| status.service == "ctrler");
     let known: BTreeSet<String> = listed.into_iter().map(written).chain(own.iter().flat_map(marks)).collect();
-    // All groups at the same time: where something swallows what comes, a question takes as long as it may.
+    // Ask all groups at the same time: where packets are dropped silently, each question takes the whole timeout.
     let asked = join_all(groups.iter().map(|at| visitor.ask(dialable(&at.addresses)))).await;
     let (visitor, known) = (&visitor, &known);
     let answering = groups.iter().zip(&asked).flat_map(|(at, asked)| {
@@ -73,7 +73,7 @@ pub(super) async fn visit(
     Ok(silent.collect())
 }
 
-/// Says who a node is if it is none of `group` in the cluster with the name `cluster`.
+/// Describes the node of `status` unless it belongs to `group` in the cluster with the name `cluster`.
 fn who_else(group: GroupId, status: &Status, cluster: &str) -> Option<String> {
     // Nodes of the first release do not tell their service.
     let service = match &status.service[..] {

@@ -36,7 +36,7 @@ impl Gathered {
         leader(self.nodes.iter().filter(|node| node.group == first.group).filter_map(Node::status))
     }
 
-    /// If no node answers, says so of the first one.
+    /// If no node answers, describes the first node and its error.
     pub(in crate::cli) fn silence(&self) -> Option<String> {
         let is_silent = self.nodes.iter().all(|node| !node.online());
         self.nodes.first().filter(|_| is_silent).map(Node::in_words)

@@ -187,7 +187,7 @@ pub(super) fn place(
     Ok(placed)
 }
 
-/// The admin ports of the nodes: each follows the first one as the node's own port follows the first of all nodes.
+/// The admin ports of the nodes. A node's admin port is as far from `first` as its own port is from `nodes`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AdminPorts {
     /// The first port of the nodes.

@@ -88,7 +88,7 @@ impl Up {
         let sizes: Vec<usize> = planned.iter().map(|group| usize::from(group.size)).collect();
         let groups = layout::place(planned, self.port_base)?;
         let admin = self.admin_port_base.map(|first| AdminPorts { nodes: self.port_base, first });
-        // That the cluster runs already says more than that its ports are in use.
+        // Lock before checking the ports: "the cluster runs already" is a better message than "a port is in use".
         let to_lock = layout::to_lock(&self.data, groups[0].service);
         let running = to_lock.is_dir().then(|| layout::lock(&to_lock)).transpose()?;
         layout::check_free(&groups, admin)?;

@@ -56,8 +56,7 @@ enum Step {
     Done,
 }
 
-/// Returns the step that brings the group in `status` nearer to `size` voters. Of its members, `up` runs those in
-/// `nodes`.
+/// Returns the step that brings the group in `status` nearer to `size` voters. Of its members, `up` runs those in `group.nodes`.
 fn next(group: &RaftGroup, status: &Status, size: usize) -> Step {
     let runs = |member: &&MemberStatus| group.nodes.contains_key(&NodeId(member.id));
     let is_member = |node: &NodeId| status.members.iter().any(|member| member.id == node.0);

@@ -48,7 +48,7 @@ const EFFORT_MAX: u32 = 4;
 const BACK_LEVELS: usize = 24;
 const BEYOND_LEVELS: usize = 8;
 
-/// Farther on it is another spot.
+/// A failure more than this many levels beyond the farthest one counts as a new spot.
 const SPOT_LEVELS: usize = 20;
 
 /// A mark is left every so many levels; the last ones are kept.
@@ -62,8 +62,7 @@ const UNSEEN_COST: u32 = 3 * BIT / 4;
 /// Reads to come that are looked at for what an operation of unknown outcome may lead to.
 const READS_AHEAD: usize = 16;
 
-/// What an order that goes on costs; and so many operations that are tried cost as much as a step of the frontier
-/// search.
+/// The cost in steps of the frontier search: the steps for each order that goes on, and the tried operations that make a step.
 const STEPS_PER_ORDER: usize = 4;
 const TRIES_PER_STEP: usize = 16;
 
@@ -150,7 +149,7 @@ impl<'a, M: Model> Beam<'a, M> {
         Ok(beam)
     }
 
-    /// The same search, but as wide everywhere as otherwise only where it has failed so often.
+    /// Returns the same search, but as wide everywhere as it would be at a spot where it has failed `care` times.
     pub(crate) fn with_care(self, care: u32) -> Self {
         Beam { care, ..self }
     }
@@ -315,7 +314,8 @@ impl<'a, M: Model> Beam<'a, M> {
         free.retain(|number| self.known[*number as usize].returned > *last);
     }
 
-    /// What comes of a change, and its level: at least that of the reads that are possible at once.
+    /// Returns the order that `change` makes of `before`, and a lower bound of its level, which counts the reads that fit
+    /// at once.
     fn behind(
         &mut self,
         before: &Arc<Config>,

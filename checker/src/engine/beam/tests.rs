@@ -51,7 +51,7 @@ fn most_histories_are_explained_in_spite_of_many_timeouts() {
     assert!(explained * 5 >= HISTORIES * 4, "{explained} of {HISTORIES}");
 }
 
-/// Puts of values that nobody reads.
+/// Puts of values that no operation reads.
 #[test]
 fn timeouts_that_lead_to_the_same_state_are_one_order() {
     let mut builder = HistoryBuilder::<KvOp, KvRet>::new();

@@ -11,7 +11,7 @@ use crate::model::Content;
 /// means moving everything again and again.
 pub(super) const ROOM_OPERATIONS_MAX: usize = 64;
 
-/// Room for one in so many more than are expected.
+/// A table gets room for the expected entries, and for that number divided by this one to spare.
 const ROOM_SLACK_SHARE: usize = 16;
 
 /// How many of the last entries are close at hand.
@@ -20,8 +20,8 @@ const RECENT: usize = 64;
 /// The bits of a short hash; so few in the tests of this crate that different contents meet.
 const SHORT_HASHES: u32 = if cfg!(test) { 7 } else { u32::MAX };
 
-/// How many more there will be among `operations` if there are as many of them behind `number` as before, where there were
-/// `seen`; and some room to spare.
+/// Estimates how many more entries the rest of `operations` will bring, if those up to `number` brought `seen`. Adds some
+/// room to spare.
 pub(super) fn expected(operations: usize, number: u32, seen: usize) -> usize {
     let more = (operations - number as usize) * seen / (number as usize + 1);
     more + more / ROOM_SLACK_SHARE

@@ -129,7 +129,7 @@ impl<'v, 'a: 'v, M: Model> Epochs<'_, 'v, 'a, M> {
         self.by_content.find_likely(content, |epoch| self.content_of(epoch) == content)
     }
 
-    /// Begins an epoch. Declines if its content has been written before, and read: of which write?
+    /// Begins an epoch. Declines if the same content was written and read before: it is unclear which write the read saw.
     fn begin(&mut self, zone: Zone, content: Content<'v>) -> Result<(), Trouble> {
         let Epochs { known, initial, zones, repeated, by_content, .. } = self;
         let epoch = zones.len() as u32;
@@ -197,7 +197,7 @@ impl<'v, 'a: 'v, M: Model> Epochs<'_, 'v, 'a, M> {
         Ok(())
     }
 
-    /// Whether the operation belongs to the epoch, by its content. If there is none, it does.
+    /// Whether operation `number` belongs to the epoch, judged by its content. True if `number` is [`NONE`].
     fn shows(&self, number: u32, epoch: u32) -> bool {
         number == NONE
             || number == self.zones[epoch as usize].root

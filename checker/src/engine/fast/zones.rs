@@ -65,7 +65,7 @@ pub(super) fn arrange(
             && zone.first_return < zones[last as usize].last_call
         {
             let mut pair = [last, number];
-            // The content at first is always the one.
+            // Sorted by first return, so that the zone of the initial content always comes first.
             by_rank(&mut pair, |number| [zones[*number as usize].first_return as usize, 0]);
             return Err(Conflict(pair));
         }

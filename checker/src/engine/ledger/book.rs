@@ -166,7 +166,7 @@ impl Book {
         let key = part(to).wrapping_sub(part(from));
         let kind = Kind { from, to, amount, key, offers: Vec::new() };
         let next = self.kinds.len() as KindId;
-        // Of what moves nothing it matters who must have the amount.
+        // Changes that move nothing are not merged: they all have the key 0, but it matters which account must hold the amount.
         if kind.moves() {
             let known = *self.kind_of_key.entry(key).or_insert(next);
             if known != next && self.kinds[known as usize].does_the_same(&kind) {

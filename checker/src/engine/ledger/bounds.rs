@@ -53,7 +53,7 @@ impl Group {
     }
 }
 
-/// What has come in and gone out: more than one number of the history holds.
+/// The totals that have come in and gone out. They are 128 bits wide, because a sum of amounts may not fit into 64.
 #[derive(Clone, Copy, Default)]
 struct Flow {
     into: i128,

@@ -5,8 +5,8 @@
 //! open read it looks for the changes that lead there ([`sets`]).
 //!
 //! It keeps few orders, the likeliest ([`order`]): an operation took effect at any instant between its invocation and its
-//! return, and few of those that nobody answered did. A wrong turn shows in that an operation has no place any more; then
-//! the search goes back a little, and passes that spot with more orders and larger sets.
+//! return, and few of those without an answer took effect at all. A wrong turn shows when an operation has no place any
+//! more; then the search goes back a little, and passes that spot with more orders and larger sets.
 //!
 //! An operation is placed when one returns that has no place yet, so that real time is kept. If the search comes to the
 //! end it has an order, which the caller replays like any other. If not, nothing follows; but what accounts can hold at
@@ -54,7 +54,7 @@ const SOON_EVENTS: u32 = 6;
 /// of unknown outcome for what several that returned have done.
 const THOROUGH_EFFORT: u32 = 3;
 
-/// Farther on it is another spot.
+/// A failure more than this many events beyond the farthest one counts as a new spot.
 const SPOT_EVENTS: u32 = 40;
 
 /// A mark is left every so many returns; the last ones are kept.
@@ -74,7 +74,7 @@ pub(crate) struct Ledger {
     farthest: u32,
     effort: u32,
     wide_until: u32,
-    /// What it takes for granted everywhere, as if it had failed so often.
+    /// The search is as wide everywhere as if it had failed there this many times.
     care: u32,
     sets: Sets,
 }
@@ -102,7 +102,7 @@ impl Ledger {
         }
     }
 
-    /// The same search, but as wide everywhere as otherwise only where it has failed so often.
+    /// Returns the same search, but as wide everywhere as it would be at a spot where it has failed `care` times.
     pub(crate) fn with_care(self, care: u32) -> Ledger {
         Ledger { care, ..self }
     }

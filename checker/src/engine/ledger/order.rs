@@ -116,7 +116,7 @@ impl Order {
         Some(next)
     }
 
-    /// Which is placed first: the one that leaves as little as most refusals need.
+    /// Chooses the change to place first: the one that explains the most open refusals, by leaving an account too little.
     fn choose(&self, left: &[KindId], book: &Book) -> Option<usize> {
         let refused = |kind: KindId| {
             let kind = book.kind_at(kind);

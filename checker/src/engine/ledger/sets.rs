@@ -5,13 +5,13 @@ use rustc_hash::FxHashMap;
 use crate::engine::ledger::book::{Book, KindId};
 use crate::engine::ledger::order::{Order, Scene};
 
-/// Of more kinds that are available the first ones count, those that return before all others.
+/// The most kinds of changes that sets are made of. Kinds with a change that returns are kept before the others.
 const AVAILABLE_MAX: usize = 96;
 
 /// Sets that are found for one read; each failure at the same spot doubles them.
 const SETS_MAX: usize = 4;
 
-/// What is farther away than so many of the largest changes is first come near to with the largest ones.
+/// A difference of more than this many times the largest change is first reduced with the largest changes.
 const NEAR_CHANGES: i64 = 3;
 
 /// With more differences or pairs than this all are forgotten.

@@ -1,8 +1,8 @@
-//! Counters to which nothing is taken from: a search made for sums.
+//! Counters from which nothing is taken away: a search made for sums.
 //!
 //! Where nothing is taken away a sum only rises, so the order of the reads is known: it is that of what they show. What
 //! is not known is which additions come between two reads, and that is a question of numbers. It is hard in general
-//! (whoever fills all gaps exactly has solved *3-partition*), but not for what clients record. Two answers are tried:
+//! (to fill all gaps exactly is to solve *3-partition*), but not for what clients record. Two answers are tried:
 //!
 //! - [`ones`]: if every addition could be taken apart into ones, would there be an order? That is decided in one go
 //!   over the events, without a choice. Whatever has an order keeps it when its additions are taken apart, so if there

@@ -85,8 +85,8 @@ impl Tape {
         Some(tape)
     }
 
-    /// Divides all amounts by what divides all of them. A sum that it does not divide is never reached, as little as
-    /// one above all others.
+    /// Divides all amounts by their greatest common divisor. A read of a sum that is no multiple of it gets `i64::MAX`,
+    /// which is just as unreachable.
     fn divide(&mut self) {
         let added = self.items.iter().filter(|item| !item.is_read).map(|item| item.value);
         let amounts = added.chain(self.pools.iter().map(|pool| pool.amount));

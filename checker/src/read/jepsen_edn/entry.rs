@@ -43,11 +43,11 @@ impl Told {
 /// The parts of an event that is a tuple, `[process type f value]`, as older tests of Knossos write it.
 const TUPLE: [&str; 4] = ["process", "type", "f", "value"];
 
-/// What a map has that is no event but says whether a history is valid.
+/// The error for a map that is no event but a verdict on a history.
 const RESULT: &str =
     "this is the result of a check, and not a history: check history.edn, which is in the same folder";
 
-/// The same of an `Operation` of porcupine, written as JSON.
+/// The error for an `Operation` of porcupine, written as JSON.
 const OPERATION: &str = "this is an operation of porcupine, whose Input and Output only your own model understands: write an \
                          invoke and an ok for each, in the order of Call and Return (docs/HISTORIES.md)";
 

@@ -47,10 +47,10 @@ impl Tuples {
     }
 }
 
-/// The requests of a lock. It is a register that only who finds it free may take.
+/// The requests of a lock, which is modelled as a register: `acquire` succeeds only if it finds the register free.
 pub(super) const LOCK_REQUESTS: [&str; 2] = ["acquire", "release"];
 
-/// What a lock is at first, and while somebody has it.
+/// The values of a lock's register: at first, and while a process holds the lock.
 pub(super) const FREE: &str = "free";
 const HELD: &str = "held";
 
