@@ -14,7 +14,7 @@ use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, FromArgMatches as _, Id};
 
-use super::failure::Failure;
+use super::failure::{Failure, nearest};
 use super::live::{check_relations, is_at_once};
 use super::output::Output;
 use super::settings::{Set, changes, show, show_running};
@@ -194,7 +194,7 @@ fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
         let line = line_of(text, &key);
         let long = key.replace('_', "-").to_lowercase();
         let Some(flag) = known.get(&long) else {
-            let hint = match nearest(&long, known.keys()) {
+            let hint = match nearest(&long, known.keys().map(String::as_str)) {
                 Some(near) => format!("; did you mean `{near}`?"),
                 None => "; `eraft config example` lists them all".to_owned(),
             };
@@ -262,16 +262,6 @@ fn check(flag: &Arg, value: &str) -> Result<(), String> {
         }
     }
 }
-
-/// Returns the most similar of `names`, if one is similar enough to `word`.
-pub(super) fn nearest<'a>(word: &str, names: impl Iterator<Item = &'a String>) -> Option<&'a String> {
-    let near = names.map(|name| (strsim::jaro_winkler(word, name), name));
-    let best = near.max_by(|one, other| one.0.total_cmp(&other.0));
-    best.filter(|(likeness, _)| *likeness > LIKENESS_MIN).map(|(_, name)| name)
-}
-
-/// The least similarity of a name that is suggested; the same bound as clap's.
-const LIKENESS_MIN: f64 = 0.7;
 
 /// Returns the default that a flag's help names.
 fn default_of(flag: &Arg) -> Option<String> {
@@ -352,13 +342,12 @@ fn described(values: &Values) -> Result<Cli, Failure> {
 
 /// Returns the level that a misspelt word in a log filter is probably meant to be. The log would take the word for the name
 /// of a module, and keep silent about everything else.
-pub(super) fn meant_level(filter: &str) -> Option<String> {
-    let levels = LEVELS.map(str::to_owned);
+pub(super) fn meant_level(filter: &str) -> Option<&'static str> {
     let is_known = |word: &str| LEVELS.contains(&word.to_lowercase().as_str()) || PARTS.contains(&word);
     let mut words = filter.split(',').map(str::trim);
     words.find_map(|word| {
         let is_name = word.contains(['=', ':', '[']) || is_known(word);
-        if is_name { None } else { nearest(word, levels.iter()).cloned() }
+        if is_name { None } else { nearest(word, LEVELS) }
     })
 }
 

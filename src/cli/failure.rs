@@ -41,6 +41,9 @@ const NO_NODE: (&str, &str) = (
     "a web server answers there and no node; is it the node's --admin port?",
 );
 
+/// The least likeness (Jaro-Winkler, from 0 to 1) of a name that is suggested; the same bound as clap's.
+const LIKENESS_MIN: f64 = 0.7;
+
 /// The reason why a command failed.
 #[derive(Debug)]
 pub(super) struct Failure {
@@ -67,7 +70,7 @@ impl Failure {
         ExitCode::from(self.code as u8)
     }
 
-    /// Names the variables of the flags that the message of a usage error is about and that nobody has typed.
+    /// Names the variables of the flags that the message of a usage error is about and that the user did not type.
     fn variables(&self) -> String {
         if self.code != Code::Usage || self.message.contains("ERAFT_") {
             return String::new();
@@ -120,14 +123,25 @@ fn named_command(all: &clap::Command) -> &clap::Command {
     command
 }
 
-/// Names the command that is one slip of the fingers away from an unknown one. Clap's measure misses those of short words, as
-/// `gte`, and capitals.
+/// Returns the most similar of `names`, if one is similar enough to `word`, whatever its letter case. A name that is one slip of
+/// the fingers away always is: the measure of likeness alone misses that in short words, as in `gte` for `get`.
+pub(super) fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let word = word.to_lowercase();
+    let likeness = |name| {
+        let is_slip = strsim::osa_distance(&word, name) <= 1;
+        strsim::jaro_winkler(&word, name) + if is_slip { 1.0 } else { 0.0 }
+    };
+    let best =
+        names.into_iter().map(|name| (likeness(name), name)).max_by(|one, other| one.0.total_cmp(&other.0));
+    best.filter(|(likeness, _)| *likeness > LIKENESS_MIN).map(|(_, name)| name)
+}
+
+/// Names the command that an unknown one was meant to be, for the cases in which clap has no suggestion.
 fn meant_command(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let all = Cli::command();
-    let names = named_command(&all).get_subcommands().map(clap::Command::get_name);
-    let (slips, name) = names.map(|name| (strsim::osa_distance(&word.to_lowercase(), name), name)).min()?;
-    (slips <= 1).then(|| format!("a similar subcommand exists: '{name}'"))
+    let name = nearest(word, named_command(&all).get_subcommands().map(clap::Command::get_name))?;
+    Some(format!("a similar subcommand exists: '{name}'"))
 }
 
 /// If the command line names a command that has others below it and none of these, as `eraft serve --id 1`, says which there
@@ -140,7 +154,7 @@ fn commands_below() -> Option<String> {
     is_begun.then(|| format!("after `{}` comes one of {}", command.get_name(), below.join(", ")))
 }
 
-/// Returns the variable that a wrong value came from. Clap names the flag, which nobody has given then.
+/// Returns the variable that a wrong value came from. Clap names the flag, although the user did not type it.
 fn variable(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg) else { return None };
     variable_of(argument.split([' ', '=']).next()?)
@@ -174,7 +188,7 @@ pub(super) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<
     }
 }
 
-/// Whether a node refuses a call for good, because it is not meant for the node or because of who makes it.
+/// Whether a node refuses a call for good, because it is not meant for the node or because the caller lacks the right.
 pub(super) fn is_refusal(status: &tonic::Status) -> bool {
     use tonic::Code::{FailedPrecondition, PermissionDenied, Unauthenticated};
     matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated)

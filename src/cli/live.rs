@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use super::config::{self, Setting};
-use super::failure::Failure;
+use super::failure::{Failure, nearest};
 use super::values::{byte_count, duration, positive_ms, range_ms};
 use crate::env::BoxFuture;
 use crate::process::Drain;
@@ -173,7 +173,7 @@ impl Live {
                      start it again"
                 ));
             }
-            return Err(match config::nearest(&name, names.iter()) {
+            return Err(match nearest(&name, names.iter().map(String::as_str)) {
                 Some(near) => format!("there is no setting {name:?}; did you mean {near:?}?"),
                 None => format!("there is no setting {name:?}; `eraft config show` lists them"),
             });
@@ -234,7 +234,7 @@ impl Controls for Live {
     fn set(&self, name: &str, value: &str) -> BoxFuture<Result<(), String>> {
         let (live, name, value) = (self.clone(), name.to_owned(), value.to_owned());
         Box::pin(async move {
-            // In a task, so that a caller who goes away leaves no change half made.
+            // In a task, so that a caller that goes away leaves no change half made.
             let changing = tokio::spawn(async move { live.set(&name, &value).await });
             changing.await.unwrap_or_else(|error| Err(error.to_string()))
         })

@@ -26,7 +26,7 @@ fn a_node_takes_its_settings_from_a_file_unless_they_are_given() {
     assert_eq!(shown["apply-flush"], setting("200ms", "default", true));
 }
 
-/// Whoever works on a cluster has the variable set, often to one address. A node that lost its disk would begin a group of its own.
+/// Operators often have the variable set to one address. With that list, a node that lost its disk would found a group of its own.
 #[test]
 fn a_variable_that_hides_the_nodes_of_the_file_is_warned_of() {
     let directory = tempfile::tempdir().unwrap();
@@ -46,7 +46,7 @@ fn a_variable_that_hides_the_nodes_of_the_file_is_warned_of() {
     assert!(!log.contains("ERAFT_CLUSTER"), "they are the same nodes: {log}");
 }
 
-/// Whoever keeps settings in a vault hands them over like this. They can be read once.
+/// Settings from a vault come through a pipe, which can be read only once.
 #[test]
 fn the_file_may_be_a_pipe() {
     let directory = tempfile::tempdir().unwrap();

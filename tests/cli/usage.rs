@@ -78,7 +78,7 @@ fn a_wrong_value_from_the_environment_is_told_with_its_variable() {
         get(&[], variable, value).failed(2, &[&format!("the value is that of {variable}")]);
     }
     get(&["--timeout", "10"], "ERAFT_TIMEOUT", "10s").failed(2, &["--timeout", "see --help"]);
-    // Nobody has typed the flags that these messages are about.
+    // The user has not typed the flags that these messages are about.
     let said = |arguments: &[&str], variable: &str| run(eraft().args(arguments).env(variable, "2"));
     said(&["put", "a", "b", "--cluster", "a:1"], "ERAFT_FILE").failed(2, &["in the environment: ERAFT_FILE"]);
     said(&["up", "--single"], "ERAFT_GROUPS").failed(2, &["--groups", "in the environment: ERAFT_GROUPS"]);
