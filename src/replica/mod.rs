@@ -259,7 +259,7 @@ impl<M: StateMachine> Handle<M> {
         deadline: Moment,
         then: impl FnOnce(Decision<M::Reply>, Stages) + Send + 'static,
     ) {
-        self.hand_over(Event::Propose { command, deadline, reply: Answer::then(then) });
+        self.submit(Answer::then(then), |reply| Event::Propose { command, deadline, reply });
     }
 
     /// Reads from the state. The read is linearizable; with `stale` it sees what is applied here, which may be old.
@@ -278,22 +278,18 @@ impl<M: StateMachine> Handle<M> {
         deadline: Moment,
         recipient: impl Recipient<M::Answer> + 'static,
     ) {
-        self.hand_over(Event::Query { query, stale, deadline, reply: Answer::to(recipient) });
+        self.submit(Answer::to(recipient), |reply| Event::Query { query, stale, deadline, reply });
     }
 
-    /// Puts a proposal or a query into the replica's inbox. If there is no room, or no replica, it is refused at once.
-    fn hand_over(&self, request: Event<M>) {
-        let handed = if self.context.surroundings.buggify.forces(Point::FullInbox) {
-            Err(mpsc::error::TrySendError::Full(request))
-        } else {
-            self.events.try_send(request)
-        };
-        let Err(error) = handed else { return };
-        let denial = denial(&error);
-        match error.into_inner() {
-            Event::Propose { reply, .. } => reply.send(Decision::Refused(denial)),
-            Event::Query { reply, .. } => reply.send(Decision::Refused(denial)),
-            _ => {}
+    /// Puts the proposal or query that `request` makes with `reply` into the replica's inbox. If there is no room, or no
+    /// replica, `reply` gets a refusal at once.
+    fn submit<T>(&self, reply: Answer<T>, request: impl FnOnce(Answer<T>) -> Event<M>) {
+        if self.context.surroundings.buggify.forces(Point::FullInbox) {
+            return reply.send(Decision::Refused(Denial::Overloaded));
+        }
+        match self.events.try_reserve() {
+            Ok(room) => room.send(request(reply)),
+            Err(error) => reply.send(Decision::Refused(denial(&error))),
         }
     }
 
