@@ -54,7 +54,7 @@ fn code_below(directory: &str) -> Vec<Line> {
         }
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {error}"));
         // A test module is always the end of its file.
-        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let product = text.split("\nmod tests {").next().unwrap_or_default();
         for (index, line) in product.lines().enumerate() {
             let code = line.split("//").next().unwrap_or_default().trim_end().to_owned();
             lines.push(Line { file: file.clone(), number: index + 1, code });
@@ -93,7 +93,8 @@ fn nowhere(_: &str) -> bool {
     false
 }
 
-/// Folders and files in layers. Code may use its own layer and those above it in the list.
+/// Folders and files in layers, one layer to a line. Code may use only what is listed before its own folder or file, also
+/// within a layer, so no circle can leave a folder.
 type Layers = &'static [&'static [&'static str]];
 
 /// The layers of `src/`.
@@ -113,8 +114,8 @@ const LAYERS: Layers = &[
 /// The layers of `sim/src/`: records of a run, what a run is, how one is run and kept, what is judged, the schedulers and
 /// models, the simulated cluster, what works with many runs, and the commands.
 const SIM_LAYERS: Layers = &[
-    &["digest", "trace", "outcome", "coverage", "parallel", "failure"],
-    &["scenario", "schedule", "places", "oracles", "words", "recorded"],
+    &["plural", "digest", "trace", "coverage", "outcome", "parallel", "failure"],
+    &["scenario", "schedule", "words", "recorded"],
     &["scene", "artifact", "runner"],
     &["invariants"],
     &["core", "shards", "model"],
@@ -123,7 +124,7 @@ const SIM_LAYERS: Layers = &[
     &["cli", "main"],
 ];
 
-/// The layers of `torture/src/`: what is round a node, its cluster, a plan carried out on it, and who asks for that.
+/// The layers of `torture/src/`: what surrounds a node, the cluster, a plan carried out on it, and the commands.
 const TORTURE_LAYERS: Layers = &[
     &["shim", "net", "delivery", "judge"],
     &["cluster"],
@@ -133,18 +134,31 @@ const TORTURE_LAYERS: Layers = &[
     &["cli", "main", "bin"],
 ];
 
+/// The layers of `checker/src/`: histories and reports, models, the search, a whole check, what builds on checks, files,
+/// and the command.
+const CHECKER_LAYERS: Layers = &[
+    &["sorted", "value", "history", "report"],
+    &["model", "models"],
+    &["engine", "partition", "evidence"],
+    &["check"],
+    &["verify", "online", "picture", "recorder"],
+    &["read", "generate"],
+    &["args", "output", "main"],
+];
+
 /// The last layer of pure code. The layers up to this one only compute functions of their inputs.
 const LAST_PURE_LAYER: &str = "machine";
 
-fn layer_of(layers: Layers, name: &str) -> usize {
-    let layer = layers.iter().position(|layer| layer.contains(&name));
-    layer.unwrap_or_else(|| panic!("`{name}` has no layer; give it a place in tests/tidy.rs"))
+/// The place of a folder or file in the order of all `layers`.
+fn place_of(layers: Layers, name: &str) -> usize {
+    let place = layers.concat().iter().position(|listed| *listed == name);
+    place.unwrap_or_else(|| panic!("`{name}` has no layer; give it a place in tests/tidy.rs"))
 }
 
-/// The layer of a file below a `src/`.
-fn layer_of_file(layers: Layers, file: &str) -> usize {
+/// The path of the module in a file below a `src/`.
+fn module_of(file: &str) -> Vec<&str> {
     let (_, below) = file.split_once("src/").expect("a file below src/");
-    layer_of(layers, below.split('/').next().unwrap_or_default().trim_end_matches(".rs"))
+    below.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
 }
 
 /// Returns the code below `directory` except for `lib.rs`, which may use all layers.
@@ -153,14 +167,22 @@ fn layered_code(directory: &str) -> Vec<Line> {
 }
 
 fn pure_code() -> Vec<Line> {
-    let last = layer_of(LAYERS, LAST_PURE_LAYER);
-    layered_code("src").into_iter().filter(|line| layer_of_file(LAYERS, &line.file) <= last).collect()
+    let last = place_of(LAYERS, LAST_PURE_LAYER);
+    layered_code("src")
+        .into_iter()
+        .filter(|line| place_of(LAYERS, module_of(&line.file)[0]) <= last)
+        .collect()
 }
 
-/// The modules of this crate that a line names by their path.
-fn modules_in(code: &str) -> impl Iterator<Item = &str> {
+/// The modules that a line names from its crate's root, by `crate::` or by enough `super::`, and that come later in `layers`
+/// than its own.
+fn imports_upwards(layers: Layers, line: &Line) -> Vec<String> {
+    let module = module_of(&line.file);
+    let code = line.code.replace(&"super::".repeat(module.len()), "crate::");
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
-    code.split("crate::").skip(1).map(move |rest| rest.split(|c| !is_part(c)).next().unwrap_or_default())
+    let named =
+        code.split("crate::").skip(1).map(|rest| rest.split(|c| !is_part(c)).next().unwrap_or_default());
+    named.filter(|name| place_of(layers, name) > place_of(layers, module[0])).map(str::to_owned).collect()
 }
 
 #[test]
@@ -194,17 +216,22 @@ fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
 #[test]
 fn no_layer_knows_those_that_rest_on_it() {
     let mut found = Vec::new();
-    for (directory, layers) in [("src", LAYERS), ("sim/src", SIM_LAYERS), ("torture/src", TORTURE_LAYERS)] {
+    for (directory, layers) in [
+        ("src", LAYERS),
+        ("checker/src", CHECKER_LAYERS),
+        ("sim/src", SIM_LAYERS),
+        ("torture/src", TORTURE_LAYERS),
+    ] {
         for line in layered_code(directory) {
-            let own = layer_of_file(layers, &line.file);
-            found.extend(
-                modules_in(&line.code)
-                    .filter(|module| layer_of(layers, module) > own)
-                    .map(|module| format!("{}:{}: {module}: {}", line.file, line.number, line.code.trim())),
-            );
+            let shown = |module| format!("{}:{}: {module}: {}", line.file, line.number, line.code.trim());
+            found.extend(imports_upwards(layers, &line).into_iter().map(shown));
         }
     }
-    assert!(found.is_empty(), "a layer uses one that rests on it\n{}", found.join("\n"));
+    assert!(
+        found.is_empty(),
+        "code uses a module that is listed after its own in tests/tidy.rs\n{}",
+        found.join("\n")
+    );
 }
 
 #[test]
@@ -415,8 +442,17 @@ fn the_rules_see_what_they_look_for() {
     assert!(mentions("use tokio::sync;", "tokio") && !mentions("let tokios = 1;", "tokio"));
     assert!(mentions("tokio::select! {", "select!") && !mentions("reselect! {", "select!"));
     assert!(mentions("#[ignore = \"later\"]", "#[ignore"));
-    assert_eq!(modules_in("use crate::raft::Raft; crate::env::{a}").collect::<Vec<_>>(), ["raft", "env"]);
-    assert!(layer_of_file(LAYERS, "src/raft/log.rs") < layer_of_file(LAYERS, "src/history.rs"));
+    for (file, code, upwards) in [
+        ("src/machine/view.rs", "use crate::raft::Raft; crate::env::{a}", &["env"][..]),
+        ("src/history.rs", "use crate::client::Client;", &["client"]),
+        ("src/raft/log.rs", "use super::super::storage::Store; use super::Raft;", &["storage"]),
+        ("src/raft/mod.rs", "use super::storage::Store;", &["storage"]),
+    ] {
+        assert_eq!(
+            imports_upwards(LAYERS, &Line { file: file.into(), number: 1, code: code.into() }),
+            upwards
+        );
+    }
     let line = Line { file: "src/a.rs".into(), number: 1, code: "HashMap::new()".into() };
     let caught = std::panic::catch_unwind(|| ban(&[line], &["HashMap"], "why", nowhere));
     assert!(caught.is_err(), "a banned word is found");

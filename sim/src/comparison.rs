@@ -4,8 +4,8 @@
 use eraft::env::buggify::Point;
 
 use crate::artifact::Artifact;
-use crate::oracles;
 use crate::outcome::{Hit, Outcome};
+use crate::scenario::oracles;
 use crate::trace::Record;
 
 /// Where a run went another way than the first time.

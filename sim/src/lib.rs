@@ -26,11 +26,10 @@ pub mod mutants;
 pub mod net;
 #[cfg(madsim)]
 pub mod observer;
-pub mod oracles;
 pub mod outcome;
 pub mod parallel;
 pub mod partition;
-pub mod places;
+mod plural;
 mod recorded;
 pub mod runner;
 pub mod scenario;
@@ -45,5 +44,16 @@ pub mod words;
 #[cfg(madsim)]
 pub mod world;
 
+pub use scenario::oracles;
 #[cfg(madsim)]
 pub use world::workload;
+
+/// [`scenario::places`] under the path that it had in earlier versions.
+pub mod places {
+    pub use crate::scenario::places::*;
+
+    /// As [`Configuration::names`](crate::schedule::Configuration::names).
+    pub fn names(configuration: &crate::schedule::Configuration) -> (Vec<String>, Vec<String>) {
+        configuration.names()
+    }
+}

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use eraft::env::link::Party;
 use eraft::env::random::Draw;
 
-use crate::places::Place;
 use crate::scenario::Shape;
+use crate::scenario::places::Place;
 
 /// Some parties.
 pub type Parties = BTreeSet<Party>;

@@ -1,7 +1,8 @@
 //! A plan in sentences, which a failing run shows first.
 
 use crate::outcome::{Hit, Violation};
-use crate::places::{self, OPERATORS};
+use crate::plural::{count, count_of};
+use crate::scenario::places::{self, OPERATORS};
 use crate::scenario::{Action, Command, Direction, Network, RotStore, Shape, Stores, Target, Trigger};
 use crate::schedule::{FaultEvent, Operation, Plan};
 
@@ -234,15 +235,6 @@ fn trigger_words(trigger: Trigger) -> &'static str {
 
 fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1_000, ms % 1_000)
-}
-
-/// A number with its noun: `1 node`, `2 nodes`.
-pub(crate) fn count(number: u64, noun: &str) -> String {
-    count_of(number, noun, &format!("{noun}s"))
-}
-
-fn count_of(number: u64, one: &str, several: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { several })
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use eraft_checker::report::{Evidence, Verdict as Linearizable};
 use eraft_checker::{AnyHistory, Format, Options, read_history};
 use eraft_sim::outcome::{Verdict, Violation};
-use eraft_sim::places;
+use eraft_sim::scenario::places;
 
 /// Steps of the search for each key.
 const STEPS_MAX: u64 = 200_000_000;

@@ -5,6 +5,9 @@
 //! violations the report tells the one whose answer came first. If only the verdict is asked for, the partitions before
 //! the first violation are decided, whatever the threads have seen of others.
 
+pub(crate) mod minimize;
+mod race;
+
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,12 +24,12 @@ use crate::engine::{
 };
 use crate::evidence::{self, Found};
 use crate::history::History;
-use crate::minimize::{core_of, needed};
 use crate::model::Model;
 use crate::partition::Partitions;
-use crate::race::{self, Rules};
 use crate::report::{Report, Verdict};
 use crate::sorted::by_rank;
+use minimize::{core_of, needed};
+use race::Rules;
 
 /// The steps that a partition may take by default: some ten seconds.
 pub const STEPS_MAX_DEFAULT: u64 = 20_000_000;

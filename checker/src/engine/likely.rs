@@ -1,4 +1,4 @@
-//! A search that follows likely orders and does nothing else, for a processor of its own: see [`race`](crate::race).
+//! A search that follows likely orders and does nothing else, for a processor of its own: see `check/race.rs`.
 //!
 //! It finds an order, which the caller replays like any other, or gives up. Then nothing follows.
 

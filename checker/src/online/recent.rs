@@ -42,12 +42,12 @@
 
 use rustc_hash::FxHashSet;
 
+use crate::check::minimize::needed;
 use crate::engine::fast::{Fast, Known, Why, begins_with};
 use crate::engine::part::Part;
 use crate::engine::{Contradiction, OperationOf, apply_step, explain, is_possible, witness};
 use crate::evidence::tell_of;
 use crate::history::Outcome;
-use crate::minimize::needed;
 use crate::model::{Class, Content, Model, Reveal};
 use crate::online::OnlineOptions;
 

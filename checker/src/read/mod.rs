@@ -17,13 +17,14 @@ pub(crate) mod lines;
 mod plain;
 mod porcupine;
 mod source;
+pub(crate) mod witness;
 
 use std::io::{self, BufRead, Read, Write};
 
+use crate::check::minimize::minimize;
 use crate::check::{Options, check, linearize};
 use crate::evidence::{suspect_failed, suspect_initial};
 use crate::history::History;
-use crate::minimize::minimize;
 use crate::models::ModelKind;
 use crate::models::bank::{Bank, BankOp, BankRet};
 use crate::models::controller::{Controller, ControllerOp, ControllerRet};
@@ -43,7 +44,6 @@ pub use crate::read::source::{Guess, Source};
 use crate::report::Report;
 use crate::value::Value;
 use crate::verify::{Flaw, verify};
-use crate::witness;
 
 /// How a history is written down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -19,9 +19,9 @@ use crate::coverage::Coverage;
 use crate::fuzz::{
     Campaign, Head, Line, ResultsError, Run, Source, Summary, Writer, fuzz, is_written, results,
 };
-use crate::oracles;
 use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
+use crate::scenario::oracles;
 
 /// Seeds if neither `--seeds` nor `--seconds` says otherwise.
 const SEEDS_DEFAULT: u64 = 100;

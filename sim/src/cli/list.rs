@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use crate::fuzz::Source;
-use crate::oracles::ORACLES;
+use crate::scenario::oracles::ORACLES;
 use crate::scenario::{self, FaultKind};
 
 /// Directories below the scenarios' one that are looked into.

@@ -10,7 +10,7 @@ use eraft_checker::Role;
 
 use super::operations::Asked;
 use crate::outcome::Violation;
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 use crate::scene::{Happening, Scene};
 
 /// Events in the evidence at most: a longer list does not help a reader.

@@ -13,7 +13,6 @@ pub use page::page;
 use eraft_checker::Role;
 
 use crate::artifact::{Artifact, RunRequest};
-use crate::places;
 use crate::runner::{self, RunError, RunOptions, Simulate};
 
 /// A run, drawn.
@@ -37,7 +36,7 @@ pub fn draw(
     request: &RunRequest,
     label: &str,
 ) -> Result<Drawing, RunError> {
-    let (nodes, clients) = places::names(&request.plan.configuration);
+    let (nodes, clients) = request.plan.configuration.names();
     let stage = Stage::new(Scene::new(nodes.into_iter().chain(clients)));
     let options = RunOptions { stage: Some(stage.clone()), ..RunOptions::default() };
     let outcome = runner::run(simulate, request, &options)?;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use eraft_checker::{Format, Interval, Role, read_history};
 use serde::Serialize;
 
-use crate::places;
 use crate::recorded::Line;
+use crate::scenario::places;
 use crate::scene::Scene;
 
 /// Steps of the search for the order of one key's operations, at most. If it finds none, they are shown without an order.

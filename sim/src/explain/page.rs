@@ -10,7 +10,7 @@ use super::evidence;
 use super::operations::Asked;
 use crate::artifact::Artifact;
 use crate::fuzz::{replay_command, shrink_command};
-use crate::places;
+use crate::scenario::places;
 use crate::scene::Scene;
 use crate::words;
 
@@ -34,7 +34,7 @@ pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]
     let violation = artifact.violation.as_ref();
     let oracle = violation.map_or("the run passes", |violation| &violation.oracle);
     let found = violation.map(|violation| (violation, artifact.sim_seconds));
-    let (nodes, _) = places::names(&artifact.plan.configuration);
+    let (nodes, _) = artifact.plan.configuration.names();
     let data = json!({
         "story": words::of_plan(&artifact.plan, &artifact.hits, found),
         "again": again(artifact, file),

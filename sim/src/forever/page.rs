@@ -7,7 +7,7 @@ use eraft_checker::html::{self, escape};
 use super::state::{Finding, State};
 use super::{duration, state};
 use crate::fuzz::shrink_command;
-use crate::words::count;
+use crate::plural::count;
 
 const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/style.css");

@@ -377,6 +377,9 @@ fn a_chain_does_what_its_writes_say() {
 fn every_invariant_is_an_oracle() {
     let (configs, shards) = (configs::Configs::default().judged(), shards::Shards::default().judged());
     for (id, _) in Suite::default().judged().chain(configs).chain(shards) {
-        assert!(crate::oracles::ids().any(|known| known == id), "{id} is missing in ORACLES (oracles.rs)");
+        assert!(
+            crate::scenario::oracles::ids().any(|known| known == id),
+            "{id} is missing in ORACLES (oracles.rs)"
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft::env::link::{Party, Route};
 
-use crate::places;
+use crate::scenario::places;
 
 /// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -48,7 +48,7 @@ pub use config::{LinkConfig, NetConfig, NoticeConfig, madsim_config};
 pub use event::{MessageEvent, NetCounters, Outcome, Sink};
 pub use wire::IN_FLIGHT_FRAMES_MAX;
 
-use crate::places;
+use crate::scenario::places;
 use ends::{Inbound, Outbound};
 use event::name;
 use state::{Death, State};

@@ -11,7 +11,7 @@ use eraft::raft::{Body, Input, Position, Raft, Role, Timer};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::spelled;
-use crate::places::Place;
+use crate::scenario::places::Place;
 
 /// Bytes after which words for readers are cut off: an entry may be of any size.
 const WORDS_BYTES_MAX: usize = 2_000;

@@ -27,7 +27,7 @@ use crate::coverage::Placement;
 use crate::invariants::configs::{Asked, Configs, Open, Told};
 use crate::invariants::shards::{Known, Shards};
 use crate::outcome::Violation;
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 use crate::scenario::{Cluster, Trigger};
 use crate::scene::Stage;
 use crate::trace::Recorder;

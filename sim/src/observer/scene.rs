@@ -7,8 +7,8 @@ use eraft::raft::{Body, Effect, Input, Payload, Position, Raft, Role};
 use eraft::types::NodeId;
 
 use super::canonical;
-use crate::places::{self, Place};
 use crate::scenario::FaultKind;
+use crate::scenario::places::{self, Place};
 use crate::scene::{STATE_NUMBERS, Scene, command};
 
 /// The place of the role and of the commit index among a state's numbers.

@@ -9,7 +9,7 @@ use super::group::Group;
 use super::{Watcher, canonical};
 use crate::coverage::Coverage;
 use crate::outcome::Violation;
-use crate::places::Place;
+use crate::scenario::places::Place;
 use crate::trace::Record;
 
 /// What a watcher has seen, once the run is over.

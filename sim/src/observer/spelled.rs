@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use eraft::machine::view::Batch;
 
-use crate::places::Place;
+use crate::scenario::places::Place;
 use crate::scene::command;
 
 /// How `Debug` begins a command in an entry of the log.

@@ -12,8 +12,8 @@ use super::reader::{ScenarioError, Section};
 use super::setting::Setting;
 use super::target::Target;
 use super::{Cluster, PhasesSettings};
-use crate::places::{self, OPERATORS};
-use crate::words::count;
+use crate::plural::count;
+use crate::scenario::places::{self, OPERATORS};
 
 /// The possible forms of a fault of one kind. In `[[faults]]` most parameters have a single value, in `[random_faults]`
 /// a set.

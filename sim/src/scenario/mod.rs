@@ -20,7 +20,9 @@ mod faults;
 mod hint;
 mod names;
 mod operator;
+pub mod oracles;
 mod parameters;
+pub mod places;
 mod reader;
 mod schema;
 mod setting;
@@ -56,7 +58,6 @@ pub use text::read as read_text;
 pub(crate) use text::{elsewhere, with_ending};
 pub use who::Who;
 
-use crate::oracles;
 use hint::nearest_or_all;
 use reader::{Section, Source};
 use setting::section;

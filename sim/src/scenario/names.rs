@@ -6,7 +6,7 @@ use eraft::env::random::{Draw, Site};
 use eraft::types::NodeId;
 
 use super::Who;
-use crate::places::Place;
+use crate::scenario::places::Place;
 
 /// The nodes of a run, and the names that steps have given to some of them.
 #[derive(Debug)]
@@ -93,8 +93,8 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::places;
     use crate::scenario::Cluster;
+    use crate::scenario::places;
     use eraft::env::random::Draws;
 
     fn whom(names: &mut Names, text: &str) -> Result<Vec<String>, String> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Cluster;
 use super::reader::{ScenarioError, Section};
 use super::setting::section;
-use crate::places;
+use crate::scenario::places;
 
 section! {
     /// Operators, which send commands to controllers while faults happen. In a cluster without groups they are the only

@@ -1,6 +1,6 @@
 //! The oracles: every property that a run is judged by, with its stable id.
 
-use crate::scenario::Cluster;
+use super::Cluster;
 
 /// A property that a run is judged by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,19 +209,27 @@ mod tests {
 
     /// Oracles that no planted bug is expected to violate, each with a test in which it finds a violation.
     const SHOWN_BY_TESTS: [(&str, &str, &str); 8] = [
-        ("raft.leader_append_only", include_str!("invariants/tests.rs"), "a_leader_that_truncates"),
-        ("raft.snapshot", include_str!("invariants/tests.rs"), "a_snapshot_of_what_is_not_committed"),
-        ("ctrler.linearizable", include_str!("invariants/configs_tests.rs"), "operators_are_told_what_fits"),
-        ("shard.no_leak", include_str!("world/settle.rs"), "a_store_with_anothers_shard_or_one_twice_leaks"),
-        ("kv.replicas_equal", include_str!("observer/kv.rs"), "replicas_differ_only_at_the_same_index"),
+        ("raft.leader_append_only", include_str!("../invariants/tests.rs"), "a_leader_that_truncates"),
+        ("raft.snapshot", include_str!("../invariants/tests.rs"), "a_snapshot_of_what_is_not_committed"),
+        (
+            "ctrler.linearizable",
+            include_str!("../invariants/configs_tests.rs"),
+            "operators_are_told_what_fits",
+        ),
+        (
+            "shard.no_leak",
+            include_str!("../world/settle.rs"),
+            "a_store_with_anothers_shard_or_one_twice_leaks",
+        ),
+        ("kv.replicas_equal", include_str!("../observer/kv.rs"), "replicas_differ_only_at_the_same_index"),
         (
             "kv.replicas_equal",
-            include_str!("world/stored.rs"),
+            include_str!("../world/stored.rs"),
             "a_state_that_is_not_what_its_record_says_is_noticed",
         ),
-        (SCRIPT, include_str!("../tests/script.rs"), "every_claim_can_fail"),
+        (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
         // A planted bug panics too, but only the core's scheduler runs it.
-        ("sim.panic", include_str!("../tests/determinism.rs"), "a_thread_is_refused_and_located"),
+        ("sim.panic", include_str!("../../tests/determinism.rs"), "a_thread_is_refused_and_located"),
     ];
 
     #[test]

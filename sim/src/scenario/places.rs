@@ -9,9 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use eraft::env::link::Party;
 use eraft::types::{GroupId, NodeId};
 
-use crate::scenario::Cluster;
-use crate::schedule::Configuration;
-use crate::words::count;
+use super::Cluster;
+use crate::plural::count;
 
 /// The first group of a sharded store; the others follow.
 pub const FIRST_GROUP: u64 = 100;
@@ -93,18 +92,6 @@ pub fn of(cluster: &Cluster) -> Vec<(Place, Vec<NodeId>)> {
     }
     let groups = (0..cluster.groups).map(|number| of_size(Place::Group(group(number)), nodes));
     std::iter::once(of_size(Place::Ctrlers, cluster.ctrlers)).chain(groups).collect()
-}
-
-/// The clients and operators of a run.
-pub fn clients(configuration: &Configuration) -> Vec<Party> {
-    let operators = (1..=configuration.operators.operators).map(|number| OPERATORS + number);
-    (1..=configuration.workload.clients).chain(operators).map(Party::Client).collect()
-}
-
-/// The names of all nodes of a run, then of its clients and operators.
-pub fn names(configuration: &Configuration) -> (Vec<String>, Vec<String>) {
-    let nodes = of(&configuration.cluster).into_iter().flat_map(|(_, nodes)| nodes).map(name).collect();
-    (nodes, clients(configuration).into_iter().map(party_name).collect())
 }
 
 /// A cluster in words, for messages.

@@ -23,7 +23,7 @@ use super::{
     ClusterSettings, DiskSettings, NetworkSettings, OperatorsSettings, PhasesSettings, WorkloadSettings,
     buggify, faults,
 };
-use crate::oracles::ORACLES;
+use crate::scenario::oracles::ORACLES;
 
 /// The only key of a table that stands for a number.
 const CHOICES: &str = "^choices$";

@@ -14,7 +14,7 @@ use super::setting::Setting;
 use super::step::{KEYS, Loss, Spread, Step, WORDS};
 use super::who::Who;
 use super::{Cluster, CommandKind};
-use crate::places;
+use crate::scenario::places;
 
 /// Words that need controllers.
 const PLACEMENT_WORDS: [&str; 5] = ["operate", "placement", "placed", "history", "settled"];

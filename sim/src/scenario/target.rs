@@ -8,7 +8,7 @@ use eraft::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::hint::suggestion;
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 
 /// What a fault hits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

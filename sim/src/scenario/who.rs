@@ -5,7 +5,7 @@ use std::fmt;
 use eraft::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 
 /// One or several nodes of a step: `n2`, `g101n2`, `all`, `random`, a group (`g101`, `ctrlers`), or a name that an
 /// earlier step gave. `leader+2` is the node two places after `leader` in the ring of its group.

@@ -6,7 +6,7 @@ use eraft::proto::{ctrler, kv, shardkv};
 use eraft::types::NodeId;
 use prost::Message as _;
 
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 
 /// Groups or shards that are named; if there are more, only their number is given.
 const NAMED_MAX: usize = 4;

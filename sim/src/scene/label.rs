@@ -8,7 +8,7 @@ use eraft::proto::raft;
 use prost::Message as _;
 
 use super::command;
-use crate::places::Place;
+use crate::scenario::places::Place;
 
 /// Entries of one append that are named.
 const ENTRIES_MAX: usize = 4;

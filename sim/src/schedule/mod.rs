@@ -14,13 +14,13 @@ pub use operators::Placed;
 
 use std::collections::BTreeMap;
 
+use eraft::env::link::Party;
 use eraft::env::random::Draws;
 use serde::{Deserialize, Serialize};
 
-use crate::oracles;
 use crate::scenario::{
     Action, Cluster, Command, Direction, Disk, FaultKind, Heal, Network, Operators, Phases, Scenario, Step,
-    Target, Trigger, Workload,
+    Target, Trigger, Workload, oracles, places,
 };
 
 /// The numbers of one run.
@@ -49,6 +49,18 @@ pub struct Configuration {
 }
 
 impl Configuration {
+    /// The clients of the run, then its operators.
+    pub fn clients(&self) -> Vec<Party> {
+        let operators = (1..=self.operators.operators).map(|number| places::OPERATORS + number);
+        (1..=self.workload.clients).chain(operators).map(Party::Client).collect()
+    }
+
+    /// The names of all nodes of the run, and those of its clients and operators.
+    pub fn names(&self) -> (Vec<String>, Vec<String>) {
+        let nodes = places::of(&self.cluster).into_iter().flat_map(|(_, nodes)| nodes).map(places::name);
+        (nodes.collect(), self.clients().into_iter().map(places::party_name).collect())
+    }
+
     /// Refuses values that no scenario may have, such as a million nodes.
     pub fn check(&self) -> Result<(), String> {
         // Shrinking leaves out the reads at the end, which a scenario always has.

@@ -9,7 +9,7 @@ use eraft::env::random::{Draw, Draws};
 use eraft::types::GroupId;
 
 use super::{Configuration, FaultEvent};
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 use crate::scenario::{Action, Command, CommandKind, Operators, Target};
 
 /// One in this many commands names a group or shard that does not exist.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use eraft::types::GroupId;
 
 use super::Shrinker;
-use crate::places::{self, Place};
 use crate::runner::RunError;
+use crate::scenario::places::{self, Place};
 use crate::scenario::{Cluster, Command, CommandKind, Target};
 use crate::schedule::Plan;
 

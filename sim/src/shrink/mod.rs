@@ -18,8 +18,8 @@ use crate::artifact::RunRequest;
 pub use crate::artifact::Size;
 use crate::outcome::{Outcome, Verdict};
 use crate::parallel;
-use crate::places;
 use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::scenario::places;
 use crate::schedule::Plan;
 
 pub use work::operations_of;

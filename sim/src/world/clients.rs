@@ -14,7 +14,7 @@ use eraft::env::timers::Clock;
 
 use super::workload::{self, Progress, Work};
 use super::{World, lock};
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 
 /// One attempt at one node takes at most this, and at most a third of the operation's deadline.
 const ATTEMPT_MS_MAX: u64 = 1_000;

@@ -19,7 +19,7 @@ use crate::disk::Failure;
 use crate::net::LinkConfig;
 use crate::observer::lasts;
 use crate::outcome::Hit;
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 use crate::scenario::{Action, Direction, FaultKind, RotStore, Stores};
 use crate::schedule::FaultEvent;
 use crate::timing::Spread;

@@ -9,11 +9,10 @@ use super::Remains;
 use super::hints::resolve;
 use crate::artifact::RunRequest;
 use crate::digest::Digest;
-use crate::oracles;
 use crate::outcome::{Outcome, Verdict, Violation};
-use crate::places;
 use crate::recorded::Line;
 use crate::runner::{RunError, RunOptions, thread_core_seconds};
+use crate::scenario::{oracles, places};
 
 /// Steps of the linearizability search for each key. A run has a few thousand operations; a search that needs more
 /// steps is undecided.

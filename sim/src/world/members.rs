@@ -15,8 +15,8 @@ use eraft::replica::members::Change;
 use eraft::types::{GroupId, NodeId};
 
 use super::World;
-use crate::places::{self, Place};
 use crate::scenario::FaultKind;
+use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
 
 /// The time after which an operator gives up on a new member that cannot vote yet, and leaves it as it is.

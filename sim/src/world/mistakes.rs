@@ -21,8 +21,8 @@ use super::{End, World, lock};
 use crate::net::SimNet;
 use crate::observer::Watcher;
 use crate::outcome::Violation;
-use crate::places::{self, Place};
 use crate::scenario::FaultKind;
+use crate::scenario::places::{self, Place};
 
 /// The share of restarts with a list of nodes that lacks a member.
 const SHORT_LIST_SHARE: f64 = 0.1;

@@ -1,6 +1,6 @@
 //! The world of a run: nodes, clients, network and disks inside one madsim runtime, and what the scenario does to them.
 //!
-//! Where nodes are and what they are called is in [`crate::places`]; clients are `c1`… at 10.0.1.1…. The phases run on
+//! Where nodes are and what they are called is in [`crate::scenario::places`]; clients are `c1`… at 10.0.1.1…. The phases run on
 //! madsim's main node; the scenario's other tasks run on a node of their own, and end with it.
 
 mod clients;
@@ -42,8 +42,8 @@ use crate::disk::{DiskConfig, DiskSim};
 use crate::net::{self, LinkConfig, NetConfig, NoticeConfig, SimNet, madsim_config};
 use crate::observer::Watcher;
 use crate::outcome::{Hit, Outcome, Violation};
-use crate::places::{self, Place};
 use crate::runner::{self, Leak, RunError, RunOptions};
+use crate::scenario::places::{self, Place};
 use crate::scenario::{Disk, FaultKind, Network};
 use crate::scene::{Stage, label};
 use crate::schedule::Plan;
@@ -302,7 +302,7 @@ impl World {
 
     /// Every client as a party, and every operator.
     pub(crate) fn client_parties(&self) -> Vec<Party> {
-        places::clients(&self.plan.configuration)
+        self.plan.configuration.clients()
     }
 
     /// How all links behave without faults.

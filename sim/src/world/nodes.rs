@@ -29,8 +29,8 @@ use super::mistakes::Mistake;
 use super::{World, lock};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::outcome::Violation;
-use crate::places::{self, Place};
 use crate::scenario::Action;
+use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
 
 /// The times of a group's worker: how often it asks for configs linearizably, how long it waits for another group, and

@@ -16,7 +16,7 @@ use super::World;
 use super::workload::{AGAIN, Phase};
 use crate::invariants::configs::{Asked, Told};
 use crate::outcome::Violation;
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 use crate::scenario::{Command, CommandKind};
 
 /// One attempt at one controller takes at most this, and at most a third of the command's deadline.

@@ -15,8 +15,7 @@ use super::operators::{Answer, Operator};
 use super::workload::AGAIN;
 use super::{World, lock};
 use crate::outcome::Hit;
-use crate::places;
-use crate::scenario::CommandKind;
+use crate::scenario::{CommandKind, places};
 use crate::schedule::{FaultEvent, Placed};
 
 /// The number of the operator that makes the schedule's changes.

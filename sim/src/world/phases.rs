@@ -17,8 +17,8 @@ use super::{End, Exit, Pulse, World, lock, script};
 use crate::net::{LinkConfig, Partition};
 use crate::observer::{NodeView, Watcher};
 use crate::outcome::Violation;
-use crate::places::{self, Place};
 use crate::scenario::Heal;
+use crate::scenario::places::{self, Place};
 use crate::timing::Spread;
 
 /// The time between two looks for a leader.

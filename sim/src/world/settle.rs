@@ -9,7 +9,7 @@ use madsim::time::sleep;
 
 use super::World;
 use crate::invariants::shards::{DataKey, Known, is_here};
-use crate::places::{self, Place};
+use crate::scenario::places::{self, Place};
 
 /// The time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use super::World;
 use crate::outcome::Violation;
-use crate::places;
+use crate::scenario::places;
 
 const ORACLE: &str = "kv.replicas_equal";
 

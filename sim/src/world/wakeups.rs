@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::World;
 use super::workload::Phase;
 use crate::outcome::Violation;
-use crate::places;
+use crate::scenario::places;
 
 /// An operation that is open for this long after its deadline was not woken.
 const LATE: Duration = Duration::from_secs(10);

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use eraft_sim::places::Place;
 use eraft_sim::scenario::Scenario;
+use eraft_sim::scenario::places::Place;
 use eraft_sim::schedule::Plan;
 use tokio::sync::mpsc;
 

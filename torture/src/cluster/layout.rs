@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use eraft::types::NodeId;
-use eraft_sim::places::{self, Place};
 use eraft_sim::scenario::Cluster;
+use eraft_sim::scenario::places::{self, Place};
 
 /// The first port that is given out. The range is below the ports that systems give to outgoing connections, so that a node
 /// finds its own port free again after a restart. It is above that of `tests/common`, where a port without a listener may

@@ -15,7 +15,7 @@ use std::time::Duration;
 use eraft::env::link::Party;
 use eraft::mutants::Mutants;
 use eraft::types::NodeId;
-use eraft_sim::places::Place;
+use eraft_sim::scenario::places::Place;
 use tokio::time::{Instant, sleep};
 
 use crate::net::Net;

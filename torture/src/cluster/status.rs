@@ -9,7 +9,7 @@ use eraft::env::BoxFuture;
 use eraft::proto::admin::admin_client::AdminClient;
 use eraft::proto::admin::{Status, StatusRequest};
 use eraft::types::NodeId;
-use eraft_sim::places::{self, Place};
+use eraft_sim::scenario::places::{self, Place};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -9,7 +9,7 @@ use eraft::env::link::Party;
 use eraft::proto::admin::Status;
 use eraft::types::NodeId;
 use eraft_sim::partition::Partition;
-use eraft_sim::places::{self, Place};
+use eraft_sim::scenario::places::{self, Place};
 use futures_util::future::join_all;
 use rustix::process::Signal;
 

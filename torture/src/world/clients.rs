@@ -9,7 +9,7 @@ use eraft::client::{Client, ClientOptions, Outcome};
 use eraft::env::Surroundings;
 use eraft::env::link::Party;
 use eraft_sim::outcome::Violation;
-use eraft_sim::places::Place;
+use eraft_sim::scenario::places::Place;
 use eraft_sim::schedule::{Memory, Operation, OperationKind};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use eraft::env::link::Party;
 use eraft::env::random::Draw;
-use eraft_sim::places::nodes;
+use eraft_sim::scenario::places::nodes;
 use eraft_sim::scenario::{Action, FaultKind, RotStore};
 
 use super::{World, lock};

@@ -8,7 +8,7 @@ use eraft::proto::admin::Status;
 use eraft::types::NodeId;
 use eraft_sim::outcome::{Hit, Violation};
 use eraft_sim::partition::Partition;
-use eraft_sim::places::{self, Place};
+use eraft_sim::scenario::places::{self, Place};
 use eraft_sim::scenario::{Direction, Heal};
 use tokio::time::{Instant, sleep};
 

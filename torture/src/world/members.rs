@@ -3,8 +3,8 @@
 
 use eraft::env::random::Draw;
 use eraft::types::NodeId;
-use eraft_sim::places::Place;
 use eraft_sim::scenario::FaultKind;
+use eraft_sim::scenario::places::Place;
 
 use super::World;
 use crate::cluster::status;

@@ -9,7 +9,7 @@ use eraft::env::random::Draw;
 use eraft::machine::ctrler::SHARDS_DEFAULT;
 use eraft::types::{GroupId, NodeId};
 use eraft_sim::outcome::{Hit, Violation};
-use eraft_sim::places::{self, Place};
+use eraft_sim::scenario::places::{self, Place};
 use eraft_sim::scenario::{Command, CommandKind, FaultKind};
 use eraft_sim::schedule::{FaultEvent, Placed};
 use serde::Deserialize;

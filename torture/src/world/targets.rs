@@ -4,7 +4,6 @@ use eraft::env::link::Party;
 use eraft::env::random::Draw;
 use eraft::types::NodeId;
 use eraft_sim::partition::Partition;
-use eraft_sim::places;
 use eraft_sim::scenario::{Present, Shape, Target};
 use futures_util::future::join_all;
 
@@ -14,7 +13,7 @@ use crate::cluster::status;
 impl World {
     /// The clients and operators of the run.
     pub(super) fn client_parties(&self) -> Vec<Party> {
-        places::clients(&self.plan.configuration)
+        self.plan.configuration.clients()
     }
 
     /// The leader of the latest term among `nodes`, which are a group.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use eraft::proto::admin::Status;
 use eraft::types::NodeId;
-use eraft_sim::places::Place;
 use eraft_sim::scenario::Trigger;
+use eraft_sim::scenario::places::Place;
 use tokio::time::{Instant, sleep};
 
 use super::World;

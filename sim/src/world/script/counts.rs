@@ -3,8 +3,7 @@
 use eraft::types::Index;
 
 use super::Held;
-use crate::places;
-use crate::scenario::Step;
+use crate::scenario::{Step, places};
 use crate::world::World;
 
 /// The counters at the script's mark.

@@ -23,8 +23,8 @@ use eraft::types::{NodeId, Term};
 use futures_util::future::{Either, select};
 use madsim::time::sleep;
 
-use crate::oracles::SCRIPT;
 use crate::outcome::Violation;
+use crate::scenario::oracles::SCRIPT;
 use crate::scenario::{Names, Step};
 use crate::world::World;
 

@@ -11,8 +11,7 @@ use madsim::runtime::NodeHandle;
 use madsim::time::timeout;
 
 use super::{Held, Script};
-use crate::places;
-use crate::scenario::{CommandKind, Step};
+use crate::scenario::{CommandKind, Step, places};
 use crate::world::{Answer, Operator, World};
 
 /// Numbers of a script's operators begin after this; those of the scenario's stay below.

@@ -10,8 +10,7 @@ use eraft::types::{Index, NodeId};
 use madsim::time::{Instant, sleep};
 
 use super::{Held, LOOK_EVERY, Script};
-use crate::places;
-use crate::scenario::Step;
+use crate::scenario::{Step, places};
 
 /// The script's client that fills the group.
 const FILLER: &str = "filler";

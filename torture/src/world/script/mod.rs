@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eraft::types::NodeId;
-use eraft_sim::oracles::SCRIPT;
 use eraft_sim::outcome::Violation;
+use eraft_sim::scenario::oracles::SCRIPT;
 use eraft_sim::scenario::{CommandKind, Names, Step};
 use tokio::time::sleep;
 

@@ -7,8 +7,7 @@ use eraft::env::link::Party;
 use eraft::proto::admin::Status;
 use eraft::types::NodeId;
 use eraft_sim::partition::Partition;
-use eraft_sim::places;
-use eraft_sim::scenario::{Direction, Who};
+use eraft_sim::scenario::{Direction, Who, places};
 use tokio::time::{Instant, sleep};
 
 use super::{Held, LOOK_EVERY, PATIENCE_MIN, Script};
