@@ -236,7 +236,7 @@ catalogue! {
         "Only one node remembers the replies; after a change of leaders a retry is executed again.",
         seen in "class of ShahriyarR/py-distributed-kv#7: replies are cached where the request came in";
     KvReplyOfAnother = "kv"."reply_of_another", caught by "kv.linearizable" at [Unit, Simulation],
-        "Who waits for an index gets the reply of whatever is applied there.",
+        "A request that waits for an index gets the reply of whatever is applied there.",
         seen in "eRaft: replies are handed out by index alone";
     KvReplyBeforeLog = "kv"."reply_before_log", caught by "kv.linearizable" at [Simulation],
         "The outcome of a compare-and-swap is computed when it is proposed, and told when it is applied.",
@@ -284,13 +284,13 @@ catalogue! {
         "The second step of a change does not wait until the first one is committed.",
         seen in "camunda/camunda#62842";
     MembersChangesOverlap = "members"."changes_overlap", caught by "raft.adjacent_majorities" at [Core, Model],
-        "A change begins while another one is under way, and forgets who decided before that.",
+        "A change begins while another one is under way, and forgets the old voters of that one.",
         seen in "RedisLabs/redisraft#20";
     MembersLearnersDecide = "members"."learners_decide", caught by "raft.ack_durable" at [Core, Model, Simulation],
         "Learners are counted when a leader looks for a majority that has an entry.",
         seen in "Mininglamp-OSS/octo-im#43";
     MembersLearnersElect = "members"."learners_elect", caught by "raft.quorum" at [Core, Model, Simulation],
-        "Learners are asked for their votes, and each counts as that of a voter who has not answered.",
+        "Learners are asked for their votes, and each counts as that of a voter that has not answered.",
         seen in "Mininglamp-OSS/octo-im#43";
     MembersJointByUnion = "members"."joint_by_union", caught by "raft.ack_durable" at [Core, Model],
         "While the members change, a majority of old and new ones taken together commits, instead of one of each.",

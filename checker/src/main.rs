@@ -189,7 +189,7 @@ fn overwritten(args: &Args) -> Option<String> {
             return Some(format!("{shown}: it holds the history, which would be overwritten"));
         }
         let is_twice = written[..number].iter().any(|other| is_same(target, other));
-        is_twice.then(|| format!("{shown}: two things are to be written there"))
+        is_twice.then(|| format!("{shown}: two options would write this file"))
     })
 }
 

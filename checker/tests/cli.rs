@@ -365,8 +365,8 @@ fn a_history_is_never_written_over() {
         (["--minimize", "stale", "stale"].as_slice(), "it holds the history"),
         (&["--html", "./stale", "stale"], "it holds the history"),
         (&["--minimize", "linked", "stale"], "it holds the history"),
-        (&["--html", "new", "--minimize", "new", "stale"], "two things are to be written there"),
-        (&["--html", "./new", "--minimize", "new", "stale"], "two things are to be written there"),
+        (&["--html", "new", "--minimize", "new", "stale"], "two options would write this file"),
+        (&["--html", "./new", "--minimize", "new", "stale"], "two options would write this file"),
         (&["--html", "-", "-"], "expected the name of a file"),
     ] {
         let output = files.run(args);

@@ -179,7 +179,7 @@ fn what(action: &Action, whom: &str, direction: Direction) -> String {
             format!("links {ways} {whom} carry {bytes_per_second} bytes a second")
         }
         Action::NetReset => format!("the open connections of {whom} are reset"),
-        Action::NetForgotten => format!("what is on the way forgets the open connections of {whom}"),
+        Action::NetForgotten => format!("a firewall forgets the open connections of {whom}"),
         Action::NodeKill => format!("the process of {whom} is killed"),
         Action::NodeRestart => format!("{whom} is started again"),
         Action::NodeCrash | Action::NodeCrashAll => format!("{whom} loses power"),

@@ -69,9 +69,11 @@ pub(super) fn tell_operator(group: &Group, given: &Cluster, status: &Status) {
         return;
     }
     match status.service.as_str() {
-        "kv" => note(&format!("what starts from here on finds the group with: export ERAFT_CLUSTER={now}")),
+        "kv" => note(&format!(
+            "commands and nodes that start later find the group with: export ERAFT_CLUSTER={now}"
+        )),
         "ctrler" => note(&format!(
-            "what starts from here on, the groups' nodes too, finds the controllers with: export ERAFT_CTRLERS={now}"
+            "commands and nodes that start later, also those of the groups, find the controllers with: export ERAFT_CTRLERS={now}"
         )),
         _ => {}
     }
@@ -161,7 +163,7 @@ fn is_news(config: &Config, gid: GroupId, now: &Addresses, seen: &BTreeSet<Strin
     }
     if !known.as_slice().iter().any(|address| seen.contains(address)) {
         return Err(Untold::Failed(format!(
-            "they have the group at {known}, which none of its members calls its own address"
+            "the controllers have the group at {known}, which none of its members calls its own address"
         )));
     }
     Ok(true)

@@ -129,7 +129,7 @@ node answers.")]
   eraft inspect -o json | jq -r '.findings[] | select(.severity != \"advice\") | .what'
 
 SEVERITY: critical (something is not served, or data is in danger), warning (it will not be for long, or not after one
-more failure), advice (it could be better). Exit codes: 0 healthy, with or without advice; 1 somebody is needed; 3 no node
+more failure), advice (it could be better). Exit codes: 0 healthy, with or without advice; 1 an operator is needed; 3 no node
 answers.")]
     Inspect(inspect::Inspect),
     /// Show the cluster on a page in the browser, live.

@@ -44,7 +44,7 @@ pub(super) struct NodeTlsArgs {
     /// Nodes speak TLS with each other, and need certificates of a CA in this file instead of that in --tls-ca.
     #[arg(long, value_name = "FILE")]
     peer_tls_ca: Option<PathBuf>,
-    /// Whoever reaches the node without TLS may read and change everything, also from other machines, and whatever the
+    /// Any caller without TLS may read and change everything, also from other machines, and whatever the
     /// other flags say.
     #[arg(long, default_value_t = false)]
     insecure: bool,

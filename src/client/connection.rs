@@ -314,7 +314,7 @@ impl Task {
             }
             Some(Err(())) => Err("the node closed the stream".to_owned()),
             // The stream takes nothing. The callers give up at their own deadlines.
-            None => Err("the stream took nothing more".to_owned()),
+            None => Err("the node does not read its stream".to_owned()),
         }
     }
 
@@ -335,7 +335,7 @@ impl Task {
                 let now = clock.now();
                 if line.is_dead(now) {
                     next = Some(asked);
-                    break "nothing came on the stream any more".to_owned();
+                    break "the node has stopped answering on its stream".to_owned();
                 }
                 let sent = line.send(asked, now);
                 if let Err(reason) = self.check(Some(sent), line.is_alone(), &mut replies).await {

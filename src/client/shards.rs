@@ -221,7 +221,7 @@ impl Shards {
 impl Router for Shards {
     async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
         let Some(shard) = request.shard else {
-            let detail = "an operation of no shard".to_owned();
+            let detail = "the operation names no shard".to_owned();
             return Outcome::Refused(Refused { unavailable: false, detail });
         };
         let mut config = match self.config(deadline).await {

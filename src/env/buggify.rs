@@ -44,13 +44,13 @@ points! {
     GatheredProposals = "driver.gathered_proposals",
         "Proposals wait until the log is written, and then go together, as they always do on real nodes.";
     AnswerFromLoop = "driver.answer_from_loop",
-        "The driver's loop ends a command or a read itself, and nothing waits for that, as is usual on real nodes.";
+        "The driver's loop ends a command or a read itself, without a task that waits for it, as is usual on real nodes.";
     FullInbox = "driver.full_inbox", "A request finds the driver's inbox full.";
     FullStream = "driver.full_stream", "A read waits as if its client had yet to take earlier answers.";
     EarlyElection = "driver.early_election", "An election timeout is as short as a heartbeat interval.";
     ShortWrite = "log.short_write", "Of the writes that wait for the log only the first one goes.";
     EagerCompaction = "log.eager_compaction",
-        "The log is cut as far as the state is durable: who lacks an entry gets a snapshot instead.";
+        "The log is cut as far as the state is durable: a member that lacks an entry gets a snapshot instead.";
     EagerFlush = "state.eager_flush", "The applied state is flushed at once.";
     SlowFlush = "state.slow_flush", "A flush of the applied state that is due is put off.";
     SlowApply = "state.slow_apply", "Committed entries wait for another turn before they are applied.";

@@ -109,7 +109,7 @@ impl Caller {
         }
         let list = |roles: &[Role]| roles.iter().map(Role::to_string).collect::<Vec<_>>().join(" or ");
         Err(match (party.has_tls, needed) {
-            (_, []) => party.refuse(Why::WrongRole, format!("{what} is no call of this node")),
+            (_, []) => party.refuse(Why::WrongRole, format!("{what} is not a call that this node offers")),
             (false, _) => party.refuse(
                 Why::NoTls,
                 "this node wants TLS: give --tls-ca, and --tls-cert and --tls-key if it wants a certificate"

@@ -95,7 +95,7 @@ impl Signals {
     pub fn end_if_late(mut self, drain: Duration) {
         tokio::spawn(async move {
             let why = end_of_patience(self.next(), drain + LAST_WRITES_MAX).await;
-            tracing::warn!(target: "eraft::node", "ends at once and not in order: {why}");
+            tracing::warn!(target: "eraft::node", "exits without an orderly shutdown: {why}");
             exit_now(NOT_IN_ORDER);
         });
     }

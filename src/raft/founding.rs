@@ -179,7 +179,7 @@ impl Founding {
         }
         let is_silent = |node: &NodeId| self.obstacles.get(node) == Some(&Obstacle::Silent);
         if let Some(node) = nodes.iter().find(|node| self.own.list.contains(node) && !is_silent(node)) {
-            return Err(format!("{node} answers, so it is needed"));
+            return Err(format!("{node} answers, so it cannot be left out"));
         }
         self.own.list.retain(|node| !nodes.contains(node));
         self.own.met.retain(|node, _| !nodes.contains(node));

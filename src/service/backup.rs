@@ -82,7 +82,7 @@ impl<M: Served> ClientService<M> {
                 return Ok(Err(self.address_of(leader.map_or(0, |NodeId(id)| id))));
             }
             Decision::Refused(denial) => {
-                return Err(Status::unavailable(format!("the state cannot be read now: {denial:?}")));
+                return Err(Status::unavailable(format!("the state cannot be read now: {denial}")));
             }
             Decision::Unknown(_) => return Err(Status::unavailable("the state cannot be read now")),
         };

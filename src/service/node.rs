@@ -44,8 +44,7 @@ pub(crate) const IDENTITY_FILE: &str = "identity";
 
 /// What is said of a directory without that file.
 #[cfg(not(madsim))]
-pub(crate) const NO_NODE: &str =
-    "it is no node's: it has no file \"identity\"; a node's is DIR/n1, DIR/ctrler/n1 or DIR/g100/n1";
+pub(crate) const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; a node's is DIR/n1, DIR/ctrler/n1 or DIR/g100/n1";
 
 /// What to do about a data directory that lacks something.
 const PUT_IT_BACK: &str =

@@ -62,7 +62,7 @@ impl<M: Served> Admin for ClientService<M> {
             Decision::Refused(Denial::NotLeader(leader)) => {
                 Outcome::NotLeader(leader.map_or(0, |node| node.0))
             }
-            Decision::Refused(denial) => Outcome::Refused(format!("{denial:?}")),
+            Decision::Refused(denial) => Outcome::Refused(denial.to_string()),
             Decision::Unknown(_) => Outcome::Refused("the leader is changing".to_owned()),
         };
         under_way.ended(match &outcome {
@@ -193,7 +193,7 @@ impl<M: Served> Admin for ClientService<M> {
             }
             Some(Err(error @ TransferError::Stopped)) => Outcome::Unknown(error.to_string()),
             Some(Err(error)) => Outcome::Refused(error.to_string()),
-            None => Outcome::Unknown("nobody was seen to lead within the time given".to_owned()),
+            None => Outcome::Unknown("no node became leader within the time given".to_owned()),
         };
         under_way.ended(match &outcome {
             Outcome::Leader(_) => Some("done"),

@@ -25,25 +25,14 @@ pub(super) fn unknown(id: u64, detail: &str, leader: u64) -> pb::Reply {
 }
 
 pub(super) fn denied(id: u64, denial: &Denial) -> pb::Reply {
-    match denial {
-        Denial::NotLeader(leader) => refusal(
-            id,
-            RefusedReason::RefusedNotLeader,
-            "this node does not lead",
-            leader.map_or(0, |node| node.0),
-        ),
-        Denial::Transferring(to) => {
-            refusal(id, RefusedReason::RefusedNotLeader, format!("leadership is on its way to {to}"), to.0)
-        }
-        Denial::Overloaded => refusal(id, RefusedReason::RefusedOverloaded, "too much is waiting", 0),
-        Denial::Deadline => refusal(id, RefusedReason::RefusedDeadline, "the deadline has passed", 0),
-        Denial::Unhealthy => refusal(
-            id,
-            RefusedReason::RefusedUnhealthy,
-            "this node cannot serve: it has stopped, or it rebuilds its state",
-            0,
-        ),
-    }
+    let (reason, leader) = match denial {
+        Denial::NotLeader(leader) => (RefusedReason::RefusedNotLeader, leader.map_or(0, |node| node.0)),
+        Denial::Transferring(to) => (RefusedReason::RefusedNotLeader, to.0),
+        Denial::Overloaded => (RefusedReason::RefusedOverloaded, 0),
+        Denial::Deadline => (RefusedReason::RefusedDeadline, 0),
+        Denial::Unhealthy => (RefusedReason::RefusedUnhealthy, 0),
+    };
+    refusal(id, reason, denial.to_string(), leader)
 }
 
 /// The reply to a query that had this outcome.

@@ -71,6 +71,6 @@ fn without_an_answer_it_exits_3() {
     let said = run(eraft().args(["inspect", "--cluster", &cluster]));
     assert_eq!(said.code, Some(3));
     assert!(said.err.starts_with("eraft: inspect: no node answers; n1 at 127.0.0.1:"), "{said:?}");
-    assert!(said.text().starts_with("1 finding needs somebody; the node does not answer\n"), "{said:?}");
+    assert!(said.text().starts_with("1 finding needs an operator; the node does not answer\n"), "{said:?}");
     assert!(said.text().contains("critical: the group has no majority"), "{said:?}");
 }

@@ -106,7 +106,7 @@ fn a_group_does_not_join_at_the_addresses_of_somebody_else() {
         (&here, "is a controller"),
         (&single, "is a node of a single group"),
         (&group, "is a node of group 100"),
-        (&other, "is a node of group 101 that follows others"),
+        (&other, "is a node of group 101 that follows other controllers"),
         (&named, "is of cluster \"named\""),
     ] {
         let join = ["join", &format!("101={address}")];

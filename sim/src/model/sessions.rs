@@ -415,7 +415,7 @@ pub(super) fn all() -> Vec<Sessions> {
         },
         Sessions {
             name: "sessions.eviction",
-            about: "three clients for two sessions: who was idle is evicted, and its requests still arrive",
+            about: "three clients for two sessions: the idle one is evicted, and its requests still arrive",
             clients: 3,
             sequences: 1,
             duplicates: 1,

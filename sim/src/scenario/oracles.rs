@@ -74,7 +74,7 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: "raft.transfer",
-        about: "leadership goes to who holds everything, and no proposal is taken meanwhile",
+        about: "leadership goes to a member that has the whole log, and no proposal is taken meanwhile",
         source: "Raft dissertation, 3.10",
     },
     Oracle {

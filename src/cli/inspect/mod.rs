@@ -95,8 +95,8 @@ impl Verdict {
             _ => format!("{online} of {nodes} nodes answer"),
         };
         let summary = match (&worst, &found.config) {
-            (Some(_), _) if count == 1 => format!("1 finding needs somebody; {there}"),
-            (Some(_), _) => format!("{count} findings need somebody; {there}"),
+            (Some(_), _) if count == 1 => format!("1 finding needs an operator; {there}"),
+            (Some(_), _) => format!("{count} findings need an operator; {there}"),
             (None, Some(config)) => {
                 let (groups, shards) = (config.groups.len(), config.shards.len());
                 format!(

@@ -49,21 +49,21 @@ pub(super) async fn visit(
         let mut other = who_else(group, status, cluster);
         if other.is_none() && can_tell && visitor.follows_others(status, known).await {
             let theirs = status.ctrlers.join(",");
-            other = Some(format!("a node of group {group} that follows others: {theirs}"));
+            other = Some(format!("a node of group {group} that follows other controllers: {theirs}"));
         }
         Some((group, address, other?))
     }));
     if let Some((group, address, other)) = others.await.into_iter().flatten().next() {
         let message = format!(
-            "{command} {group}: refused: {} is {other}; give the addresses of this cluster's group {group}, or --force if that \
-             is only so from here",
+            "{command} {group}: refused: {} is {other}; give the addresses of this cluster's group {group}, or --force if the \
+             nodes reach the right one at that address",
             written(address)
         );
         return Err(Failure::new(Code::Refused, message));
     }
     let silent = groups.iter().zip(&asked).filter_map(|(at, asked)| match asked.first()? {
         (address, Err(reason)) if asked.iter().all(|(_, answer)| answer.is_err()) => Some(format!(
-            "no node of group {group} answers from here ({}: {reason}); if they do not run yet, nothing gets there before they \
+            "no node of group {group} answers from here ({}: {reason}); if they do not run yet, no shard arrives until they \
              do. If the addresses are wrong: eraft update {group}=HOST:PORT,…",
             written(*address),
             group = at.group

@@ -261,7 +261,7 @@ impl<'a> Attempts<'a> {
         if self.maybe_taken {
             Outcome::Unknown(format!("no answer before the deadline; last attempt: {last}"))
         } else {
-            let detail = format!("nobody took it before the deadline; last attempt: {last}");
+            let detail = format!("no node accepted it before the deadline; last attempt: {last}");
             Outcome::Refused(Refused { unavailable: true, detail })
         }
     }

@@ -146,7 +146,7 @@ impl Config {
         if self.shards.len() != before.shards.len()
             || !places.all(|(now, then)| stays(now, then) || moves(now, then))
         {
-            return Err("shards are where they cannot have come from there".to_owned());
+            return Err("no command places the shards like this".to_owned());
         }
         // A command that changes addresses changes nothing else.
         let mut places = self.shards.iter().zip(&before.shards);
@@ -175,7 +175,7 @@ impl Config {
                     return Err(format!("shard {shard} is at group {owner}, which is not joined"));
                 }
                 None if !self.groups.is_empty() => return Err(format!("shard {shard} is at no group")),
-                None if placement.pinned => return Err(format!("shard {shard} is pinned to nobody")),
+                None if placement.pinned => return Err(format!("shard {shard} is pinned, but has no owner")),
                 _ => {}
             }
             sources.extend(placement.source.map(|source| source.group));

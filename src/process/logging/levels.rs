@@ -101,7 +101,7 @@ impl Levels {
     /// Adds `filter` to the standing one for a while, in place of what was added before. Needs a runtime.
     pub fn add_for(&self, filter: &str, time: Duration) -> Result<Level, String> {
         parse_strictly(filter)?;
-        let until = Instant::now().checked_add(time).ok_or("that is too long")?;
+        let until = Instant::now().checked_add(time).ok_or("the duration is too long")?;
         let mut state = self.lock();
         let before = state.passing.replace(Passing { filter: filter.to_owned(), until });
         self.count(&state).inspect_err(|_| state.passing = before)?;

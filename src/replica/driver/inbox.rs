@@ -29,17 +29,22 @@ pub enum Decision<T> {
 }
 
 /// The reason why a request was refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     /// This node does not lead. Names the leader if one is known.
+    #[error("this node does not lead")]
     NotLeader(Option<NodeId>),
     /// Too much is waiting.
+    #[error("too much is waiting")]
     Overloaded,
     /// Leadership is on its way to this node.
+    #[error("leadership is on its way to {0}")]
     Transferring(NodeId),
     /// The deadline passed before the driver took the request.
+    #[error("the deadline has passed")]
     Deadline,
     /// The node has stopped acknowledging.
+    #[error("this node cannot serve: it has stopped, or it rebuilds its state")]
     Unhealthy,
 }
 

@@ -174,7 +174,7 @@ impl ShardMachine {
         by: Option<shardkv::TenureId>,
     ) -> Result<(TenureId, TenureId), Refusal> {
         let (Some(source), Some(by)) = (source, by) else {
-            return Err(Refusal::malformed("a move from nobody or to nobody"));
+            return Err(Refusal::malformed("a move needs both its source and its new owner"));
         };
         let (source, by) = (TenureId::from(source), TenureId::from(by));
         if source.group != self.group {

@@ -70,7 +70,7 @@ pub(super) struct Arguments {
     /// So many scenarios at a time: two for each processor at most.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// As that of `run`.
+    /// Timeouts take so many times as long: for a machine that does other work too.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
     patience: u64,
     /// The first seed.

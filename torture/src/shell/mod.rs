@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub const HELP: &str = "\
 cut 1 2      n1 and n2 hear nothing of each other
 cut 1        n1 hears nothing of anybody, clients included
-heal         all cuts end, and who stands still goes on
+heal         all cuts end, and paused nodes go on
 kill 3       kill -9
 restart 3    starts a node that is down; one that runs is stopped in order first
 pause 2      a node stands still, until `resume 2` or `heal`
@@ -235,11 +235,11 @@ impl Shell {
                 let cuts = arena.net.links.names().len();
                 arena.net.links.end_all();
                 arena.cluster.layout().nodes().keys().for_each(|id| arena.cluster.resume(*id));
-                Ok(format!("{cuts} cuts end, and who stood still goes on."))
+                Ok(format!("{cuts} cuts end, and paused nodes go on."))
             }
             Shell::Foreign(nodes) => {
                 nodes.iter().for_each(|node| _ = node.signal(Signal::CONT));
-                Ok("Who stood still goes on.".to_owned())
+                Ok("Paused nodes go on.".to_owned())
             }
         }
     }

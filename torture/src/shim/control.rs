@@ -201,7 +201,7 @@ mod tests {
         let control = Control::create(&home.path().join("control")).unwrap();
         assert_eq!(lose_power(&control, home.path(), None).unwrap(), 0);
         control.write(Count::LostTrack as u64, 1).unwrap();
-        assert!(lose_power(&control, home.path(), None).unwrap_err().to_string().contains("more files"));
+        assert!(lose_power(&control, home.path(), None).unwrap_err().to_string().contains("too many files"));
     }
 
     #[test]

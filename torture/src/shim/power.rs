@@ -13,8 +13,7 @@ use super::{Control, Count};
 /// reached the disk. Returns how many bytes are lost.
 pub fn lose_power(control: &Control, folder: &Path, mut torn: Option<&mut Draw>) -> io::Result<u64> {
     if control.count(Count::LostTrack) > 0 {
-        let why =
-            "it has had more files than are followed, so nobody knows what was synced: take fewer --minutes";
+        let why = "the node has opened too many files to tell what was synced: take fewer --minutes";
         return Err(io::Error::other(why));
     }
     let synced = control.synced();

@@ -134,7 +134,9 @@ impl World {
             | Action::OpsLeave
             | Action::OpsMove
             | Action::OpsUnpin
-            | Action::OpsRollback => return Err(format!("{kind} was announced, and nothing makes it")),
+            | Action::OpsRollback => {
+                return Err(format!("{kind} is planned, but cannot be injected into real processes"));
+            }
         };
         if let Some(happened) = happened {
             self.count(kind, happened > 0);

@@ -92,7 +92,9 @@ impl Script {
             Outcome::Refused(refused) if refused.detail.contains(FULL) => Ok(Some(refused.detail)),
             // The outcome is unknown because the first attempt went to a leader that has crashed.
             Outcome::Unknown(detail) if detail.contains(FULL) => Ok(Some(detail)),
-            other => Err(format!("the put of {key} ended otherwise: {other:?}")),
+            other => {
+                Err(format!("the put of {key} was neither taken nor refused for lack of room: {other:?}"))
+            }
         }
     }
 

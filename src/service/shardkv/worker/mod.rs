@@ -192,7 +192,7 @@ impl Worker {
         match self.handle.propose(entry(operation), deadline).await {
             Decision::Done(ShardReply::Refused(reason), _) => Err(Failed { reason, is_refused: true }),
             Decision::Done(reply, _) => Ok(reply),
-            Decision::Refused(denial) => Err(format!("{denial:?}").into()),
+            Decision::Refused(denial) => Err(denial.to_string().into()),
             Decision::Unknown(_) => Err("this node stopped leading".to_owned().into()),
         }
     }
@@ -202,7 +202,7 @@ impl Worker {
         let deadline = self.surroundings.clock.now().after(self.call_timeout());
         match self.handle.query(query, true, deadline).await {
             Decision::Done(answer, _) => Ok(answer),
-            Decision::Refused(denial) => Err(format!("{denial:?}")),
+            Decision::Refused(denial) => Err(denial.to_string()),
             Decision::Unknown(_) => Err("the replica has stopped".to_owned()),
         }
     }

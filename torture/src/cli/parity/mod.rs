@@ -67,7 +67,7 @@ pub(super) struct Arguments {
     /// So many cells at a time. Real clusters need processors of their own; see --patience.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// As that of `run`.
+    /// Timeouts take so many times as long: for a machine that does other work too.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
     patience: u64,
     /// A cell that takes longer is given up; for a planted bug --minutes come on top.
