@@ -20,7 +20,7 @@ pub struct Change {
     /// Make the change even if too few of the new voters answer, so that the group would stop working.
     pub force: bool,
     /// A member whose disk is gone. Its data directory counts for nothing any more, and the member is awaited with an
-    /// empty one, at the same address. The other changes are ignored then.
+    /// empty one, at the same address. Refused together with other changes.
     pub disk_gone: Option<NodeId>,
 }
 

@@ -44,7 +44,7 @@ impl<M: StateMachine> Driver<M> {
             return;
         }
         if let Some(node) = change.disk_gone {
-            let _ = reply.send(self.give_up_disk(node, change.force));
+            let _ = reply.send(self.give_up_disk(node, change));
             return;
         }
         let plan =
@@ -62,7 +62,12 @@ impl<M: StateMachine> Driver<M> {
 
     /// Has the group record that the disk of `node` is gone. As long as its data directory may still be in use, or one
     /// that took its place may be about to speak, nothing is done.
-    fn give_up_disk(&mut self, node: NodeId, force: bool) -> Result<Option<NodeId>, ChangeError> {
+    fn give_up_disk(&mut self, node: NodeId, change: &Change) -> Result<Option<NodeId>, ChangeError> {
+        let force = change.force;
+        if *change != (Change { disk_gone: Some(node), force, ..Change::default() }) {
+            let why = "a disk cannot be given up together with other changes; ask for one after the other";
+            return Err(ChangeError::Refused(why.to_owned()));
+        }
         let now = self.surroundings.clock.now();
         let is_new = self.let_in.get(&node).is_some_and(|at| now.since(*at) < ms(REPLACED_AFTER_MS));
         if node == self.identity.id || is_new || !self.is_silent(node) {

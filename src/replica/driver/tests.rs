@@ -177,6 +177,23 @@ async fn a_request_whose_time_is_up_is_refused_before_it_is_proposed() {
     assert_eq!(handle.status().await.expect("it runs").log_last, before);
 }
 
+/// A change happens as a whole or not at all, and giving up a disk is an entry of its own kind.
+#[tokio::test]
+async fn a_disk_is_not_given_up_together_with_other_changes() {
+    use crate::replica::{Change, ChangeError};
+
+    let (handle, _stop) = leader_of_one(Arc::default()).await;
+    let alone = Change { disk_gone: Some(NodeId(2)), force: true, ..Change::default() };
+    let is_refused_as_mixed = async |change| {
+        let answer = handle.change_members(change).await;
+        matches!(answer, Err(ChangeError::Refused(why)) if why.contains("together"))
+    };
+    assert!(is_refused_as_mixed(Change { add: Some("db4:5001".to_owned()), ..alone.clone() }).await);
+    assert!(is_refused_as_mixed(Change { promote: [NodeId(3)].into(), ..alone.clone() }).await);
+    assert!(is_refused_as_mixed(Change { remove: [NodeId(3)].into(), ..alone.clone() }).await);
+    assert!(!is_refused_as_mixed(alone).await);
+}
+
 /// eRaft closed its database while tasks still used it (B20).
 #[tokio::test]
 async fn eraft_b20_when_a_replica_has_stopped_nobody_holds_its_stores() {
