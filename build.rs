@@ -2,6 +2,10 @@
 
 use prost::Message as _;
 
+/// Messages that are `Eq` and `Hash`, although prost derives neither for what holds a list of messages, as `Membership` does.
+const HASHED: [&str; 6] =
+    ["Membership", "Entry", "HardState", "AppliedState", "SnapshotOffer", "SnapshotProgress"];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let protos = [
@@ -15,7 +19,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(protos, ["proto"])?;
     let path = std::path::PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(&path, descriptors.encode_to_vec())?;
-    tonic_build::configure()
+    let hashed = HASHED.iter().map(|name| format!(".eraft.raft.v1.{name}"));
+    hashed
+        .fold(tonic_build::configure(), |builder, name| builder.type_attribute(name, "#[derive(Eq, Hash)]"))
         .bytes(["."])
         .file_descriptor_set_path(&path)
         .skip_protoc_run()

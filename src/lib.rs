@@ -37,6 +37,9 @@
 //! `examples/` has a program for the client and one for a machine of your own. The simulator is the package
 //! `eraft-sim`; the checker for histories is `eraft-checker`, which needs nothing of this library.
 //!
+//! Public names stay from release to release. Enums gain variants, and messages and options gain fields: match with `_`, and
+//! build with `..Default::default()`.
+//!
 //! [a machine of your own]: machine::application
 
 pub mod addresses;
@@ -69,8 +72,8 @@ pub mod proto {
             $(#[$doc])*
             pub mod $name {
                 pub use v1::*;
-                $(#[doc(hidden)] pub use $old_names::*;)?
                 pub mod v1 {
+                    $(#[doc(hidden)] pub use $old_names::*;)?
                     tonic::include_proto!($package);
                 }
             }

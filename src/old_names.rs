@@ -1,8 +1,12 @@
 //! Modules and types under the names that they had in earlier versions, so that programs that use them still compile.
+//!
+//! A field or a variant cannot have two names, so those of the first release keep theirs.
+//! `tests/released.rs` fails to compile if a name of either kind is gone.
 
+use crate::env::buggify::Point;
 use crate::machine::shardkv::{Task, TaskId, Tenures};
 use crate::mutants::Mutants;
-use crate::types::{GroupId, ShardId};
+use crate::types::{ConfigNum, GroupId, ShardId};
 
 pub use crate::env::{buggify, observe, random};
 pub use crate::machine::{ctrler, kv, session, view};
@@ -30,6 +34,12 @@ impl Tenures {
     pub fn chores(&self, me: GroupId, mutants: Mutants) -> Vec<Task> {
         self.tasks(me, mutants)
     }
+
+    /// The same as [`Tenures::confirmed`].
+    #[doc(hidden)]
+    pub fn told(&mut self, born: ConfigNum) {
+        self.confirmed(born);
+    }
 }
 
 impl Task {
@@ -38,4 +48,11 @@ impl Task {
     pub fn errand(&self, shard: ShardId) -> TaskId {
         self.id(shard)
     }
+}
+
+#[doc(hidden)]
+#[allow(non_upper_case_globals, reason = "they stand where variants did")]
+impl Point {
+    pub const LostPart: Self = Self::LostChunk;
+    pub const RepeatedArrival: Self = Self::RepeatedConfirm;
 }

@@ -457,15 +457,3 @@ fn the_rules_see_what_they_look_for() {
     let caught = std::panic::catch_unwind(|| ban(&[line], &["HashMap"], "why", nowhere));
     assert!(caught.is_err(), "a banned word is found");
 }
-
-/// Names that programs have which were written against earlier versions. If one is gone, this does not compile.
-#[allow(unused_imports, reason = "they only have to be there")]
-mod old_names {
-    use eraft::proto::shardkv::{Arrived, Reign as ReignMessage, Told};
-    use eraft::replica::{link, timers};
-    use eraft::shardkv::{Chore, Chores, Errand, GroupOptions, MigrationOptions, Reign, Tenures, serve};
-    use eraft::{buggify, ctrler, kv, node, observe, random, server, session, view};
-
-    const _: fn(&Tenures, eraft::types::GroupId, eraft::mutants::Mutants) -> Vec<Chore> = Tenures::chores;
-    const _: fn(&Chore, eraft::types::ShardId) -> Errand = Chore::errand;
-}

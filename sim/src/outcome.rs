@@ -10,7 +10,7 @@ use crate::digest::{Checkpoint, Trail, hex};
 use crate::trace::Record;
 
 /// The judgement of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     /// Every oracle holds.

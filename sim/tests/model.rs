@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use eraft::mutants::{CATALOGUE, Layer, MutantId, Mutants};
-use eraft_sim::model::{Options, Report, run};
+use eraft_sim::model::{Brake, Options, Report, run, specs};
 use eraft_sim::outcome::Verdict;
 
 /// The time limit of a model; long, because the machine may be busy with other work.
@@ -17,7 +17,6 @@ fn examine(mutants: Mutants, only: &[&str], bounds: &[(&str, u8)]) -> Report {
         time_max: Some(PATIENCE),
         bounds: bounds.iter().map(|(name, bound)| ((*name).to_owned(), *bound)).collect(),
         mutants,
-        oracles: Vec::new(),
     })
 }
 
@@ -108,14 +107,9 @@ fn every_planted_bug_that_a_model_can_see_is_found_with_the_steps_that_lead_to_i
 /// of the same term.
 #[test]
 fn a_term_has_one_leader_whatever_members_each_node_goes_by() {
-    let report = run(&Options {
-        only: vec!["members.grow".to_owned()],
-        jobs: 1,
-        time_max: Some(PATIENCE),
-        bounds: Vec::new(),
-        mutants: Mutants::with(MutantId::MembersInOneStep),
-        oracles: vec!["raft.election_safety"],
-    });
-    let violation = report.violation().expect("two nodes lead one term");
+    let model = specs::judged_by("members.grow", &["raft.election_safety"]).expect("a model of that name");
+    let mutants = Mutants::with(MutantId::MembersInOneStep);
+    let options = Options { only: Vec::new(), jobs: 1, time_max: None, bounds: Vec::new(), mutants };
+    let violation = (model.run)(&options, Brake::default()).violation.expect("two nodes lead one term");
     assert_eq!(violation.oracle, "raft.election_safety");
 }

@@ -40,7 +40,7 @@ impl Client {
     /// Lets this group confirm that `by` has committed all data of `shard`.
     pub(crate) async fn confirm(&self, shard: ShardId, source: TenureId, by: TenureId) -> Outcome<()> {
         let confirm = pb::ConfirmRequest { shard: shard.0, source: Some(source.into()), by: Some(by.into()) };
-        self.ask_source(request::Operation::Confirm(confirm)).await.and_then(|done| match done.result {
+        self.ask_source(request::Operation::Arrived(confirm)).await.and_then(|done| match done.result {
             Some(done::Result::Confirmed(_)) => Outcome::Ok(()),
             other => unexpected(&other),
         })

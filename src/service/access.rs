@@ -49,7 +49,7 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
             None => &[Client, Operator],
         },
         request::Operation::Query(_) => &[Client, Operator, Peer],
-        request::Operation::Report(_) | request::Operation::Pull(_) | request::Operation::Confirm(_) => {
+        request::Operation::Report(_) | request::Operation::Pull(_) | request::Operation::Arrived(_) => {
             &[Peer]
         }
     }

@@ -43,7 +43,7 @@ impl Served for CtrlerMachine {
             | request::Operation::Scan(_)
             | request::Operation::Read(_)
             | request::Operation::Pull(_)
-            | request::Operation::Confirm(_) => Action::Refused(no_keys()),
+            | request::Operation::Arrived(_) => Action::Refused(no_keys()),
         }
     }
 

@@ -33,7 +33,7 @@ impl Served for KvMachine {
                 Action::Refused(Refusal::not_served("this node keeps keys; ask the controllers for configs"))
             }
             request::Operation::Read(_) => Action::Refused(no_application()),
-            request::Operation::Pull(_) | request::Operation::Confirm(_) => {
+            request::Operation::Pull(_) | request::Operation::Arrived(_) => {
                 Action::Refused(Refusal::not_served("this node keeps all keys and gives no shard away"))
             }
         }

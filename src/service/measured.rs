@@ -43,7 +43,7 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
         Some(request::Operation::Query(_)) => "config",
         Some(request::Operation::Report(_)) => "report",
         Some(request::Operation::Pull(_)) => "pull",
-        Some(request::Operation::Confirm(_)) => "arrived",
+        Some(request::Operation::Arrived(_)) => "arrived",
         Some(request::Operation::Read(_)) => "read",
         Some(request::Operation::Execute(execute)) => {
             match execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref()) {

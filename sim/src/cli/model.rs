@@ -58,7 +58,6 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         time_max: arguments.seconds.map(Duration::from_secs),
         bounds: arguments.bound.clone(),
         mutants,
-        oracles: Vec::new(),
     });
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &report)?,

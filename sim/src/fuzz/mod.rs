@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use eraft::random::Draws;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 pub use line::{Line, replay_command, shrink_command};
 #[cfg_attr(
@@ -98,6 +98,12 @@ pub struct Campaign {
     pub stop: Arc<AtomicBool>,
 }
 
+/// Reads counts of verdicts back, for a campaign that is resumed.
+fn by_word<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<&'static str, u64>, D::Error> {
+    let counts = BTreeMap::<Verdict, u64>::deserialize(deserializer)?;
+    Ok(counts.into_iter().map(|(verdict, count)| (verdict.word(), count)).collect())
+}
+
 /// What a campaign came to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
@@ -106,8 +112,9 @@ pub struct Summary {
     /// Runs that were asked for, if the seeds have an end. Fewer may have run, because of the time, a failure or an
     /// interruption.
     pub planned: Option<u64>,
-    /// By verdict.
-    pub verdicts: BTreeMap<String, u64>,
+    /// By [`Verdict::word`].
+    #[serde(deserialize_with = "by_word")]
+    pub verdicts: BTreeMap<&'static str, u64>,
     /// Simulated time.
     pub sim_seconds: f64,
     /// Real time of the campaign.
@@ -352,7 +359,7 @@ impl Tally {
         let summary = &mut self.summary;
         let line = &run.line;
         summary.runs += 1;
-        add(&mut summary.verdicts, line.verdict.word(), 1);
+        *summary.verdicts.entry(line.verdict.word()).or_default() += 1;
         summary.sim_seconds += line.sim_seconds;
         summary.operations += line.operations;
         self.coverage.add(&run.coverage);

@@ -27,7 +27,7 @@ use stateright::{Model, Property};
 use super::Brake;
 use super::bounds::Bounds;
 use super::judge::{Ghost, ORACLES};
-use super::reached::Reached;
+pub use super::reached::Reached;
 use super::shared::Shared;
 pub use super::state::{Action, Fate, Packet, State};
 use super::state::{Answering, Event};

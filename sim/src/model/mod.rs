@@ -44,8 +44,6 @@ pub struct Options {
     pub bounds: Vec<(String, u8)>,
     /// The planted bug, if any.
     pub mutants: Mutants,
-    /// Only these oracles judge the models of a group; empty: all.
-    pub oracles: Vec<&'static str>,
 }
 
 /// Ends models early: when time is up, or something was found elsewhere.

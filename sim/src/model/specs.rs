@@ -24,15 +24,7 @@ pub struct Check {
 
 /// Every model.
 pub fn all() -> Vec<Check> {
-    let groups = groups().into_iter().map(|group| Check {
-        name: group.name,
-        run: Box::new(move |options: &Options, brake: Brake| {
-            let (mutants, oracles) = (options.mutants, options.oracles.clone());
-            let mut model = Group { mutants, oracles, brake: brake.clone(), ..group.clone() };
-            options.bounds.iter().for_each(|(name, bound)| model.bounds.set(name, *bound));
-            check(group_spec(model), &brake)
-        }),
-    });
+    let groups = groups().into_iter().map(group_check);
     let sessions = sessions::all().into_iter().map(|model| Check {
         name: model.name,
         run: Box::new(move |options: &Options, brake: Brake| {
@@ -58,6 +50,24 @@ pub fn all() -> Vec<Check> {
         }),
     });
     sessions.chain(foundings).chain(shards).chain(groups).collect()
+}
+
+/// The model of a group with this name, judged by `oracles` alone. It shows what a bug leads to if the oracle that catches
+/// it first is left out.
+pub fn judged_by(name: &str, oracles: &[&'static str]) -> Option<Check> {
+    let group = groups().into_iter().find(|group| group.name == name)?;
+    Some(group_check(Group { oracles: oracles.to_vec(), ..group }))
+}
+
+fn group_check(group: Group) -> Check {
+    Check {
+        name: group.name,
+        run: Box::new(move |options: &Options, brake: Brake| {
+            let mut model = Group { mutants: options.mutants, brake: brake.clone(), ..group.clone() };
+            options.bounds.iter().for_each(|(name, bound)| model.bounds.set(name, *bound));
+            check(group_spec(model), &brake)
+        }),
+    }
 }
 
 fn group_spec(group: Group) -> Spec<Group> {

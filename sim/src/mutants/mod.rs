@@ -229,7 +229,6 @@ impl Exam {
             time_max: Some(self.time_max),
             bounds: Vec::new(),
             mutants: Mutants::with(mutant.mutant),
-            oracles: Vec::new(),
         });
         let found = report.violation();
         let seconds = (report.seconds * 1_000.0).round() / 1_000.0;

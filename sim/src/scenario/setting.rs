@@ -56,7 +56,7 @@ pub trait Number: Copy + PartialOrd + fmt::Display {
     /// Its name in error messages.
     const KIND: &'static str;
     /// Its name in a JSON schema.
-    const JSON: &'static str;
+    const JSON: &'static str = "number";
     /// The value as a number of this kind.
     fn read(value: &DeValue<'_>) -> Option<Self>;
     /// Uniform between the two.
@@ -79,7 +79,6 @@ impl Number for u64 {
 
 impl Number for f64 {
     const KIND: &'static str = "a number";
-    const JSON: &'static str = "number";
 
     fn read(value: &DeValue<'_>) -> Option<Self> {
         match value {

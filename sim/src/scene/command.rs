@@ -42,7 +42,7 @@ pub fn about(place: Place, command: &Bytes) -> About {
         Operation::Freeze(freeze) => shard(freeze.shard),
         Operation::Insert(insert) => shard(insert.shard),
         Operation::Confirm(confirm) => shard(confirm.shard),
-        Operation::Confirmed(confirmed) => shard(confirmed.shard),
+        Operation::Told(confirmed) => shard(confirmed.shard),
         Operation::Delete(delete) => shard(delete.shard),
         Operation::Adopt(adopt) => config_of(&adopt).map_or_else(About::default, |config| About {
             shards: handed_over(&config, group.0),
@@ -109,7 +109,7 @@ fn of_shards(command: &Bytes) -> Option<String> {
             let by = confirm.by.unwrap_or_default();
             format!("confirm that g{} has shard {} of epoch {}", by.group, confirm.shard, confirm.epoch)
         }
-        Operation::Confirmed(confirmed) => {
+        Operation::Told(confirmed) => {
             format!("the source of shard {} (config {}) has confirmed", confirmed.shard, confirmed.born)
         }
         Operation::Delete(delete) => {
@@ -233,7 +233,7 @@ mod tests {
                 None,
             ),
             (
-                Operation::Confirmed(shardkv::Confirmed { shard: 3, born: 5 }),
+                Operation::Told(shardkv::Confirmed { shard: 3, born: 5 }),
                 "the source of shard 3 (config 5) has confirmed",
                 vec![3],
                 None,

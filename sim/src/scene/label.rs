@@ -129,7 +129,7 @@ fn of_request(request: &kv::Request) -> String {
         Some(Operation::CloseSession(_)) => "close session".to_owned(),
         Some(Operation::Scan(scan)) => format!("scan {}", String::from_utf8_lossy(&scan.prefix)),
         Some(Operation::Pull(pull)) => format!("pull shard {}", pull.shard),
-        Some(Operation::Confirm(confirm)) => format!("confirm shard {}", confirm.shard),
+        Some(Operation::Arrived(confirm)) => format!("confirm shard {}", confirm.shard),
         Some(Operation::Read(_)) => "query an application".to_owned(),
         Some(Operation::Query(_)) => "query a config".to_owned(),
         Some(Operation::Report(_)) => "report a config".to_owned(),

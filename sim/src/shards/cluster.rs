@@ -80,7 +80,7 @@ impl Cluster {
             Operation::Freeze(freeze) => Some(freeze.shard),
             Operation::Insert(insert) => Some(insert.shard),
             Operation::Confirm(confirm) => Some(confirm.shard),
-            Operation::Confirmed(confirmed) => Some(confirmed.shard),
+            Operation::Told(confirmed) => Some(confirmed.shard),
             Operation::Delete(delete) => Some(delete.shard),
             Operation::Client(client) => Some(client.shard),
         };

@@ -85,10 +85,16 @@ impl Group {
 
     /// The tasks that the group has to do.
     pub fn tasks(&self) -> Tasks {
-        match self.read(&ShardQuery::Tasks) {
-            ShardAnswer::Tasks(tasks) => tasks,
+        match self.read(&ShardQuery::Chores) {
+            ShardAnswer::Chores(tasks) => tasks,
             other => unreachable!("{other:?} are no tasks"),
         }
+    }
+
+    /// [`Self::tasks`] under the name that it had in earlier versions.
+    #[doc(hidden)]
+    pub fn chores(&self) -> Tasks {
+        self.tasks()
     }
 
     /// The adopted config, and whether the group holds anything that a config may concern.

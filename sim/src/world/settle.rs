@@ -109,7 +109,7 @@ fn misplaced(group: GroupId, config: &Config, known: &Known) -> Option<String> {
         return Some(format!("g{group} has adopted config {} of {}", known.adopted, config.num));
     }
     let is_served = |shard: &&ShardId| match known.of(**shard) {
-        [one] => is_here(one) && one.next.is_none() && one.source_confirmed,
+        [one] => is_here(one) && one.next.is_none() && one.source_told,
         _ => false,
     };
     let waiting = owned.iter().find(|shard| !is_served(shard));

@@ -77,12 +77,12 @@ fn a_source_is_found_although_the_config_has_forgotten_it() {
     let first = world.configs[1].addresses(GroupId(1)).cloned();
     assert!(first.is_some() && world.config().addresses(GroupId(1)).is_none(), "the shard has gone on");
     while world.adopt_next(2) {}
-    let ShardAnswer::Tasks(tasks) = world.groups[&GroupId(2)].read(ShardQuery::Tasks) else { panic!() };
+    let ShardAnswer::Chores(tasks) = world.groups[&GroupId(2)].read(ShardQuery::Chores) else { panic!() };
     assert_eq!(tasks.todo.len(), 1, "{tasks:?}");
     assert_eq!(tasks.addresses.get(&GroupId(1)), first.as_ref());
     world.settle_all();
     world.check_settled();
-    let ShardAnswer::Tasks(tasks) = world.groups[&GroupId(2)].read(ShardQuery::Tasks) else { panic!() };
+    let ShardAnswer::Chores(tasks) = world.groups[&GroupId(2)].read(ShardQuery::Chores) else { panic!() };
     assert_eq!(tasks, Tasks::default(), "and they are forgotten when it has confirmed");
 }
 

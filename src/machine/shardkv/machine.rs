@@ -240,12 +240,10 @@ impl StateMachine for ShardMachine {
                     None => Err("nobody confirms".to_owned()),
                 })?
             }
-            Some(To::Confirmed(confirmed)) => {
-                self.change(view, confirmed.shard, &mut batch, |tenures, _| {
-                    tenures.confirmed(ConfigNum(confirmed.born));
-                    Ok(())
-                })?
-            }
+            Some(To::Told(confirmed)) => self.change(view, confirmed.shard, &mut batch, |tenures, _| {
+                tenures.confirmed(ConfigNum(confirmed.born));
+                Ok(())
+            })?,
             Some(To::Delete(delete)) => self.delete(view, *delete, &mut batch)?,
         };
         Ok((batch, reply))

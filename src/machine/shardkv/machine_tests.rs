@@ -78,7 +78,7 @@ fn a_key_of_another_shard_and_what_does_not_decode_is_refused() {
         command::Operation::Insert(pb::Insert::default()),
         command::Operation::Insert(pb::Insert { shard: 99, ..pb::Insert::default() }),
         command::Operation::Confirm(pb::Confirm::default()),
-        command::Operation::Confirmed(pb::Confirmed { shard: 99, born: 0 }),
+        command::Operation::Told(pb::Confirmed { shard: 99, born: 0 }),
         command::Operation::Delete(pb::Delete { shard: u64::MAX, born: 0 }),
     ] {
         let reply = group.apply(bad.clone());

@@ -78,7 +78,7 @@ pub struct Tenure {
     /// The successor, if there is one.
     pub next: Next,
     /// True once the source has confirmed that the data is here, and from the start if there is no source.
-    pub source_confirmed: bool,
+    pub source_told: bool,
     /// The sum of the data that is here.
     pub content: Content,
     /// The number of pairs that are users' keys and not sessions.
@@ -157,7 +157,7 @@ impl Tenure {
             source_at: None,
             stage,
             next: Next::Stays,
-            source_confirmed: source.is_none(),
+            source_told: source.is_none(),
             content: Content::default(),
             user_keys: 0,
             offset: 0,
@@ -172,7 +172,7 @@ impl Tenure {
             (Stage::Pulling(_), _) => ShardState::Pulling,
             (Stage::Deleting, _) => ShardState::Deleting,
             (Stage::Leaving, _) => ShardState::Leaving,
-            (Stage::Here, Next::Stays) if self.source_confirmed => ShardState::Serving,
+            (Stage::Here, Next::Stays) if self.source_told => ShardState::Serving,
             (Stage::Here, Next::Stays) => ShardState::GCing,
             (Stage::Here, _) => ShardState::BePulling,
         }
@@ -193,7 +193,7 @@ impl Tenure {
 
     /// True if nothing of the tenure's data is left here or at its source, so that it can be forgotten.
     fn can_be_forgotten(&self) -> bool {
-        self.stage == Stage::Deleting && self.source_confirmed && self.content == Content::default()
+        self.stage == Stage::Deleting && self.source_told && self.content == Content::default()
     }
 }
 
@@ -340,7 +340,7 @@ impl Tenures {
 
     /// Remembers the addresses that `config` has for the sources.
     pub fn locate(&mut self, config: &Config) {
-        for tenure in self.0.values_mut().filter(|tenure| !tenure.source_confirmed) {
+        for tenure in self.0.values_mut().filter(|tenure| !tenure.source_told) {
             let known = tenure.source.and_then(|source| config.addresses(source.group));
             if let Some(addresses) = known.filter(|known| tenure.source_at.as_ref() != Some(known)) {
                 tenure.source_at = Some(addresses.clone());
@@ -429,7 +429,7 @@ impl Tenures {
         if let Some(tenure) = self.0.get_mut(&born)
             && !matches!(tenure.stage, Stage::Pulling(_))
         {
-            tenure.source_confirmed = true;
+            tenure.source_told = true;
             tenure.source_at = None;
             self.forget();
         }

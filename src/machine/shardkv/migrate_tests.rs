@@ -120,7 +120,7 @@ fn a_group_between_two_others_has_its_source_confirm_even_after_it_has_confirmed
     world.join(3);
     world.pin(0, 2);
     world.pin(0, 3);
-    do_all_except(&mut world, |group, task| group == 2 && matches!(task, Task::Confirm { .. }));
+    do_all_except(&mut world, |group, task| group == 2 && matches!(task, Task::Tell { .. }));
     assert_eq!(world.group(3).state(0), [ShardState::Serving]);
     assert_eq!((world.group(2).stored(0).keys, world.group(2).state(0)), (0, vec![ShardState::Deleting]));
     assert_eq!(world.group(1).state(0), [ShardState::BePulling], "1 has not confirmed");

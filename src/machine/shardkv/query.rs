@@ -47,7 +47,7 @@ pub enum ShardQuery {
         after: Vec<u8>,
     },
     /// Asks for the tasks of the group's leader.
-    Tasks,
+    Chores,
     /// Asks what data the group has, by shard.
     Held,
     /// The adopted config.
@@ -74,8 +74,8 @@ pub enum ShardAnswer {
     },
     /// The answer to [`ShardQuery::Pull`] and [`ShardQuery::Rest`].
     Pulled(Pulled),
-    /// The answer to [`ShardQuery::Tasks`].
-    Tasks(Tasks),
+    /// The answer to [`ShardQuery::Chores`].
+    Chores(Tasks),
     /// The answer to [`ShardQuery::Held`], ordered by shard and then from the oldest.
     Held(Vec<Held>),
     /// The answer to [`ShardQuery::Config`]; `None` before the first config.
@@ -186,14 +186,14 @@ impl ShardMachine {
             ShardQuery::Rest { shard, by, after } => {
                 Ok(ShardAnswer::Pulled(self.rest(view, *shard, *by, after)?))
             }
-            ShardQuery::Tasks => {
+            ShardQuery::Chores => {
                 let mut all = Tasks::default();
                 self.each_shard(view, |shard, tenures| {
                     let tasks = tenures.tasks(self.group, self.mutants);
                     all.todo.extend(tasks.into_iter().map(|task| (shard, task)));
                     all.addresses.extend(tenures.addresses());
                 })?;
-                Ok(ShardAnswer::Tasks(all))
+                Ok(ShardAnswer::Chores(all))
             }
             ShardQuery::Held => {
                 let mut all = Vec::new();

@@ -27,8 +27,8 @@ pub enum Task {
         /// The last key that was inserted.
         after: Vec<u8>,
     },
-    /// Let the source confirm that `by` has the shard.
-    Confirm {
+    /// Ask the source to confirm that `by` has the shard.
+    Tell {
         /// The tenure that has it.
         by: TenureId,
         /// The tenure that the data came from.
@@ -54,8 +54,8 @@ impl Tenures {
                 if let Stage::Pulling(after) = &tenure.stage {
                     tasks.push(Task::Pull { by, source, after: after.clone() });
                 }
-                if is_here && !tenure.source_confirmed {
-                    tasks.push(Task::Confirm { by, source });
+                if is_here && !tenure.source_told {
+                    tasks.push(Task::Tell { by, source });
                 }
             }
             if tenure.stage == Stage::Deleting && tenure.content.keys > 0 {
@@ -111,7 +111,7 @@ impl Task {
                 let pull = Question::Pull { shard, epoch: source.epoch, by: *by, after: after.clone() };
                 Some((source.group, pull))
             }
-            Task::Confirm { by, source } => {
+            Task::Tell { by, source } => {
                 let by = Some((*by).into());
                 Some((
                     source.group,
@@ -129,8 +129,8 @@ impl Task {
             (Task::Pull { by, .. }, Some(Answered::Chunk(chunk))) => {
                 Some(Operation::Insert(pb::Insert { shard: shard.0, born: by.epoch.0, chunk: Some(chunk) }))
             }
-            (Task::Confirm { by, .. }, Some(Answered::Confirmed)) => {
-                Some(Operation::Confirmed(pb::Confirmed { shard: shard.0, born: by.epoch.0 }))
+            (Task::Tell { by, .. }, Some(Answered::Confirmed)) => {
+                Some(Operation::Told(pb::Confirmed { shard: shard.0, born: by.epoch.0 }))
             }
             (Task::Delete { born }, None) => {
                 Some(Operation::Delete(pb::Delete { shard: shard.0, born: born.0 }))
@@ -143,12 +143,12 @@ impl Task {
     pub fn id(&self, shard: ShardId) -> TaskId {
         match self {
             Task::Pull { by, source, .. } => {
-                TaskId { source: Some(source.group), born: by.epoch, shard, confirms: false }
+                TaskId { source: Some(source.group), born: by.epoch, shard, tells: false }
             }
-            Task::Confirm { by, source } => {
-                TaskId { source: Some(source.group), born: by.epoch, shard, confirms: true }
+            Task::Tell { by, source } => {
+                TaskId { source: Some(source.group), born: by.epoch, shard, tells: true }
             }
-            Task::Delete { born } => TaskId { source: None, born: *born, shard, confirms: false },
+            Task::Delete { born } => TaskId { source: None, born: *born, shard, tells: false },
         }
     }
 }
@@ -163,7 +163,7 @@ pub struct TaskId {
     /// The shard.
     pub shard: ShardId,
     /// True if the source is to confirm, false if it is asked for data.
-    pub confirms: bool,
+    pub tells: bool,
 }
 
 /// The tasks of `todo` to start beside those `under_way`, the oldest tenures first: at most `per_source_max` at a time
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn confirm(from: u64, born: u64) -> Task {
-        Task::Confirm { by: tenure(9, born), source: tenure(from, 1) }
+        Task::Tell { by: tenure(9, born), source: tenure(from, 1) }
     }
 
     fn of(tasks: &[(u64, Task)]) -> Vec<(ShardId, Task)> {
@@ -242,7 +242,7 @@ mod tests {
 
         let asked = pb::Confirm { shard: 3, epoch: 1, by: Some(pb::TenureId { group: 9, epoch: 5 }) };
         assert_eq!(confirm(2, 5).question(shard), Some((GroupId(2), Question::Confirm(asked))));
-        let confirmed = Operation::Confirmed(pb::Confirmed { shard: 3, born: 5 });
+        let confirmed = Operation::Told(pb::Confirmed { shard: 3, born: 5 });
         assert_eq!(confirm(2, 5).command(shard, Some(Answered::Confirmed)), Some(confirmed));
 
         let delete = Task::Delete { born: ConfigNum(5) };

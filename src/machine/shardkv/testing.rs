@@ -59,8 +59,8 @@ impl Group {
     }
 
     pub fn tasks(&self) -> Vec<(ShardId, Task)> {
-        match self.read(ShardQuery::Tasks) {
-            ShardAnswer::Tasks(tasks) => tasks.todo,
+        match self.read(ShardQuery::Chores) {
+            ShardAnswer::Chores(tasks) => tasks.todo,
             other => panic!("{other:?} are no tasks"),
         }
     }
@@ -298,7 +298,7 @@ impl World {
         for group in alive {
             self.adopt_next(*group);
             for (shard, task) in self.groups[&GroupId(*group)].tasks() {
-                let (Task::Pull { source, .. } | Task::Confirm { source, .. }) = &task else {
+                let (Task::Pull { source, .. } | Task::Tell { source, .. }) = &task else {
                     self.start(*group, shard, &task);
                     continue;
                 };

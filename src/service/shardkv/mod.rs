@@ -45,7 +45,7 @@ impl Served for ShardMachine {
                 },
                 Err(refusal) => Action::Refused(refusal),
             },
-            request::Operation::Confirm(confirm) => match self.between(confirm.source, confirm.by) {
+            request::Operation::Arrived(confirm) => match self.between(confirm.source, confirm.by) {
                 Ok((source, by)) => {
                     let confirm =
                         pb::Confirm { shard: confirm.shard, epoch: source.epoch.0, by: Some(by.into()) };
@@ -116,7 +116,7 @@ impl Served for ShardMachine {
                 Ok((done::Result::Query(answer), index.0))
             }
             ShardAnswer::Refused(detail) => Err(Refusal::malformed(detail)),
-            ShardAnswer::Tasks(_)
+            ShardAnswer::Chores(_)
             | ShardAnswer::Held(_)
             | ShardAnswer::Standing { .. }
             | ShardAnswer::Following { .. }

@@ -67,7 +67,7 @@ fn another_group_is_answered_if_it_means_this_one() {
         }
         other => panic!("{other:?}"),
     }
-    let confirm = |source, by| request::Operation::Confirm(pb::ConfirmRequest { shard: 3, source, by });
+    let confirm = |source, by| request::Operation::Arrived(pb::ConfirmRequest { shard: 3, source, by });
     assert!(matches!(machine.take(confirm(tenure(1, 4), tenure(2, 5)), None), Action::Entry(_)));
     for (source, by, detail) in [
         (tenure(7, 4), tenure(2, 5), "this is group 1, not group 7"),

@@ -159,7 +159,7 @@ const REACHED: [(&str, Holds); 9] = [
     }),
     ("a confirmation comes again", |_, state| {
         state.mail.iter().any(|mail| match mail {
-            Mail::Ask(_, shard, Task::Confirm { source, .. }) => {
+            Mail::Ask(_, shard, Task::Tell { source, .. }) => {
                 let seen = &state.cluster.seen[place_of(source.group)];
                 !seen.of(*shard).any(|held| held.epoch == source.epoch && is_whole(held.state))
             }

@@ -49,7 +49,7 @@ pub struct MigrationOptions {
     /// The most tasks that need one source at the same time, besides as many that go on with a shard of which a part has
     /// arrived; also the most copies that are deleted here at the same time. Each shard that is being pulled needs memory for
     /// two chunks.
-    pub tasks_per_source_max: usize,
+    pub errands_per_source_max: usize,
     /// The most bytes of keys and values that the group pulls per second, for all shards together.
     pub pull_bytes_per_second_max: u64,
 }
@@ -61,7 +61,7 @@ impl Default for MigrationOptions {
             call_timeout_ms: 2_000,
             backoff_ms: (50, 2_000),
             look_ms: (50, 1_000),
-            tasks_per_source_max: 4,
+            errands_per_source_max: 4,
             pull_bytes_per_second_max: 64 << 20,
         }
     }
@@ -74,7 +74,7 @@ impl MigrationOptions {
             ("call_timeout_ms", self.call_timeout_ms),
             ("backoff_ms", self.backoff_ms.0),
             ("look_ms", self.look_ms.0),
-            ("tasks_per_source_max", self.tasks_per_source_max as u64),
+            ("errands_per_source_max", self.errands_per_source_max as u64),
             ("pull_bytes_per_second_max", self.pull_bytes_per_second_max),
         ];
         if let Some((name, _)) = bounds.iter().find(|(_, bound)| *bound == 0) {

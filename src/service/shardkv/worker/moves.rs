@@ -3,7 +3,7 @@
 //! The tasks that are due are read from the group's state ([`Task`]). Only the ones under way are remembered here,
 //! and they are forgotten with the leadership. A task that fails waits for a while and is looked up again.
 //!
-//! A source has a few *places* for tasks that are under way (`tasks_per_source_max`). A shard of which nothing has come yet also
+//! A source has a few *places* for tasks that are under way (`errands_per_source_max`). A shard of which nothing has come yet also
 //! waits for its [`Turn`] there, because its source stops serving it once it is asked for it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,8 +51,8 @@ fn concerns(waiting: &BTreeMap<TaskId, Waiting>, all: &BTreeSet<TaskId>, now: Mo
         |waiting: &Waiting| waiting.failures >= TOLD_AFTER_FAILURES || now.since(waiting.since) >= TOLD_AFTER;
     let mut found = BTreeMap::new();
     for (id, waiting) in waiting.iter().filter(|(_, waiting)| is_told(waiting)) {
-        let kind = (id.source, id.confirms);
-        let behind = all.iter().filter(|other| waiting.is_first && (other.source, other.confirms) == kind);
+        let kind = (id.source, id.tells);
+        let behind = all.iter().filter(|other| waiting.is_first && (other.source, other.tells) == kind);
         let (shards, _) = found.entry(kind).or_insert_with(|| (BTreeSet::new(), waiting.reason.as_str()));
         shards.insert(id.shard);
         shards.extend(behind.map(|other| other.shard));
@@ -116,7 +116,7 @@ impl Worker {
                 waiting.get(&task.id(*shard)).is_none_or(|waiting| waiting.until <= now)
             });
             let is_full = self.surroundings.buggify.forces(Point::FullPulls);
-            let places = if is_full { 1 } else { self.options.tasks_per_source_max };
+            let places = if is_full { 1 } else { self.options.errands_per_source_max };
             for (shard, task) in starts(todo, &waiting, &under_way, places) {
                 let id = task.id(shard);
                 let source = id.source.and_then(|source| Some((source, addresses.get(&source)?.clone())));
@@ -159,8 +159,8 @@ impl Worker {
     }
 
     async fn tasks(&self) -> Tasks {
-        match self.look(ShardQuery::Tasks).await {
-            Ok(ShardAnswer::Tasks(tasks)) => tasks,
+        match self.look(ShardQuery::Chores).await {
+            Ok(ShardAnswer::Chores(tasks)) => tasks,
             _ => Tasks::default(), // the node is overloaded or stopping
         }
     }
@@ -186,7 +186,7 @@ impl Worker {
                 }
                 ended
             }
-            Task::Confirm { by, source } => {
+            Task::Tell { by, source } => {
                 let from = from.ok_or_else(unknown)?;
                 let confirm = || from.client().confirm(shard, *source, *by);
                 let mut confirmed = confirm().await;
@@ -412,7 +412,7 @@ mod tests {
 
     fn id(source: u64, shard: u64, confirms: bool) -> TaskId {
         let (source, born, shard) = (Some(GroupId(source)), ConfigNum(2), ShardId(shard));
-        TaskId { source, born, shard, confirms }
+        TaskId { source, born, shard, tells: confirms }
     }
 
     fn waits(failures: u32) -> Waiting {
