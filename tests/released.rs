@@ -26,6 +26,7 @@ const _: fn(&Tenure, &pb::Tenure) -> bool = |tenure, record| tenure.source_told 
 const _: fn(&MigrationOptions) -> usize = |options| options.errands_per_source_max;
 const _: (ShardQuery, fn(Chores) -> ShardAnswer) = (ShardQuery::Chores, ShardAnswer::Chores);
 const _: fn(pb::Arrived) -> kv::request::Operation = kv::request::Operation::Arrived;
+const _: kv::Request = kv::Request { id: 7, deadline_ms: 5_000, operation: None, shard: None };
 const _: fn(pb::Told) -> pb::command::Operation = pb::command::Operation::Told;
 
 #[test]

@@ -29,6 +29,7 @@ use crate::env::direct::{self, Opened, Session};
 use crate::env::frames::{Joiner, Splitter};
 use crate::env::link::{Channel, Frames, Party, Route};
 use crate::env::timers::Moment;
+use crate::env::trace::Traced;
 use crate::env::{Surroundings, channel_frames, outgoing};
 use crate::mutants::{MutantId, Mutants};
 use crate::proto::kv as pb;
@@ -59,7 +60,7 @@ pub(super) enum Lost {
 
 /// A request, and the channel for its reply.
 struct Asked {
-    request: pb::Request,
+    request: Traced,
     waiter: oneshot::Sender<Result<pb::Reply, Lost>>,
     /// The time at which the caller stops waiting.
     until: Moment,
@@ -139,7 +140,7 @@ impl Connection {
     }
 
     /// Sends `request` and waits for its reply, at most for `left`.
-    pub(super) async fn call(&self, request: pb::Request, mut left: Duration) -> Result<pb::Reply, Lost> {
+    pub(super) async fn call(&self, request: Traced, mut left: Duration) -> Result<pb::Reply, Lost> {
         let (waiter, reply) = oneshot::channel();
         let clock = &self.surroundings.clock;
         let now = clock.now();

@@ -7,9 +7,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use bytes::{Buf, BufMut};
+use prost::encoding::{self, DecodeContext, WireType};
+use prost::{DecodeError, Message};
+
 use super::random::Draw;
 use super::timers::Moment;
-use crate::proto::kv::{ClientId, Execute};
+use crate::proto::kv::{ClientId, Execute, Request};
 
 /// The name of a client's command on every node: its session, and its number there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +77,54 @@ impl fmt::Display for TraceId {
     }
 }
 
+/// A request as a client stream carries it: one message, with the id of its trace as a further field. The id is not in
+/// [`Request`], because programs build that with all of its fields.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Traced {
+    pub request: Request,
+    pub trace: Option<TraceId>,
+}
+
+/// The number of that field, which `proto/kv.proto` reserves.
+const TRACE_TAG: u32 = 24;
+
+impl Message for Traced {
+    fn encode_raw(&self, buf: &mut impl BufMut) {
+        self.request.encode_raw(buf);
+        if let Some(id) = self.trace.map(TraceId::to_bytes) {
+            encoding::encode_key(TRACE_TAG, WireType::LengthDelimited, buf);
+            encoding::encode_varint(id.len() as u64, buf);
+            buf.put_slice(&id);
+        }
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buf: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        if tag != TRACE_TAG {
+            return self.request.merge_field(tag, wire_type, buf, context);
+        }
+        let mut id = bytes::Bytes::new();
+        encoding::bytes::merge(wire_type, &mut id, buf, context)?;
+        self.trace = TraceId::from_bytes(&id);
+        Ok(())
+    }
+
+    fn encoded_len(&self) -> usize {
+        // The key, one byte for the length, and the id.
+        self.request.encoded_len()
+            + self.trace.map_or(0, |id| encoding::key_len(TRACE_TAG) + 1 + id.to_bytes().len())
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
 /// When one request reached each of its stages, by the node's clock; `None` for those that it did not pass.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stages {
@@ -133,6 +185,21 @@ pub struct SlowRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Nodes and clients of the first release know only the request.
+    #[test]
+    fn a_trace_travels_as_a_further_field_of_its_request() {
+        let request = Request { id: 7, deadline_ms: 5_000, operation: None, shard: Some(3) };
+        let plain = request.encode_to_vec();
+        let field = [&[0xC2, 0x01, 16][..], &9_u128.to_be_bytes()].concat();
+        for (trace, further) in [(None, &[][..]), (Some(TraceId(9)), &field)] {
+            let traced = Traced { request: request.clone(), trace };
+            let bytes = traced.encode_to_vec();
+            assert_eq!((&bytes, traced.encoded_len()), (&[&plain, further].concat(), bytes.len()));
+            assert_eq!(Request::decode(&bytes[..]).as_ref(), Ok(&request));
+            assert_eq!(Traced::decode(&bytes[..]), Ok(traced));
+        }
+    }
 
     #[test]
     fn a_traceparent_is_taken_over_if_it_is_one() {

@@ -22,7 +22,7 @@ use crate::env::buggify::Point;
 use crate::env::caller::{Caller, Role};
 use crate::env::observe::{Measured, NoObserver, Observer};
 use crate::env::timers::Moment;
-use crate::env::trace::{CommandId, SlowRequest, Stages, TraceId};
+use crate::env::trace::{CommandId, SlowRequest, Stages, TraceId, Traced};
 use crate::env::{Surroundings, spawn};
 use crate::proto::kv::{self as pb, RefusedReason, command, reply, request};
 use crate::replica::{Decision, Denial, Handle, Identity};
@@ -129,8 +129,8 @@ impl<M: Served> ClientService<M> {
         trace: Option<TraceId>,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
-        match pb::Request::decode(bytes) {
-            Ok(request) => self.begin(request, caller, trace, answered),
+        match Traced::decode(bytes) {
+            Ok(Traced { request, trace: own }) => self.begin(request, caller, own.or(trace), answered),
             Err(error) => {
                 let reply = refusal(0, RefusedReason::RefusedMalformed, error.to_string(), 0);
                 answered.add(Begun::default(), reply);
@@ -171,7 +171,7 @@ impl<M: Served> ClientService<M> {
                 Some(request::Operation::Execute(execute)) => Some(CommandId::of(execute)),
                 _ => None,
             },
-            trace: TraceId::from_bytes(&request.trace).or(trace),
+            trace,
         };
         let begun = Begun {
             id: request.id,

@@ -186,7 +186,7 @@ mod tests {
             id: 1,
             deadline_ms: 2,
             operation: Some(kv::request::Operation::Execute(execute)),
-            ..Default::default()
+            shard: None,
         };
         let bytes = Splitter::default().split(&request).remove(0);
         assert_eq!(

@@ -128,15 +128,15 @@ struct Open {
 }
 
 impl Open {
-    fn send(&mut self, Asked { mut request, waiter, until }: Asked, now: Moment) -> Result<(), ()> {
+    fn send(&mut self, Asked { request: mut traced, waiter, until }: Asked, now: Moment) -> Result<(), ()> {
         self.last_id += 1;
         if self.mutants.is(MutantId::AsyncCancelledAnswersAnother) {
             let is_free = |id: &u64| self.waiting.iter().all(|waiting| waiting.id != *id);
             self.last_id = (1..).find(is_free).unwrap_or(self.last_id);
         }
-        request.id = self.last_id;
+        traced.request.id = self.last_id;
         self.waiting.push_back(Waiting { id: self.last_id, waiter, until, sent: now });
-        self.splitter.split(&request).into_iter().try_for_each(|frame| self.frames.push(frame))
+        self.splitter.split(&traced).into_iter().try_for_each(|frame| self.frames.push(frame))
     }
 }
 

@@ -25,9 +25,10 @@ fn connection(address: SocketAddr) -> Connection {
     Connection::new(NodeId(1), address, &options, surroundings())
 }
 
-fn request(bytes: usize) -> pb::Request {
+fn request(bytes: usize) -> Traced {
     let get = pb::Get { key: vec![0_u8; bytes].into(), stale: false };
-    pb::Request { operation: Some(pb::request::Operation::Get(get)), ..pb::Request::default() }
+    let request = pb::Request { operation: Some(pb::request::Operation::Get(get)), ..pb::Request::default() };
+    Traced { request, trace: None }
 }
 
 /// The replies to the `message`-th message of a stream, as frames. The first message is the hello, and has none. The first

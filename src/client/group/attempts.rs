@@ -14,6 +14,7 @@ use crate::env::buggify::Point;
 use crate::env::frames::MESSAGE_BYTES_MAX;
 use crate::env::names::written;
 use crate::env::timers::Moment;
+use crate::env::trace::Traced;
 use crate::machine::shardkv::OTHER_SHARD;
 use crate::proto::kv::{self as pb, RefusedReason, reply};
 use crate::types::{ConfigNum, NodeId};
@@ -121,8 +122,8 @@ impl<'a> Attempts<'a> {
             deadline_ms,
             operation: Some(self.request.operation.clone()),
             shard: self.request.shard.map(|shard| shard.0),
-            trace: self.context.trace.get().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
         };
+        let request = Traced { request, trace: self.context.trace.get().copied() };
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             let detail = format!("a request of {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
