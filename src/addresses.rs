@@ -1,22 +1,22 @@
-//! The addresses of a group's members, as text: `HOST:PORT,HOST:PORT,…`.
+//! Parsing and validation of a group's address list, `HOST:PORT,HOST:PORT,…`.
 //!
-//! Invariants: there is at least one and there are at most [`ADDRESSES_MAX`]; each has a host and a port other than 0;
-//! none is there twice. The n-th one is node n. Names are not looked up here but when a client or node connects.
+//! A list holds between one and [`ADDRESSES_MAX`] distinct addresses, each with a host and a nonzero port.
+//! The n-th address belongs to node n. Host names are resolved when a client or node connects, not here.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The most members of one group.
+/// The maximum number of members in a group.
 pub const ADDRESSES_MAX: usize = 15;
 
-/// The most bytes of one address: a name of the DNS, a colon and a port.
+/// The maximum length of an address in bytes: a DNS name, a colon and a port.
 pub const ADDRESS_BYTES_MAX: usize = 253 + 1 + 5;
 
-/// A list of different addresses.
+/// A validated list of distinct addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Addresses(Vec<String>);
 
-/// The reason why a list of addresses is refused.
+/// An error from validating an address list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressesError {
     /// The list is empty.
@@ -25,15 +25,15 @@ pub enum AddressesError {
     /// The list is too long.
     #[error("there are {0} addresses; a group has at most {ADDRESSES_MAX} members")]
     TooMany(usize),
-    /// An entry is not an address.
+    /// An entry is not a valid `HOST:PORT` address.
     #[error("address {place} is {address:?}, it should be HOST:PORT")]
     Malformed {
-        /// The place in the list, counted from 1.
+        /// The entry's position in the list, starting at 1.
         place: usize,
         /// The entry.
         address: String,
     },
-    /// An address is in the list twice.
+    /// The list contains a duplicate address.
     #[error("{0} is there twice")]
     Twice(String),
 }
@@ -57,13 +57,13 @@ impl Addresses {
         Ok(Self(addresses))
     }
 
-    /// The addresses, in the order of the nodes.
+    /// The addresses, in order of node ID.
     pub fn as_slice(&self) -> &[String] {
         &self.0
     }
 }
 
-/// A host, a colon, and a port other than 0. A host that is an IPv6 address stands in brackets.
+/// Checks for a host, a colon and a nonzero port. An IPv6 host must be enclosed in brackets.
 fn is_address(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));

@@ -1,7 +1,8 @@
-//! Records histories of operations as JSON Lines: the clients' requests with their times and outcomes.
+//! Records client histories (operations with their timestamps and outcomes) as JSON Lines.
 //!
-//! The first line is a header, each other line one event; a checker takes the order of the lines for the order of
-//! the events. So an invocation is recorded *before* its request leaves and a completion *after* its reply came.
+//! The first line is a header, and every other line is one event. The checker treats line order as real-time
+//! order, so an invocation must be recorded *before* its request is sent, and a completion *after* its reply
+//! has arrived.
 //!
 //! ```json
 //! {"format":"eraft-history","version":1,"model":"kv"}
@@ -11,14 +12,15 @@
 //! ```
 //!
 //! Invariants:
-//! - a process has at most one open operation: each concurrent operation is a logical process of its own, and every
-//!   process belongs to one client ([`Recorder::clients`]);
-//! - a process is used again after `ok` and `fail`, never after `info` (its operation may still take effect at any
-//!   time) and never if its handle was dropped (the outcome is as unknown);
-//! - times of one process never go back; times are nanoseconds of the world's clock, given by the caller;
-//! - bytes that are UTF-8 are a JSON string, any others `{"hex":"ff00"}`;
-//! - an error of the sink stops the recording and is returned by [`Recorder::flush`]: an incomplete history must not be
-//!   judged as if it were whole.
+//! - A process has at most one pending operation. Concurrent operations use separate logical processes, and
+//!   each process belongs to one client ([`Recorder::clients`]).
+//! - A process is reused after `ok` or `fail`. It is never reused after `info` or after its handle was
+//!   dropped, because the outcome is unknown and the operation may still take effect.
+//! - Timestamps never decrease within a process. The caller supplies them, in nanoseconds of real or
+//!   simulated time.
+//! - Valid UTF-8 is written as a JSON string, and other bytes as `{"hex":"ff00"}`.
+//! - A write error stops the recording and is returned by [`Recorder::flush`], so that a truncated history is
+//!   not checked as if it were complete.
 
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
@@ -33,7 +35,7 @@ pub const FORMAT_NAME: &str = "eraft-history";
 /// The version of the format, in the header.
 pub const FORMAT_VERSION: u64 = 1;
 
-/// An operation that a client asks for.
+/// An operation invoked by a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads a key.
@@ -48,11 +50,11 @@ pub enum Operation {
         /// Its new value.
         value: Bytes,
     },
-    /// Adds to the end of a key's value; creates the key if it is missing.
+    /// Appends to a key's value, creating the key if it is missing.
     Append {
         /// The key.
         key: Bytes,
-        /// The bytes to add.
+        /// The bytes to append.
         value: Bytes,
     },
     /// Removes a key.
@@ -60,7 +62,7 @@ pub enum Operation {
         /// The key.
         key: Bytes,
     },
-    /// Sets a key if it holds the expected value.
+    /// Compare-and-swap: sets a key if it holds the expected value.
     Cas {
         /// The key.
         key: Bytes,
@@ -87,27 +89,27 @@ pub enum OperationResult {
 /// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect between invocation and completion.
+    /// The operation took effect between its invocation and its completion.
     Ok {
-        /// The answer.
+        /// The operation's result.
         result: OperationResult,
-        /// The log index at which it took effect or that it reflects, if the system returned one.
+        /// The log index at which the write was applied or the read was served, if the system returned one.
         index: Option<u64>,
     },
-    /// It certainly was not executed and never will be.
+    /// The operation definitely did not take effect and never will.
     Fail {
         /// The reason.
         error: String,
     },
-    /// It may have been executed, or may still be.
+    /// The outcome is indeterminate: the operation may have taken effect, or may do so later.
     Info {
         /// The last error.
         error: String,
     },
 }
 
-/// An operation under way. If it is dropped, the operation stays open in the history for ever, because its outcome is
-/// not known.
+/// A pending operation. Dropping the handle leaves the operation open in the history, because its outcome is
+/// unknown.
 #[must_use = "complete the operation, or its outcome is recorded as unknown"]
 #[derive(Debug)]
 pub struct OperationHandle {
@@ -117,7 +119,7 @@ pub struct OperationHandle {
     invoked_ns: u64,
 }
 
-/// The reason why a history is not complete.
+/// The error that cut a recording short.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the history ends before its line {line}: {reason}; what was recorded is not complete, do not judge it"
@@ -125,7 +127,7 @@ pub struct OperationHandle {
 pub struct HistoryError {
     /// The first line that was not recorded, counted from 1.
     pub line: u64,
-    /// The sink's error message, or what was wrong with the event.
+    /// The sink's error message, or the reason the event was invalid.
     pub reason: String,
 }
 
@@ -150,12 +152,13 @@ enum Sink {
 }
 
 impl Recorder {
-    /// Records into memory; [`Recorder::memory`] gives the history.
+    /// Creates a recorder that writes to memory. Use [`Recorder::memory`] to get the history.
     pub fn in_memory() -> Self {
         Self::new(Sink::Memory(Vec::new()))
     }
 
-    /// Records into `sink`, such as a file, through a buffer; call [`Recorder::flush`] at the end.
+    /// Creates a recorder that writes to `sink`, such as a file. Output is buffered, so call
+    /// [`Recorder::flush`] at the end.
     pub fn to(sink: impl Write + Send + 'static) -> Self {
         Self::new(Sink::Writer(BufWriter::new(Box::new(sink))))
     }
@@ -166,7 +169,7 @@ impl Recorder {
         Self { state: Mutex::new(state) }
     }
 
-    /// Records that `client` asks for `operation`. Call it before any part of the request is sent.
+    /// Records that `client` invokes `operation`. Call this before sending any part of the request.
     pub fn invoke(&self, client: u64, operation: &Operation, time_ns: u64) -> OperationHandle {
         let mut state = self.lock();
         let process = state.take_process(client, time_ns);
@@ -195,7 +198,7 @@ impl Recorder {
         self.lock().write(&Note { kind: "note", text, time: time_ns });
     }
 
-    /// Writes everything to the sink. Returns the first error since the beginning, if there was one.
+    /// Flushes buffered events to the sink. Returns the first error of the recording, if any.
     pub fn flush(&self) -> Result<(), HistoryError> {
         let mut state = self.lock();
         if state.error.is_none() {
@@ -212,7 +215,7 @@ impl Recorder {
         }
     }
 
-    /// The client of each process, by process.
+    /// The client that owns each process, indexed by process number.
     pub fn clients(&self) -> Vec<u64> {
         self.lock().clients.clone()
     }
@@ -309,8 +312,8 @@ impl Operation {
 }
 
 impl Outcome {
-    /// Returns the event of an outcome. Returns an error if the result does not fit the operation `name`, because such
-    /// a history would be judged wrongly.
+    /// Converts the outcome to an event. Fails if the result does not match the operation `name`, because the
+    /// checker would misinterpret such a history.
     fn event(&self, process: u64, name: &'static str, time_ns: u64) -> Result<Event<'_>, String> {
         let mut event = Event { process, kind: "ok", f: name, time: time_ns, ..Event::default() };
         match self {

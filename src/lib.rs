@@ -1,7 +1,7 @@
-//! eraft: a sharded, strongly consistent key-value store on Raft, whose code runs in two worlds: for real, on tokio,
-//! tonic and LevelDB, and in a deterministic simulator.
+//! eraft is a sharded, linearizable key-value store built on Raft. The same code runs in production, on
+//! tokio, tonic and LevelDB, and in a deterministic simulator.
 //!
-//! A node in memory, and a client that writes and reads:
+//! This example starts an in-memory node, then writes and reads a key:
 //!
 //! ```
 //! use eraft::client::{Client, ClientOptions, Outcome};
@@ -18,29 +18,34 @@
 //! }
 //! ```
 //!
-//! The parts, in layers: each uses only those above it. Up to [`machine`] the code is pure; it knows neither clock, nor
-//! randomness, nor disk.
+//! The modules are layered: each uses only those listed above it. The layers up to and including [`machine`]
+//! are pure, with no access to clocks, randomness or disks.
 //!
-//! | module | what |
+//! | Module | Contents |
 //! |---|---|
-//! | [`types`], [`addresses`], [`proto`], [`mutants`] | ids, lists of addresses, messages, names of planted bugs |
-//! | [`raft`] | the protocol: a function from inputs to effects |
-//! | [`machine`] | what is replicated: the store, its shards, the controllers' configs, [a machine of your own] |
-//! | [`mod@env`] | what a node gets from its world: clock, links to others, randomness, observers |
-//! | [`storage`] | stores: LevelDB, memory, and the suite that every store passes |
-//! | [`replica`] | the shell round the core: its loop, its log and state, snapshots, streams to peers |
-//! | [`client`], [`history`] | clients, and what they record for the checker |
-//! | [`service`] | what clients reach: [a node](service::node), and the worker that moves shards |
-//! | [`process`] | a node as a process: logs, signals, the admin port |
-//! | [`cli`] | the commands of `eraft` |
+//! | [`types`], [`addresses`], [`proto`], [`mutants`] | IDs, address lists, protobuf messages, test mutants |
+//! | [`raft`] | The Raft protocol, as a function from inputs to effects |
+//! | [`machine`] | State machines: key-value store, shards, controller, [custom state machines] |
+//! | [`mod@env`] | A node's environment: clock, peer connections, randomness, observers |
+//! | [`storage`] | Storage engines (LevelDB, in-memory) and their conformance test suite |
+//! | [`replica`] | The I/O shell around the core: event loop, persistence, snapshots, peer streams |
+//! | [`client`], [`history`] | The client, and history recording for the linearizability checker |
+//! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
+//! | [`process`] | Running a node as a process: logging, signals, the admin port |
+//! | [`cli`] | The `eraft` command line |
 //!
-//! `examples/` has a program for the client and one for a machine of your own. The simulator is the package
-//! `eraft-sim`; the checker for histories is `eraft-checker`, which needs nothing of this library.
+//! `examples/` shows how to use the client and how to replicate a custom state machine. The simulator is the
+//! `eraft-sim` package. The linearizability checker is `eraft-checker`, which does not depend on this
+//! library.
 //!
-//! Public names stay from release to release. Enums gain variants, and messages and options gain fields: match with `_`, and
-//! build with `..Default::default()`.
+//! # Compatibility
 //!
-//! [a machine of your own]: machine::application
+//! Public names are stable across releases. The generated types in [`proto`] may gain fields and variants, so
+//! build those messages with `..Default::default()` and match their enums with a `_` arm. Other structs may
+//! not implement `Default`: create them with their constructor, such as [`client::ClientOptions::new`], and
+//! then set the fields you need.
+//!
+//! [custom state machines]: machine::application
 
 pub mod addresses;
 #[cfg(not(madsim))]
@@ -62,7 +67,7 @@ pub mod types;
 #[doc(hidden)]
 pub use old_names::*;
 
-/// Generated from `proto/`: messages and services.
+/// Protobuf messages and gRPC services, generated from `proto/`.
 #[allow(missing_docs, clippy::all, rust_2018_idioms)]
 pub mod proto {
     /// Defines the module of one package. The generated code refers to other packages by relative paths, so the modules
@@ -97,11 +102,11 @@ pub mod proto {
         shardkv = "eraft.shardkv.v1", crate::old_names::messages
     );
     package!(
-        /// The requests of operators to a node.
+        /// The administration API of a node.
         admin = "eraft.admin.v1"
     );
     package!(
-        /// Users' keys as a stream, and as a backup's file holds them.
+        /// The format of user keys in backup streams and backup files.
         backup = "eraft.backup.v1"
     );
 }

@@ -1,4 +1,4 @@
-//! The numbers of the protocol as separate types, so that two swapped arguments do not compile.
+//! Newtypes for the protocol's numbers, so that swapping two arguments is a compile error.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ macro_rules! number {
         }
 
         impl $name {
-            /// The number after this one.
+            /// Returns the next number. Panics on overflow.
             pub fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect(concat!(stringify!($name), " overflows")))
             }
@@ -25,34 +25,35 @@ macro_rules! number {
 }
 
 number!(
-    /// The number of a term, counted from 1; 0 is before the first election (Raft, section 5.1). A term has at most one
+    /// A Raft term, starting at 1; 0 precedes the first election (Raft, section 5.1). A term has at most one
     /// leader.
     Term, ""
 );
 number!(
-    /// The place of an entry in the log, counted from 1; 0 is the empty log.
+    /// A log index, starting at 1; 0 denotes the empty log.
     Index, ""
 );
 number!(
-    /// A member of one Raft group, counted from 1. On the wire and on disk, 0 stands for no node.
+    /// The ID of a member within its Raft group, starting at 1. On the wire and on disk, 0 means no node.
     NodeId, "n"
 );
 
 number!(
-    /// A Raft group that serves shards, counted from 1. On the wire and on disk, 0 stands for no group.
+    /// The ID of a Raft group that serves shards, starting at 1. On the wire and on disk, 0 means no group.
     GroupId, ""
 );
 number!(
-    /// A part of the key space, counted from 0.
+    /// The ID of a shard (a partition of the key space), starting at 0.
     ShardId, ""
 );
 number!(
-    /// A version of the placement of shards, counted from 1; 0 is the one before the first group joined.
+    /// The version of a shard configuration. Version 0 is the initial one, before any group has joined.
     ConfigNum, ""
 );
 
-/// The id of a data directory (not of a store in it), drawn at random when it is created. It shows whether a member has
-/// come back with another disk, on which its votes and entries are missing. On the wire and on disk, 0 stands for none.
+/// The ID of a data directory as a whole, generated randomly when the directory is created. It reveals that a
+/// member has restarted with a different disk, which lacks its earlier votes and log entries. On the wire and
+/// on disk, 0 means no ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u64);
 
@@ -63,7 +64,7 @@ impl fmt::Display for StoreId {
 }
 
 impl Index {
-    /// The index before this one. Panics on 0: the empty log has nothing before it.
+    /// Returns the preceding index. Panics on index 0.
     pub fn previous(self) -> Self {
         Self(self.0.checked_sub(1).expect("index 0 has none before it"))
     }

@@ -1,14 +1,14 @@
-//! Changes of the members of a group (dissertation, sections 4.2 and 4.3).
+//! Membership changes using joint consensus (dissertation, sections 4.2 and 4.3).
 //!
-//! - A change of voters takes two entries. From the first to the second the membership is *joint*: a decision needs a
-//!   majority of the old voters and one of the new ones, so at no moment can two majorities decide without each other.
-//!   The second entry is appended by the node that leads once the first is committed, even if another leader began the
-//!   change.
-//! - A change of learners is one entry, because no majority changes.
-//! - A change begins only when the one before is over, which a leader knows once it has committed an entry of its own
-//!   term.
-//! - A leader that the change leaves out leads until the change is committed. Then it asks the voter with the longest
-//!   matching log to stand for election at once.
+//! - Changing the voters takes two log entries. Between them the membership is *joint*: every decision needs
+//!   a majority of both the old and the new voters, so two disjoint majorities can never decide
+//!   independently. Whichever node is leader when the first entry commits appends the second, even if another
+//!   leader started the change.
+//! - Changing only the learners takes one entry, because quorums are unaffected.
+//! - A change may start only after the previous one has completed. A leader cannot know that until it has
+//!   committed an entry of its own term.
+//! - A leader that the change removes stays leader until the change is committed. It then sends TimeoutNow to
+//!   the voter with the highest match index, which starts an election immediately.
 
 use super::effect::{Effect, Refusal, RequestId};
 use super::membership::Membership;
@@ -18,7 +18,7 @@ use super::raft::{Raft, Role};
 use crate::mutants::planted;
 
 impl Raft {
-    /// Begins to change the members to `to`, or refuses.
+    /// Starts changing the membership to `to`, or rejects the request.
     pub(super) fn change(&mut self, id: RequestId, to: Membership, out: &mut Vec<Effect>) {
         let refusal = match &self.role {
             Role::Leader(leader) => match leader.transfer {
@@ -36,7 +36,7 @@ impl Raft {
         self.reconfigure(self.log.membership().towards(to), out);
     }
 
-    /// Whether this node leads and may begin a change of members: no other change is under way.
+    /// Whether this node is the leader and knows that no membership change is in progress.
     pub(super) fn is_settled(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let mut is_over =
@@ -45,7 +45,7 @@ impl Raft {
         self.commit >= leader.opened_at && is_over
     }
 
-    /// Appends `membership`, which is in force at once, and sends it to its members.
+    /// Appends `membership`, which takes effect immediately, and replicates it to its members.
     pub(super) fn reconfigure(&mut self, membership: Membership, out: &mut Vec<Effect>) {
         let (own_id, next) = (self.config.id, self.log.last().index.next());
         if let Role::Leader(leader) = &self.role
@@ -68,7 +68,7 @@ impl Raft {
         self.send_appends(out);
     }
 
-    /// Takes the next step of a change of members, if the committed entries allow it.
+    /// Advances a membership change once its latest entry is committed.
     pub(super) fn go_on_with_change(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let members = self.log.membership();

@@ -1,8 +1,8 @@
-//! The inputs and effects of the core: its whole contract with the shell.
+//! The core's inputs and effects, which form its entire contract with the I/O shell that drives it.
 //!
-//! Effects carry their data and name the write they depend on, which fixes their order: a `Send` with `after: Some(id)`
-//! may leave once write `id` is durable; everything else may leave at once. Writes are made in the order of their ids,
-//! complete in that order, and come back as [`Input::Persisted`].
+//! Effects carry their data and name the write they depend on. A `Send` with `after: Some(id)` must be held
+//! until write `id` is durable; all other effects may be executed immediately. Writes are issued and
+//! completed in ID order, and the shell reports their completion with [`Input::Persisted`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,26 +13,26 @@ use super::membership::{MemberRecord, Membership};
 use super::message::{Entry, Message, Position};
 use crate::types::{Index, NodeId, Term};
 
-/// The timers that the core asks for. The shell draws the duration. When a timer is armed again or disarmed, its
-/// earlier deadline never fires.
+/// The timers that the core uses. The shell chooses their durations. Re-arming or disarming a timer cancels
+/// its previous deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Timer {
-    /// At a follower or candidate: no leader was heard in time. At a leader: it is time to check that a quorum has
-    /// answered since the last check.
+    /// The election timeout. A follower or candidate has not heard from a leader in time; a leader checks
+    /// that a quorum has responded since the previous check (CheckQuorum).
     Election,
-    /// At a leader: it is time to send heartbeats.
+    /// The leader's heartbeat interval.
     Heartbeat,
 }
 
-/// The id of a write. Ids ascend.
+/// The ID of a log store write. IDs increase monotonically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WriteId(pub u64);
 
-/// The id of a proposal, a read or a transfer that this node was asked for; chosen by the shell.
+/// The ID of a proposal, read, leadership transfer or membership change. Chosen by the shell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// Term and vote: what must survive a crash besides the log (Raft, figure 2).
+/// The current term and vote, which must survive a crash along with the log (Raft, figure 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct HardState {
     /// The latest term this node has seen.
@@ -42,9 +42,9 @@ pub struct HardState {
 }
 
 impl HardState {
-    /// The hard state of node `id` when it begins with an empty disk and learns from a member, whose term is `term`,
-    /// that it belongs to the group. The node votes from the next term on: in `term` or before it, an earlier disk of
-    /// the same node may have voted. So its vote in `term` counts as given, to itself.
+    /// The initial hard state of node `id` when it joins with an empty disk, after a member in `term` has
+    /// confirmed its membership. The node's previous disk may have voted in `term` or earlier. The node
+    /// therefore records a vote for itself in `term`, and can only grant votes from the next term on.
     pub fn of_newcomer(id: NodeId, term: Term) -> Self {
         Self { term, vote: (term > Term(0)).then_some(id) }
     }
@@ -59,27 +59,27 @@ impl fmt::Display for HardState {
     }
 }
 
-/// The position just below the first kept entry, with the members in force there.
+/// The log's compaction point: the position just before the first retained entry, and the membership there.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Base {
-    /// The last entry that the log no longer holds; zero for a log that starts at 1.
+    /// The last compacted entry; zero for a log that starts at index 1.
     pub position: Position,
-    /// The members as of that entry.
+    /// The membership as of that entry.
     pub membership: Membership,
 }
 
-/// One write to the log store. The parts happen in the order of the fields, atomically and durably.
+/// One atomic, durable write to the log store. Its parts are applied in field order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Persist {
     /// The id with which [`Input::Persisted`] reports this write.
     pub id: WriteId,
-    /// Term and vote; part of every write.
+    /// The term and vote, included in every write.
     pub hard: HardState,
-    /// Entries up to here are dropped, and the log starts after it.
+    /// The new compaction point. Entries up to and including it are deleted.
     pub base: Option<Base>,
-    /// Entries from this index on are dropped.
+    /// Entries at and after this index are deleted.
     pub truncate: Option<Index>,
-    /// Entries that follow what is left.
+    /// Entries to append after the remaining ones.
     pub append: Vec<Entry>,
 }
 
@@ -88,94 +88,96 @@ pub struct Persist {
 pub enum Input {
     /// A timer fired.
     Timeout(Timer),
-    /// A peer's message.
+    /// A message arrived from a peer.
     Message {
         /// The sender.
         from: NodeId,
-        /// What it sent.
+        /// The message.
         message: Message,
     },
-    /// Commands of clients. All are appended together or refused together.
+    /// A batch of client commands, appended or rejected as a whole.
     Propose(Vec<(RequestId, Bytes)>),
-    /// A linearizable read asks from which index on the state may be read.
+    /// Requests the read index for a linearizable read (ReadIndex).
     Read(RequestId),
-    /// An operator wants another member to lead.
+    /// Requests a leadership transfer.
     Transfer {
         /// The request.
         id: RequestId,
-        /// The member that is to lead.
+        /// The transfer target.
         to: NodeId,
     },
-    /// An operator wants the group to have these members. `outgoing` is empty in the request. Voters are exchanged
-    /// through a joint membership.
+    /// Requests a membership change. Changes to the voters go through joint consensus; `outgoing` must be
+    /// empty in the request.
     Change {
         /// The request.
         id: RequestId,
-        /// The members, with records of all of them if the group has any.
+        /// The target membership. If the group keeps member records, it must include one for every member.
         to: Membership,
     },
-    /// The group says that this node is not a member any more.
+    /// A peer has reported that this node was removed from the group.
     Removed,
     /// All writes up to this one are durable.
     Persisted(WriteId),
-    /// The state is durable up to `through`, and the shell allows the entries up to there to be dropped.
+    /// The state machine is durable up to `through`, and the shell allows the log to be compacted up to that
+    /// index.
     Compact {
-        /// The last entry to drop; beyond what was handed to `Apply` it is ignored.
+        /// The last entry to discard. Capped at the last entry passed to `Apply`.
         through: Index,
     },
-    /// A peer that claims to lead `term` wants to send its state at `position`.
+    /// A peer that claims to be the leader of `term` offers a snapshot at `position`.
     SnapshotOffered {
         /// The sender.
         from: NodeId,
         /// The sender's term.
         term: Term,
-        /// What the snapshot covers.
+        /// The last entry included in the snapshot.
         position: Position,
     },
-    /// An accepted snapshot is complete, verified and durable beside the current state.
+    /// An accepted snapshot has been fully received, verified and durably staged next to the current state.
     SnapshotReceived {
         /// The sender.
         from: NodeId,
         /// The sender's term when it offered the snapshot.
         term: Term,
-        /// What the snapshot covers, with the members there.
+        /// The last entry included in the snapshot, and the membership at that entry.
         base: Base,
     },
-    /// A snapshot asked for by [`Effect::SendSnapshot`] has ended.
+    /// A snapshot transfer requested by [`Effect::SendSnapshot`] has finished.
     SnapshotSent {
         /// The receiver.
         to: NodeId,
-        /// The index of the state that it now holds; `None`: refused or broken off.
+        /// The index of the snapshot that the receiver installed; `None` if it was rejected or interrupted.
         installed: Option<Index>,
     },
-    /// Asks the group to record these data directories and addresses of all its members. Only the leader does so, and
-    /// not while the members change; otherwise the input is ignored.
+    /// Requests that the store IDs and addresses of all members be recorded in the log. Ignored unless this
+    /// node is the leader and no membership change is in progress.
     Identify {
-        /// All members.
+        /// A record for every member.
         records: BTreeMap<NodeId, MemberRecord>,
-        /// The member that comes with another data directory than before, which holds nothing yet.
+        /// The member, if any, that has returned with a new, empty data directory.
         replaced: Option<NodeId>,
     },
-    /// A member lacks entries that it has acknowledged to this leader: an older copy of its disk was put back.
+    /// A follower has lost entries that it acknowledged to this leader, because its disk was restored from an
+    /// older copy.
     Forgot {
-        /// The member.
+        /// The follower.
         node: NodeId,
     },
 }
 
-/// The reason why a proposal, a read, a transfer or a change of members was not taken. In each case it was certainly
-/// not executed.
+/// The reason a proposal, read, leadership transfer or membership change was rejected. A rejected request was
+/// definitely not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Refusal {
-    /// This node does not lead. Names the leader if it is known.
+    /// This node is not the leader. Contains the leader's ID, if known.
     NotLeader(Option<NodeId>),
-    /// Too much is waiting already.
+    /// Too many requests are already pending.
     Overloaded,
-    /// This leader is handing leadership over to this member.
+    /// Leadership is being transferred to the given member.
     Transferring(NodeId),
-    /// The member has no vote, so it cannot lead; or the requested members include no voter.
+    /// The transfer target is not a voter, or the requested membership has no voters.
     NotVoter,
-    /// The members are changing already, or this leader cannot know yet whether they are.
+    /// A membership change is in progress, or a newly elected leader cannot yet rule one out.
     Changing,
 }
 
@@ -189,42 +191,42 @@ pub enum Effect {
     Send {
         /// The receiver.
         to: NodeId,
-        /// What to send.
+        /// The message.
         message: Message,
-        /// Not before this write is durable.
+        /// Hold the message until this write is durable.
         after: Option<WriteId>,
     },
-    /// Committed entries, durable here, consecutive with the last ones: apply them.
+    /// Apply these entries. They are committed, locally durable, and directly follow the previous batch.
     Apply(Vec<Entry>),
-    /// Proposal `id` was appended at `position`. It is decided when the entry at that index is applied: the proposal
-    /// was executed if that entry has the same term, and otherwise never will be.
+    /// Proposal `id` was appended at `position`. Its outcome is known when that index is applied: the
+    /// proposal took effect if the applied entry has the same term, and otherwise never will.
     Proposed {
         /// The proposal.
         id: RequestId,
-        /// Where it was appended.
+        /// The index and term of its entry.
         position: Position,
     },
     /// The read may be served from the state at `index` or later.
     ReadReady {
         /// The read.
         id: RequestId,
-        /// Apply at least this far first.
+        /// The read index, which must be applied before the read is served.
         index: Index,
     },
-    /// The change of members has begun. It is over once a membership without `outgoing` is committed.
+    /// The membership change has started. It is complete once a membership without `outgoing` is committed.
     Changing {
         /// The request.
         id: RequestId,
     },
-    /// A transfer of leadership is over.
+    /// A leadership transfer has finished.
     TransferEnded {
         /// The request.
         id: RequestId,
-        /// True: the target did not take over in time, and this node still leads. False: the target leads already, or
-        /// this node has stopped leading and an election decides which node follows.
+        /// True if the transfer timed out and this node is still the leader. False if the target is already
+        /// the leader, or if this node has stepped down and an election will decide its successor.
         given_up: bool,
     },
-    /// The proposal, read or transfer was not taken.
+    /// The request was rejected.
     Refused {
         /// The request.
         id: RequestId,
@@ -235,30 +237,30 @@ pub enum Effect {
     Arm(Timer),
     /// Stop a timer.
     Disarm(Timer),
-    /// A follower needs entries that this log no longer holds: stream it the state.
+    /// Stream a snapshot to a follower that needs compacted entries (InstallSnapshot).
     SendSnapshot {
         /// The follower.
         to: NodeId,
-        /// The leader's term, for the offer.
+        /// The leader's term, to be included in the offer.
         term: Term,
     },
-    /// Receive the offered snapshot beside the current state.
+    /// Receive the offered snapshot and stage it next to the current state.
     AcceptSnapshot {
         /// The sender.
         from: NodeId,
-        /// What it covers.
+        /// The last entry included in the snapshot.
         position: Position,
     },
-    /// Do not receive it.
+    /// Reject the snapshot.
     RefuseSnapshot {
         /// The sender.
         from: NodeId,
-        /// What it covers.
+        /// The last entry included in the snapshot.
         position: Position,
     },
-    /// Make the received snapshot the current state, durably, before the next effect is executed.
+    /// Durably replace the current state with the received snapshot before executing the next effect.
     InstallSnapshot {
-        /// What it covers.
+        /// The last entry included in the snapshot, and the membership at that entry.
         base: Base,
     },
 }

@@ -1,16 +1,16 @@
-//! Elections: pre-vote, votes, and a leader's check that a quorum still answers.
+//! Leader election: PreVote, RequestVote and CheckQuorum.
 //!
-//! - A node that hears its leader votes for no other node, not even in a pre-vote: a node that was cut off cannot
-//!   depose a working leader (dissertation, sections 4.2.3 and 9.6; eRaft could: B12).
-//! - Pre-votes change nothing at the voter, so a cut-off node's term does not grow.
-//! - A vote leaves only once it is durable; a candidate's own vote counts only once it is durable, and it asks for
-//!   votes only once its log and term are durable. Otherwise it could come back with a shorter log and count answers
-//!   that were given for the longer one.
-//! - A candidate that its leader has asked to take over skips the pre-vote, and nodes vote for it although they still
-//!   hear that leader (`transfer.rs`).
-//! - A leader that has not heard from a quorum for an election timeout steps down.
-//! - So does one whose disk stands still while those of a majority go on. Its heartbeats need no disk, so the others would
-//!   follow it for ever, and no client could write.
+//! - A node that is hearing from a leader grants neither votes nor pre-votes to other nodes, so a node that
+//!   returns from a partition cannot depose a healthy leader (dissertation, sections 4.2.3 and 9.6).
+//! - A pre-vote does not change the voter's state, so a partitioned node's term does not grow.
+//! - A vote is sent only after it is durable. A candidate counts its own vote only after it is durable, and
+//!   sends RequestVote only after its log and term are durable. Otherwise it could restart with a shorter log
+//!   and count votes that were granted for the longer one.
+//! - The target of a leadership transfer skips PreVote, and nodes vote for it even though they are still
+//!   hearing from the leader (`transfer.rs`).
+//! - A leader steps down if it has not heard from a quorum for an election timeout.
+//! - A leader also steps down if its disk stalls while a majority can still write. Heartbeats need no disk
+//!   I/O, so the followers would otherwise never start an election, and no client could write.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,9 @@ use super::read::Reads;
 use crate::mutants::planted;
 use crate::types::{NodeId, Term};
 
-/// A leader's disk stands still if the same write is pending for this many election timeouts, while a majority without
-/// the leader could write. A shorter stall may be over before another node leads.
+/// The number of election timeouts after which a leader's disk counts as stalled, provided the same write is
+/// still pending and a majority without the leader can write. A shorter stall might end before a failover
+/// completes.
 pub(super) const STANDSTILL_TIMEOUTS: u32 = 10;
 
 impl Raft {
@@ -65,9 +66,9 @@ impl Raft {
         }
     }
 
-    /// Notes the oldest pending write, and for how many election timeouts in a row it has been the oldest. Counts only
-    /// while a majority without this node has got further. Otherwise no other node could take over: an election needs
-    /// disks, too, and has less time.
+    /// Tracks the oldest pending write and the number of consecutive election timeouts for which it has been
+    /// the oldest. Timeouts count only while a majority without this node is ahead of it. Otherwise no other
+    /// node could take over, because an election also needs disk writes and has a tighter deadline.
     fn watch_disk(&mut self, membership: &Membership) {
         let Role::Leader(leader) = &self.role else { return };
         // The first entry that is not durable here, or the last one if all are.
@@ -82,8 +83,8 @@ impl Raft {
         });
     }
 
-    /// Whether the write in `oldest_write` is still pending after [`STANDSTILL_TIMEOUTS`]. Then this node leaves
-    /// leading to others.
+    /// Whether the write in `oldest_write` is still pending after [`STANDSTILL_TIMEOUTS`]. If so, this node
+    /// steps down and does not campaign.
     fn disk_stands_still(&self) -> bool {
         self.oldest_write
             .is_some_and(|(write, timeouts)| timeouts >= STANDSTILL_TIMEOUTS && self.writes.is_pending(write))
@@ -100,7 +101,7 @@ impl Raft {
         self.peers().into_iter().filter(|node| self.membership().is_voter(*node)).collect()
     }
 
-    /// Answers the question of `from` whether it would win an election in `term`.
+    /// Handles a PreVote request from `from` for `term`.
     pub(super) fn pre_vote(&mut self, from: NodeId, term: Term, last: Position, out: &mut Vec<Effect>) {
         let granted = term > self.hard.term
             && !self.has_leader_besides(from)
@@ -159,7 +160,7 @@ impl Raft {
         }
     }
 
-    /// Answers a candidate of the current term that asks for a vote (section 5.2).
+    /// Handles a RequestVote in the current term (section 5.2).
     pub(super) fn vote(&mut self, from: NodeId, last: Position, transfer: bool, out: &mut Vec<Effect>) {
         let mut free = self.hard.vote.is_none_or(|vote| vote == from);
         planted!(self.config.mutants, ElectionVoteTwice => free = true);
@@ -178,7 +179,7 @@ impl Raft {
                 out.push(Effect::Arm(Timer::Election));
                 return self.send(from, Body::VoteReply { granted }, out);
             });
-            // Every write has term and vote in it, and the answer below waits for this one.
+            // Every write includes the term and vote, and the reply below waits for this write.
             self.persist(None, None, Vec::new(), out);
         }
         if granted {
@@ -208,8 +209,9 @@ impl Raft {
         }
     }
 
-    /// Takes over leadership and appends a no-op: only with an entry of its own term can a leader commit entries of
-    /// earlier terms (sections 5.4.2 and 8; eRaft waited for a client's request: B19).
+    /// Becomes leader and appends a no-op entry. A leader can commit entries of earlier terms only through an
+    /// entry of its own term (sections 5.4.2 and 8), and should not have to wait for a client request to get
+    /// one.
     fn become_leader(&mut self, out: &mut Vec<Effect>) {
         let next = self.log.last().index.next();
         let progress = self.peers().into_iter().map(|peer| (peer, Progress::new(next))).collect();

@@ -1,29 +1,31 @@
-//! How a new group is founded. This is the one decision for which there is no majority yet.
+//! The bootstrap protocol, which creates a new group before any quorum exists.
 //!
-//! A node with an empty data directory may be the first of a new group, or a member whose disk was replaced. It cannot
-//! tell by itself, and a vote given in error can lose acknowledged writes. So it asks all nodes of its list where they
-//! belong:
+//! A node with an empty data directory may belong to a new group, or may be an existing member whose disk was
+//! replaced. It cannot tell which from local state, and voting in the second case can lose acknowledged
+//! writes. It therefore polls every node in its initial member list:
 //!
-//! - If one of them belongs to a group, nothing is founded. The group's record names a data directory for each member:
-//!   a node whose directory is named there joins, every other node stays outside.
-//! - If none does, and all have met exactly the same data directories, the node with the lowest id founds the group: it
-//!   writes the record, and the others find it when they ask again.
+//! - If any of them belongs to a group, no group is bootstrapped. The group's membership records a store ID
+//!   (the ID of a data directory) for each member. A node joins if its store ID is recorded there, and
+//!   otherwise stays out.
+//! - If none belongs to a group and all have seen exactly the same store IDs, the node with the lowest ID
+//!   bootstraps the group. It persists the initial membership, which the others discover on their next poll.
 //!
-//! # Why two groups cannot be founded from one list
+//! # Why one list cannot bootstrap two groups
 //!
-//! A group needs a majority of the directories in its record, and a directory joins one group for good. So two groups
-//! of one list could only both work if one was founded while a majority of another existed already. The founder has
-//! heard from *every* node, each with its present directory, that it belongs to no group and has met the present
-//! directories of all others. From then on such a node can join a group only through a directory that it has met, and
-//! none of those belonged to a group when it answered. Three rules keep that true:
+//! A group needs a majority of the stores in its membership, and a store joins one group permanently. Two
+//! groups from the same list could therefore both make progress only if one was bootstrapped while a majority
+//! of the other already existed. But the bootstrapping node has heard from the current store of *every* node
+//! that it belongs to no group and has seen the current stores of all the others. From then on, such a node
+//! can join a group only through a store that it has seen, and none of those belonged to a group when it
+//! replied. Three rules maintain this:
 //!
-//! - What a node has met comes only from answers to its own questions, and it asks each node one question at a time. So
-//!   a late answer from a directory that is gone never takes the place of a newer one.
-//! - A group's record is only taken from the directory that this node met last at the answering node.
-//! - An answer counts only if it names exactly the directories that the founder has met.
+//! - A node learns store IDs only from replies to its own requests, and has at most one request in flight per
+//!   peer. A delayed reply from a replaced store therefore never overwrites a newer one.
+//! - A membership is accepted only from the store that this node most recently saw at the replying node.
+//! - A reply counts as agreement only if it lists exactly the store IDs that the bootstrapping node has seen.
 //!
-//! Some nodes of a list never found a group without the rest: the third of three nodes may start last and have the
-//! data. `sim/src/model/founding.rs` enumerates the small cases with this code.
+//! A subset of the list never bootstraps without the rest, because the last node to start may be the one that
+//! holds the data. `sim/src/model/founding.rs` model-checks this code exhaustively for small cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,73 +34,75 @@ use super::membership::{MemberRecord, Membership};
 use crate::mutants::{Mutants, planted};
 use crate::types::{NodeId, StoreId, Term};
 
-/// The answer of a node that belongs to no group.
+/// The bootstrap status reported by an uninitialized node (one that belongs to no group).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Newcomer {
-    /// Its data directory.
+    /// The node's store ID.
     pub store: StoreId,
-    /// The nodes with which it was told to found a group, itself included.
+    /// The node's initial member list, including itself.
     pub list: BTreeSet<NodeId>,
-    /// The data directory that it last saw at each node, its own included.
+    /// The store ID that the node last saw at each node, including itself.
     pub met: BTreeMap<NodeId, StoreId>,
 }
 
-/// The answer of a node that is asked which group it belongs to.
+/// A node's reply to a bootstrap poll.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Standing {
-    /// It belongs to no group.
+    /// The node is uninitialized.
     Newcomer(Newcomer),
-    /// It belongs to the group of these members.
+    /// The node is a member of a group.
     Member {
-        /// The answering node's data directory.
+        /// The replying node's store ID.
         store: StoreId,
-        /// The committed members. A record that may still be truncated admits no node.
+        /// The committed membership. An uncommitted one could still be truncated, so it must not admit a
+        /// node.
         membership: Membership,
-        /// Its term, which is no lower than that in which the record was committed.
+        /// The node's term, which is at least the term in which the membership was committed.
         term: Term,
     },
 }
 
-/// What a node with an empty data directory starts from when it joins or founds a group.
+/// The initial state of a node that bootstraps or joins a group with an empty data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The members of its group.
+    /// The group's membership.
     pub membership: Membership,
     /// The term and vote to start with, chosen so that the node cannot vote twice in a term.
     pub hard: HardState,
 }
 
-/// The reason why one other node keeps this one from founding or joining a group.
+/// The reason a peer prevents this node from bootstrapping or joining a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Obstacle {
-    /// The other node has not answered.
+    /// The peer has not replied.
     Silent,
-    /// The other node is there and refuses to answer, for instance because of this node's certificate. It may have the data.
+    /// The peer is reachable but rejects this node, for example because of its certificate. The peer may hold
+    /// the group's data.
     Refuses,
-    /// The other node was told another list of nodes.
+    /// The peer was started with a different initial member list.
     OtherList,
-    /// The other node belongs to a group that knows this node's id with another data directory.
+    /// The peer's group has recorded a different store ID for this node.
     ReplacedDisk,
-    /// The other node belongs to a group without this node.
+    /// The peer belongs to a group that does not include this node.
     NotMember,
 }
 
-/// A node that has no group yet, and what it has learned from the others.
+/// The bootstrap state of an uninitialized node, including what it has learned from its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Founding {
     id: NodeId,
-    /// The nodes with which a group may be founded, this one included, and their addresses.
+    /// The initial member list with addresses, including this node.
     list: BTreeMap<NodeId, String>,
     own: Newcomer,
-    /// The nodes that belong to no group and have met exactly the directories that this node has met.
+    /// The uninitialized peers that have seen exactly the same store IDs as this node.
     agreed: BTreeSet<NodeId>,
     obstacles: BTreeMap<NodeId, Obstacle>,
     mutants: Mutants,
 }
 
 impl Founding {
-    /// Starts node `id` with the empty data directory `store`; `list` has the nodes of the future group and their
-    /// addresses.
+    /// Starts the bootstrap protocol for node `id`, whose empty data directory has the ID `store`. `list`
+    /// holds the initial members and their addresses.
     pub fn new(id: NodeId, store: StoreId, list: BTreeMap<NodeId, String>, mutants: Mutants) -> Self {
         let own = Newcomer { store, list: list.keys().copied().collect(), met: [(id, store)].into() };
         let others = list.keys().filter(|node| **node != id);
@@ -106,44 +110,44 @@ impl Founding {
         Self { id, list, own, agreed: BTreeSet::new(), obstacles, mutants }
     }
 
-    /// This node.
+    /// This node's ID.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// The planted bug of this node, if it has one.
+    /// The mutant enabled on this node, if any.
     pub(crate) fn mutants(&self) -> Mutants {
         self.mutants
     }
 
-    /// This node's description of itself. It is sent with each question and as the answer to the questions of others.
+    /// This node's bootstrap status, sent with each poll and in reply to polls from peers.
     pub fn newcomer(&self) -> &Newcomer {
         &self.own
     }
 
-    /// The nodes that this one asks.
+    /// The peers to poll.
     pub fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.own.list.iter().copied().filter(|node| *node != self.id)
     }
 
-    /// The nodes that keep this one from a group, and why. A node that merely has to meet more of the others is not
-    /// listed.
+    /// The peers that block this node from bootstrapping or joining, with the reason for each. Excludes peers
+    /// that have merely not yet seen all the others.
     pub fn obstacles(&self) -> &BTreeMap<NodeId, Obstacle> {
         &self.obstacles
     }
 
-    /// The nodes that have to meet more of the others.
+    /// The peers that have replied but have not yet seen the same store IDs as this node.
     pub fn undecided(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.others().filter(|node| !self.agreed.contains(node) && !self.obstacles.contains_key(node))
     }
 
-    /// Whether this node has met every other one, so that a few more questions settle the rest.
+    /// Whether this node has seen every peer's store ID. If so, a few more polls complete the protocol.
     pub fn has_met_all(&self) -> bool {
         self.own.met.len() == self.own.list.len()
     }
 
-    /// Returns this node's place in the group that it founds, or `None` if it is not the lowest of the list or not all
-    /// nodes agree yet. The place has to be durable before any other node hears of the group.
+    /// Returns this node's initial state if it should bootstrap the group now: it has the lowest ID in the
+    /// list and all peers agree. The caller must persist the state before any other node learns of the group.
     pub fn founds(&self) -> Option<Place> {
         let is_lowest = self.own.list.first() == Some(&self.id);
         let mut needed = self.own.list.len();
@@ -159,8 +163,9 @@ impl Founding {
         Some(Place { membership, hard: HardState::default() })
     }
 
-    /// Takes `nodes` off the list, because an operator says that they have no data and will not start. Returns an error
-    /// if one of them is this node, answers, or has said that it belongs to a group.
+    /// Removes `nodes` from the initial member list, on an operator's assurance that they hold no data and
+    /// will not start. Fails if any of them is this node, is reachable, or has reported that it belongs to a
+    /// group.
     pub fn leave_out(&mut self, nodes: &BTreeSet<NodeId>) -> Result<(), String> {
         if nodes.contains(&self.id) {
             return Err(format!("{} is there itself", self.id));
@@ -193,12 +198,12 @@ impl Founding {
         matches!(self.obstacles.get(&node), Some(Obstacle::ReplacedDisk | Obstacle::NotMember))
     }
 
-    /// Notes that `from` did not answer.
+    /// Records that `from` did not reply.
     pub fn silent(&mut self, from: NodeId) {
         self.unheard(from, Obstacle::Silent);
     }
 
-    /// Notes that `from` is there and refuses to answer. An operator cannot leave it out.
+    /// Records that `from` is reachable but rejected the poll. An operator cannot exclude such a node.
     pub fn refused(&mut self, from: NodeId) {
         self.unheard(from, Obstacle::Refuses);
     }
@@ -206,15 +211,15 @@ impl Founding {
     fn unheard(&mut self, from: NodeId, obstacle: Obstacle) {
         if self.own.list.contains(&from) {
             self.agreed.remove(&from);
-            // A node that belongs to a group has its data, also while it does not answer.
+            // A member of a group holds its data even while it is unreachable.
             if !self.belongs_to_a_group(from) {
                 self.obstacles.insert(from, obstacle);
             }
         }
     }
 
-    /// Takes the answer of `from` to the latest question. Returns this node's place in its group if the answer names
-    /// it; the place has to be durable before the node takes part.
+    /// Handles the reply of `from` to the latest poll. Returns this node's initial state if the reply admits
+    /// it to a group. The caller must persist the state before the node participates in Raft.
     pub fn answered(&mut self, from: NodeId, standing: Standing) -> Option<Place> {
         if !self.own.list.contains(&from) {
             return None;

@@ -1,8 +1,8 @@
-//! The part of the log that is in memory: everything above the base.
+//! The in-memory Raft log: all entries after the base (the compaction point).
 //!
-//! Invariants: indexes have no holes; terms never go down; nothing at or below the base is held; the memberships
-//! listed are exactly the base's and those of the entries held, so that truncating an entry takes back the
-//! membership it brought (dissertation, section 4.1).
+//! Invariants: indexes are contiguous, terms never decrease, and no entry at or below the base is retained.
+//! The tracked memberships are exactly those of the base and of the retained entries, so truncating a
+//! membership entry also reverts its membership (dissertation, section 4.1).
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use super::membership::Membership;
 use super::message::{Entry, Payload, Position};
 use crate::types::{Index, Term};
 
-/// The log above its base.
+/// The log entries after the base (the compaction point).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Log {
     base: Position,
@@ -20,23 +20,23 @@ pub struct Log {
     memberships: Vec<(Index, Membership)>,
 }
 
-/// The reason why stored entries do not make a log.
+/// The reason stored entries do not form a valid log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// An entry does not have the index after that of its predecessor.
+    /// An entry's index does not directly follow its predecessor's.
     #[error("entry {found} follows entry {previous}")]
     Hole {
-        /// The index before.
+        /// The predecessor's index.
         previous: Index,
         /// The index found.
         found: Index,
     },
-    /// A later entry has an earlier term.
+    /// An entry has a lower term than its predecessor.
     #[error("entry {index} has term {found} after term {previous}")]
     TermGoesBack {
         /// The index of the later entry.
         index: Index,
-        /// The term before.
+        /// The predecessor's term.
         previous: Term,
         /// The term found.
         found: Term,
@@ -44,7 +44,7 @@ pub enum LogError {
 }
 
 impl Log {
-    /// An empty log above `base`.
+    /// Creates an empty log that starts after `base`.
     pub fn new(base: Base) -> Self {
         Self {
             base: base.position,
@@ -54,7 +54,7 @@ impl Log {
         }
     }
 
-    /// The log above `base` that holds `entries`, if they are consecutive.
+    /// Rebuilds a log from `base` and the `entries` after it. Fails if indexes have a gap or terms decrease.
     pub fn restore(base: Base, entries: impl IntoIterator<Item = Entry>) -> Result<Self, LogError> {
         let mut log = Self::new(base);
         for entry in entries {
@@ -74,27 +74,27 @@ impl Log {
         Ok(log)
     }
 
-    /// The position just below the first entry held.
+    /// The position just before the first retained entry.
     pub fn base(&self) -> Position {
         self.base
     }
 
-    /// The base, with the members in force there.
+    /// The base, with the membership at that position.
     pub fn base_with_membership(&self) -> Base {
         Base { position: self.base, membership: self.memberships[0].1.clone() }
     }
 
-    /// The first index that is (or would be) held.
+    /// The index of the first retained entry, or of the next entry if the log is empty.
     pub fn first_index(&self) -> Index {
         self.base.index.next()
     }
 
-    /// The position of the last entry, or the base if none is held.
+    /// The position of the last entry, or the base if the log is empty.
     pub fn last(&self) -> Position {
         self.entries.back().map_or(self.base, Entry::position)
     }
 
-    /// The sum of [`Entry::bytes`] over the entries held.
+    /// The sum of [`Entry::bytes`] over all retained entries.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -108,19 +108,19 @@ impl Log {
         }
     }
 
-    /// Whether the log holds `position`. Also true for every position below the base: what is below it is committed,
-    /// and so is in the log of every leader that may name it.
+    /// Whether the log contains `position`. Always true below the base: compacted entries are committed, so
+    /// they match the log of any leader that can refer to them.
     pub fn matches(&self, position: Position) -> bool {
         position.index < self.base.index || self.term_at(position.index) == Some(position.term)
     }
 
-    /// The entry at `index`, if it is held.
+    /// The entry at `index`, if it is retained.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         let at = index.0.checked_sub(self.base.index.0)?.checked_sub(1)?;
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// The entries from `from` on, at most up to `through`; nothing if `from` is not held.
+    /// The entries from `from` to `through`, inclusive. Empty if `from` is not retained.
     pub fn range(&self, from: Index, through: Index) -> impl Iterator<Item = &Entry> {
         let offset = |index: Index| (index.0.saturating_sub(self.base.index.0)) as usize;
         let end = offset(through).min(self.entries.len());
@@ -129,7 +129,8 @@ impl Log {
         self.entries.range(start..end)
     }
 
-    /// The entries from `from` on that fit into one message; at least one if there is one.
+    /// The entries starting at `from` that fit into one AppendEntries message. The first entry may exceed
+    /// `bytes_max`.
     pub fn batch(&self, from: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         self.range(from, self.last().index)
@@ -143,34 +144,34 @@ impl Log {
             .collect()
     }
 
-    /// The members in force: those of the latest entry that names any, committed or not.
+    /// The current membership: that of the latest membership entry, whether or not it is committed.
     pub fn membership(&self) -> &Membership {
         &self.memberships.last().expect("the base's membership is always listed").1
     }
 
-    /// The index of the entry that named the members in force.
+    /// The index of the entry that set the current membership.
     pub fn membership_index(&self) -> Index {
         self.memberships.last().expect("the base's membership is always listed").0
     }
 
-    /// The members in force at `index`.
+    /// The membership in effect at `index`.
     pub fn membership_at(&self, index: Index) -> &Membership {
         &self.named_at(index).1
     }
 
-    /// The members in force at `index`, and the index of the entry that named them, or that of the base.
+    /// The membership in effect at `index`, with the index of the entry (or the base) that set it.
     pub fn named_at(&self, index: Index) -> &(Index, Membership) {
         let after = self.memberships.partition_point(|(at, _)| *at <= index);
         &self.memberships[after.max(1) - 1]
     }
 
-    /// The members in force at `index`, and all later ones.
+    /// The membership in effect at `index`, followed by all later ones.
     pub fn memberships_from(&self, index: Index) -> impl Iterator<Item = &Membership> {
         let after = self.memberships.partition_point(|(at, _)| *at <= index);
         self.memberships[after.max(1) - 1..].iter().map(|(_, membership)| membership)
     }
 
-    /// Appends `entry`, which must be the next one.
+    /// Appends `entry`, which must have the next index.
     pub fn push(&mut self, entry: Entry) {
         let last = self.last();
         assert_eq!(entry.index, last.index.next(), "the log would get a hole");
@@ -182,7 +183,7 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Drops the entries from `from` on.
+    /// Deletes the entries at and after `from`.
     pub fn truncate(&mut self, from: Index) {
         while self.entries.back().is_some_and(|entry| entry.index >= from) {
             let entry = self.entries.pop_back().expect("there is a last entry");
@@ -193,7 +194,7 @@ impl Log {
         }
     }
 
-    /// Drops the entries up to and including `through`, which must be held; the base moves there.
+    /// Discards the entries up to and including `through`, which must be retained and becomes the new base.
     pub fn compact(&mut self, through: Index) {
         let term = self.term_at(through).expect("the log is compacted to an entry that it holds");
         let membership = self.membership_at(through).clone();
@@ -206,7 +207,7 @@ impl Log {
         self.memberships.insert(0, (through, membership));
     }
 
-    /// The entry up to which (included) to compact so that at most `bytes_max` bytes of entries are left.
+    /// The index through which to compact so that at most `bytes_max` bytes of entries remain.
     pub fn last_to_drop(&self, bytes_max: usize) -> Index {
         let mut bytes = self.bytes;
         let dropped = self.entries.iter().take_while(|entry| {
@@ -217,12 +218,12 @@ impl Log {
         Index(self.base.index.0 + dropped.count() as u64)
     }
 
-    /// Replaces the whole log by an empty one above `base`.
+    /// Replaces the log with an empty one that starts after `base`.
     pub fn reset(&mut self, base: Base) {
         *self = Self::new(base);
     }
 
-    /// The first index of the run of entries with the term at `index`, as far down as the log goes.
+    /// The index of the first retained entry that has the same term as the entry at `index`.
     pub fn first_of_term_at(&self, index: Index) -> Index {
         let Some(term) = self.term_at(index) else { return index };
         let below = self.range(self.first_index(), index).filter(|entry| entry.term < term).count() as u64;

@@ -1,18 +1,18 @@
-//! The members of a group: voters, learners, and during a change two sets of voters (joint consensus, dissertation
-//! section 4.3).
+//! Group membership: voters and learners, with two sets of voters during a change (joint consensus,
+//! dissertation section 4.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::types::{NodeId, StoreId};
 
-/// What the group knows of a member besides its number.
+/// The store ID and address recorded for a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MemberRecord {
-    /// The data directory that counts as this member. Another directory under the same id does not: it knows nothing of
-    /// the votes and acknowledgements given from this one.
+    /// The ID of the member's data directory. A different directory under the same node ID does not count as
+    /// this member, because it lacks the member's votes and acknowledged entries.
     pub store: StoreId,
-    /// The address at which others reached it when it was recorded, as `HOST:PORT`.
+    /// The member's advertised address when the record was written, as `HOST:PORT`.
     pub address: String,
 }
 
@@ -20,16 +20,16 @@ pub struct MemberRecord {
 /// `outgoing`.
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Membership {
-    /// The members that vote; during a change, the new ones.
+    /// The voters; during a change, the incoming voters.
     pub voters: BTreeSet<NodeId>,
-    /// The members that voted before the change that is under way; empty if there is none.
+    /// The previous voters during joint consensus; otherwise empty.
     pub outgoing: BTreeSet<NodeId>,
-    /// The members that get the log and have no vote.
+    /// The non-voting members, which only replicate the log.
     pub learners: BTreeSet<NodeId>,
-    /// The data directories and addresses of the members. Empty in a group that began before these were recorded, until
-    /// its leader has heard them from all members.
+    /// The members' store IDs and addresses. In a group created by a version that did not record them, this
+    /// is empty until the leader has learned them from all members.
     pub records: BTreeMap<NodeId, MemberRecord>,
-    /// The nodes that have left or are leaving. Their ids are never given to others.
+    /// The nodes that have been or are being removed. Their IDs are never reused.
     pub removed: BTreeSet<NodeId>,
 }
 
@@ -55,13 +55,13 @@ impl Membership {
         Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
 
-    /// A new group in which all these members vote.
+    /// The initial membership of a newly bootstrapped group, in which every member is a voter.
     pub fn founded(records: BTreeMap<NodeId, MemberRecord>) -> Self {
         Self { voters: records.keys().copied().collect(), records, ..Self::default() }
     }
 
-    /// Returns the next membership on the way to `to`. If the voters differ, it is a joint one in which both sets have
-    /// to agree.
+    /// Returns the next membership in the transition to `to`: a joint membership if the voters differ,
+    /// otherwise `to` itself.
     pub fn towards(&self, to: Membership) -> Membership {
         if self.voters == to.voters {
             return to;
@@ -71,7 +71,7 @@ impl Membership {
         Membership { outgoing: self.voters.clone(), records, ..to }
     }
 
-    /// The members once the change that is under way has ended.
+    /// The membership after leaving joint consensus.
     pub fn after_change(&self) -> Membership {
         let mut after = Membership { outgoing: BTreeSet::new(), ..self.clone() };
         let members = after.members();
@@ -79,30 +79,29 @@ impl Membership {
         after
     }
 
-    /// Whether `node` has been a member and is not one any more.
+    /// Whether `node` is a former member whose removal is complete.
     pub fn has_lost(&self, node: NodeId) -> bool {
         self.removed.contains(&node) && !self.members().contains(&node)
     }
 
-    /// The id for a new member: one above every id that was ever given.
+    /// The ID for a new member: one more than the highest ID ever assigned.
     pub fn next_id(&self) -> NodeId {
         let members = self.members();
         let last = members.iter().chain(&self.removed).max();
         NodeId(last.map_or(1, |node| node.0 + 1))
     }
 
-    /// The data directory that counts as `node`, if one is recorded.
+    /// The store ID recorded for `node`, if any.
     pub fn store_of(&self, node: NodeId) -> Option<StoreId> {
         self.records.get(&node).map(|record| record.store)
     }
 
-    /// Whether an answer of `node` from the data directory `store` counts as that member's. True if no directory is
-    /// recorded.
+    /// Whether `store` is the data directory of member `node`. Also true if no store ID is recorded.
     pub fn is_member_at(&self, node: NodeId, store: StoreId) -> bool {
         self.store_of(node).is_none_or(|known| known == store)
     }
 
-    /// Whether `node` has a vote.
+    /// Whether `node` is a voter in the incoming or the outgoing set.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
@@ -112,7 +111,7 @@ impl Membership {
         self.voters.iter().chain(&self.outgoing).chain(&self.learners).copied().collect()
     }
 
-    /// The number of places in the three sets.
+    /// The combined size of `voters`, `outgoing` and `learners`. A node in two sets counts twice.
     pub fn len(&self) -> usize {
         self.voters.len() + self.outgoing.len() + self.learners.len()
     }

@@ -1,4 +1,4 @@
-//! The messages between peers, and the entries that they replicate.
+//! Raft messages and log entries.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::membership::Membership;
 use crate::types::{Index, Term};
 
-/// A place in the log together with the term of the entry there; two logs that share a position share everything
-/// before it (the log matching property, Raft section 5.3).
+/// The index and term of a log entry. Two logs that share a position are identical up to it (the Log Matching
+/// Property, Raft section 5.3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Position {
     /// The index of the entry.
@@ -24,8 +24,8 @@ impl fmt::Display for Position {
 }
 
 impl Position {
-    /// Whether a log that ends here holds everything that one ending at `other` may have committed: the later
-    /// term wins, then the longer log (section 5.4.1).
+    /// Whether a log that ends at this position is at least as up to date as one that ends at `other`. The
+    /// higher last term wins; for equal terms, the longer log wins (section 5.4.1).
     pub fn is_up_to_date_with(self, other: Position) -> bool {
         (self.term, self.index) >= (other.term, other.index)
     }
@@ -34,7 +34,7 @@ impl Position {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Entry {
-    /// Its place, counted from 1 without holes.
+    /// The entry's index. Indexes are contiguous and start at 1.
     pub index: Index,
     /// The term of the leader that wrote it.
     pub term: Term,
@@ -48,7 +48,7 @@ impl Entry {
         Position { index: self.index, term: self.term }
     }
 
-    /// What the entry costs in memory, on the wire and on disk, roughly: its payload and a fixed overhead.
+    /// The entry's approximate size in memory, on the wire and on disk: its payload plus a fixed overhead.
     pub fn bytes(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match &self.payload {
@@ -59,25 +59,26 @@ impl Entry {
     }
 }
 
-/// Counted for each entry besides its payload.
+/// The fixed overhead added to each entry's payload size.
 pub const ENTRY_OVERHEAD_BYTES: usize = 32;
 
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Payload {
-    /// The entry with which a leader opens its term, so that it can commit what it inherited (section 8).
+    /// The no-op entry that a new leader appends so that it can commit entries of earlier terms (section 8).
     Noop,
     /// A command of the state machine.
     Command(Bytes),
-    /// The group's members from here on; in force as soon as it is in the log (dissertation, section 4.1).
+    /// A new membership, which takes effect as soon as it is appended (dissertation, section 4.1).
     Membership(Membership),
 }
 
-/// No group reaches a term or an index of this size, so a peer that names one is broken. Such numbers are refused: the
-/// core counts on from what it is told, and would overflow.
+/// An upper bound on terms and indexes. No real group reaches it, so a peer that sends such a number is
+/// faulty. The message is rejected because the core increments the numbers it receives and could overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
-/// A message with the sender's term. In a pre-vote and in its granted reply it is the term asked for.
+/// A message with the sender's term. A PreVote request and a granted PreVote reply carry the proposed term
+/// instead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Message {
     /// The sender's term.
@@ -89,79 +90,79 @@ pub struct Message {
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Body {
-    /// Asks whether the receiver would vote for the sender in this term. Changes nothing at the receiver (dissertation,
-    /// section 9.6).
+    /// PreVote: asks whether the receiver would vote for the sender in the message's term. Does not change
+    /// the receiver's state (dissertation, section 9.6).
     PreVote {
-        /// The end of the sender's log.
+        /// The position of the sender's last entry.
         last: Position,
     },
-    /// The answer to a pre-vote.
+    /// The reply to a PreVote request.
     PreVoteReply {
         /// Whether the sender would vote for the receiver.
         granted: bool,
     },
-    /// Asks the receiver for its vote (section 5.2).
+    /// RequestVote (section 5.2).
     Vote {
-        /// The end of the candidate's log.
+        /// The position of the candidate's last entry.
         last: Position,
-        /// True if the leader of the term before has asked the candidate to take over. Then having a leader is no
-        /// reason to refuse.
+        /// True if the election results from a leadership transfer. The receiver may then grant its vote even
+        /// though it is hearing from a leader.
         transfer: bool,
     },
-    /// The answer to a request for a vote. A vote is durable at its sender before this message leaves.
+    /// The reply to RequestVote. Sent only after the vote is durable.
     VoteReply {
         /// Whether the sender votes for the receiver.
         granted: bool,
     },
-    /// Entries that follow `previous` (section 5.3). An append without entries is a probe.
+    /// AppendEntries (section 5.3). A message without entries is a probe.
     Append {
-        /// The position just before the entries.
+        /// The position just before the entries (`prevLogIndex` and `prevLogTerm`).
         previous: Position,
         /// Consecutive entries.
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: Index,
     },
-    /// The sender's log is the leader's up to `matched`, and durable up to there.
+    /// AppendEntries succeeded: the sender's log matches the leader's and is durable up to `matched`.
     AppendAccepted {
         /// The last index that is known to match.
         matched: Index,
     },
-    /// The sender does not hold `previous`.
+    /// AppendEntries failed: the sender's log does not contain `previous`.
     AppendRejected {
-        /// The index of the rejected append's previous position, to recognise a stale reply.
+        /// The `prevLogIndex` of the rejected request, used to detect stale replies.
         previous: Index,
-        /// The term at `previous` in the log of the follower that refuses, and the first index that it holds of that
-        /// term; term 0 and the index after its last entry if its log is too short (end of section 5.3).
+        /// The conflict hint: the follower's term at `previous` and its first index of that term. If the
+        /// follower's log is too short, term 0 and the index after its last entry (end of section 5.3).
         conflict: Position,
     },
     /// Tells the followers that the leader is alive.
     Heartbeat {
-        /// The commit index, at most what the receiver is known to match.
+        /// The leader's commit index, capped at the receiver's match index.
         commit: Index,
-        /// The leader's latest round of reads.
+        /// The leader's latest ReadIndex round.
         round: u64,
     },
-    /// The sender has got heartbeat `round`. It takes the receiver for its leader, unless it answers in a later term.
+    /// The reply to a heartbeat. Confirms the receiver's leadership unless it carries a higher term.
     HeartbeatReply {
         /// The round of the heartbeat.
         round: u64,
         /// True if the sender has lost its state and needs a snapshot, even if its log is complete.
         lacks_state: bool,
     },
-    /// The leader asks the receiver to take over: to ask for votes at once (dissertation, section 3.10). The leader
-    /// sees that it has worked when a message of a later term comes.
+    /// Tells the target of a leadership transfer to start an election immediately (dissertation, section
+    /// 3.10). There is no reply; the leader learns of success from a message with a higher term.
     TimeoutNow,
 }
 
 impl Body {
-    /// Whether the message counts towards a majority. Then it has to come from the data directory that the group has
-    /// recorded for its sender.
+    /// Whether the message counts towards a quorum. If so, it must come from the store ID recorded for its
+    /// sender.
     pub fn is_counted(&self) -> bool {
         !self.is_request() && *self != Body::TimeoutNow
     }
 
-    /// Whether the receiver answers the message.
+    /// Whether the message expects a reply.
     pub fn is_request(&self) -> bool {
         matches!(
             self,

@@ -1,88 +1,96 @@
-//! The Raft core: a pure state machine that keeps the logs of a group of nodes the same.
+//! The Raft core: a pure state machine that replicates a log across a group of nodes.
 //!
-//! Sources: Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (the paper; its figure 2 is
-//! the summary), and Ongaro's dissertation, *Consensus: Bridging Theory and Practice*. Rules below name their section.
+//! The core performs no I/O. It turns each [`Input`] into [`Effect`]s, which the surrounding I/O layer (the
+//! *shell*) executes.
 //!
-//! A line `planted!(…)` is a bug on purpose, by which the tests are tested; a release has none. To learn the protocol, skip
-//! these lines, and read the `let mut` before one as a `let`.
+//! Section numbers refer to Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm*
+//! (summarized in its figure 2), or, where stated, to Ongaro's dissertation, *Consensus: Bridging Theory and
+//! Practice*.
 //!
-//! # What a group does
+//! Each `planted!(…)` line is a mutant: a deliberate bug used for mutation testing and compiled out of
+//! release builds. When reading the protocol, skip these lines and treat a `let mut` just before one as a
+//! plain `let`.
 //!
-//! Nodes hold a **log** of entries. A **leader** appends entries and sends them to the others; an entry that a majority
-//! holds durably is **committed**, and from then on every leader there will ever be holds it. Each node applies
-//! committed entries in order to its state machine, so all machines go through the same states.
+//! # Overview
 //!
-//! Time is divided into **terms**, numbered upwards. A node follows no leader of an earlier term than its own; a
-//! message of a later term makes it a follower of that term. In one term a node votes once, so a term has at most one
-//! leader (5.2).
+//! The **leader** appends entries to its **log** and replicates them to the other nodes. An entry that is
+//! durable on a majority is **committed** and will be in the log of every future leader. Each node applies
+//! committed entries to its state machine in order, so all replicas go through the same states.
+//!
+//! Time is divided into increasing **terms**. A node ignores leaders of earlier terms, and becomes a follower
+//! when it receives a message from a later term. A node votes at most once per term, so a term has at most
+//! one leader (5.2).
 //!
 //! # Elections
 //!
-//! A follower that hears no leader for an election timeout asks the others whether they *would* vote for it
-//! (pre-vote, dissertation 9.6). Only if a majority would does it raise its term and ask for votes. A voter says yes if
-//! it hears no leader itself, has not voted for another in this term, and the candidate's log is at least as up to date
-//! as its own (5.4.1). The last rule is why committed entries survive: a majority holds the entry, a majority votes,
-//! and at least one voter belongs to both and refuses a candidate without the entry.
+//! A follower that has not heard from a leader for an election timeout asks the others whether they *would*
+//! vote for it (PreVote, dissertation 9.6). It increments its term and sends RequestVote only if a majority
+//! would. A node grants its vote if it is not hearing from a leader, has not voted for another candidate in
+//! this term, and the candidate's log is at least as up to date as its own (5.4.1). The last condition
+//! preserves committed entries: the majority that stores an entry overlaps every voting majority, and a node
+//! in both rejects a candidate that lacks the entry.
 //!
-//! A leader checks once per election timeout that a majority still answers, and steps down if not, so that a
-//! leader that was cut off does not go on taking proposals that it can never commit. It also steps down if its disk stands
-//! still.
+//! Once per election timeout, the leader checks that a majority is still responding and steps down if not
+//! (CheckQuorum). This stops a partitioned leader from accepting proposals that it can never commit. A leader
+//! also steps down if its disk stalls.
 //!
 //! # Replication
 //!
-//! An append names the position just before its entries. A follower that does not hold that position refuses and says
-//! where its log may part from the leader's; the leader goes back, a whole term at a time, until the logs meet, and
-//! from there on its log replaces the follower's (5.3). Only a real conflict truncates: an append that comes late and
-//! is already contained changes nothing. Once the logs have met, appends go out ahead of their answers, within a window
-//! of entries and bytes.
+//! AppendEntries carries the position just before its entries. A follower whose log lacks that position
+//! rejects the message with a conflict hint. The leader backtracks one term at a time until the logs match,
+//! then overwrites the rest of the follower's log (5.3). A follower truncates only on an actual conflict, so
+//! a delayed message whose entries it already has changes nothing. Once the logs match, the leader pipelines
+//! AppendEntries within a window bounded in messages and bytes.
 //!
-//! A leader relies on what a member has acknowledged and never sends entries from before that point again. So what a
-//! lost disk has acknowledged must not count for the one that replaces it: the node keeps its id, and takes part again only
-//! once the log names its new data directory ([`Input::Identify`]).
+//! A leader never resends entries that a member has acknowledged. Acknowledgements from a lost disk must
+//! therefore not count for its replacement: the node keeps its ID, but participates again only after the log
+//! records its new data directory ([`Input::Identify`]).
 //!
-//! An entry is committed when a majority holds it **and it is of the leader's own term**; earlier entries are committed
-//! with it. Figure 8 of the paper shows how counting an old entry loses it again. A new leader therefore opens its term
-//! with an entry that says nothing.
+//! An entry is committed when a majority stores it **and it belongs to the leader's current term**; earlier
+//! entries are committed along with it. Figure 8 of the paper shows how committing an older entry by counting
+//! replicas can lose it. A new leader therefore starts its term with a no-op entry.
 //!
 //! # Leadership transfer
 //!
-//! An operator may name the next leader (dissertation, section 3.10). The leader takes no more proposals, brings the
-//! target up to date and tells it to ask for votes at once; only such a request is heard by nodes that still have a
-//! leader. If the target has not taken over within an election timeout, the leader goes on.
+//! An operator can choose the next leader (dissertation 3.10). The leader stops accepting proposals, brings
+//! the target up to date and sends it TimeoutNow. The target's RequestVote is the only kind that nodes
+//! consider while they are hearing from a leader. If the target has not taken over within an election
+//! timeout, the leader aborts the transfer and resumes normal operation.
 //!
 //! # Durability
 //!
-//! Nothing here waits for a disk. A write leaves as [`Effect::Persist`] and comes back as [`Input::Persisted`]; what
-//! must not be said before it is durable is sent with `after` naming the write, and the shell keeps it until then
-//! (`persisted` in `src/replica/driver/effects.rs`). So:
+//! The core never waits for the disk. It requests a write with [`Effect::Persist`] and learns of its
+//! completion from [`Input::Persisted`]. A message that depends on a write names it in `after`, and the shell
+//! holds the message until that write is durable. As a result:
 //!
-//! - a vote, and an acknowledgement of entries, leave after their write;
-//! - a leader counts itself, and a candidate its own vote, only once they are durable;
-//! - a candidate asks for votes only once its term and its log are durable;
-//! - entries are applied only once they are durable here.
+//! - Votes and AppendEntries acknowledgements are sent only after their write is durable.
+//! - A leader counts its own log, and a candidate its own vote, only once they are durable.
+//! - A candidate sends RequestVote only once its term and log are durable.
+//! - Entries are applied only once they are locally durable.
 //!
 //! # Reads
 //!
-//! A linearizable read needs no entry: it takes the commit index, waits until a majority has answered a later heartbeat,
-//! which shows that this node still led, and reads the state at that index (dissertation 6.4). The commit index is only
-//! right once an entry of the leader's own term is committed. All reads that wait share a round of heartbeats.
+//! Linearizable reads use ReadIndex and append no entry (dissertation 6.4). The leader records its commit
+//! index, confirms its leadership by waiting for a majority to acknowledge a later heartbeat, and serves the
+//! read once that index is applied. The commit index is known to be current only after the leader has
+//! committed an entry of its own term. Pending reads share one round of heartbeats.
 //!
 //! # Snapshots
 //!
-//! What the durable state covers is dropped from the log. A follower that needs dropped entries is sent the state
-//! instead. The core decides that it happens, the shell moves the bytes; the new state is durable before the log is
-//! reset to it (section 7).
+//! Entries covered by the durable state machine are compacted away. A follower that needs compacted entries
+//! receives a snapshot instead (InstallSnapshot). The core decides when to send one, and the shell transfers
+//! the data. The snapshot is made durable before the log is reset to it (section 7).
 //!
 //! # Membership
 //!
-//! Members are part of the log: the latest entry that names them is in force, committed or not, and a truncated one
-//! takes its members with it. While a change is under way decisions need a majority of both the old and the new voters
-//! (dissertation 4.3); learners get the log and decide nothing. All quorums are computed by [`quorum`]. `change.rs`
-//! explains the steps of a change.
+//! Membership is stored in the log. The latest membership entry is in effect whether or not it is committed,
+//! and truncating it reverts the membership. Changes use joint consensus, in which decisions need a majority
+//! of both the old and the new voters (dissertation 4.3). Learners replicate the log but do not vote. All
+//! quorums are computed by [`quorum`], and `change.rs` describes the steps of a change.
 //!
 //! # Not implemented
 //!
-//! Lease reads, on purpose: a paused process serves an expired lease.
+//! Lease reads are deliberately omitted, because a paused process could serve reads under an expired lease.
 
 mod change;
 mod effect;

@@ -1,27 +1,27 @@
-//! A leader's knowledge of one member's log, and the bounds on what it sends ahead of the answers.
+//! The leader's replication progress for one member, and flow control for pipelined AppendEntries.
 //!
-//! Invariants: `matched < next`; `matched` never goes back within a term (eRaft let a reordered reply take it
-//! back: B14); what is in flight is bounded in entries and bytes, so a slow member costs a bounded amount.
+//! Invariants: `matched < next`; `matched` never decreases within a term, even if replies are reordered; and
+//! in-flight data is bounded in both messages and bytes, so a slow member consumes bounded resources.
 
 use std::collections::VecDeque;
 
 use crate::types::Index;
 
-/// The way in which a leader sends entries to a member.
+/// The replication state of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Flow {
-    /// The leader looks for the place where the logs agree, with one append at a time.
+    /// The leader is searching for the point where the logs match, one AppendEntries at a time.
     Probe {
-        /// An append is under way; no further entries are sent before an answer to an append has come.
+        /// A probe is in flight. No more entries are sent until an AppendEntries reply arrives.
         waiting: bool,
     },
-    /// The logs agree up to `matched`; appends go out ahead of their answers.
+    /// The logs match up to `matched`, and AppendEntries messages are pipelined.
     Replicate(Inflight),
-    /// The member needs entries that the leader no longer holds, so it is sent a snapshot.
+    /// The member needs compacted entries and is being sent a snapshot.
     Snapshot,
 }
 
-/// Appends sent and not yet answered: the last index and the bytes of each.
+/// The unacknowledged AppendEntries messages, each with its last index and size in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Inflight {
     appends: VecDeque<(Index, usize)>,
@@ -48,9 +48,9 @@ impl Inflight {
 /// The bounds of the in-flight window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Window {
-    /// At most this many unanswered appends.
+    /// The maximum number of unacknowledged AppendEntries messages.
     pub appends_max: usize,
-    /// No further append once this many bytes are unanswered.
+    /// Sending pauses once this many bytes are unacknowledged.
     pub bytes_max: usize,
 }
 
@@ -61,23 +61,23 @@ pub struct Progress {
     pub matched: Index,
     /// The next index to send.
     pub next: Index,
-    /// The way in which entries are sent.
+    /// The replication state.
     pub flow: Flow,
-    /// The member has answered since the last check of the quorum.
+    /// Whether the member has responded since the last quorum check.
     pub active: bool,
-    /// The member has acknowledged something new since it last answered a heartbeat. If not, its next answer to one
-    /// prompts a probe.
+    /// Whether `matched` has advanced since the member's last heartbeat reply. If not, its next heartbeat
+    /// reply triggers a probe.
     pub moved: bool,
 }
 
 impl Progress {
-    /// The state for a member of which nothing is known yet. The first append assumes that its log ends just before
-    /// `next`.
+    /// Creates the progress for a member whose log is unknown. The first AppendEntries assumes that the log
+    /// ends just before `next`.
     pub fn new(next: Index) -> Self {
         Self { matched: Index(0), next, flow: Flow::Probe { waiting: false }, active: true, moved: false }
     }
 
-    /// Whether an append may be sent.
+    /// Whether flow control allows another AppendEntries message.
     pub fn may_send(&self, window: Window) -> bool {
         match &self.flow {
             Flow::Probe { waiting } => !waiting,
@@ -88,7 +88,7 @@ impl Progress {
         }
     }
 
-    /// Notes that an append was sent that ends at `last` and carries `bytes`.
+    /// Records an AppendEntries message that ends at index `last` and carries `bytes` bytes.
     pub fn sent(&mut self, last: Index, bytes: usize) {
         match &mut self.flow {
             Flow::Probe { waiting } => *waiting = true,
@@ -102,7 +102,7 @@ impl Progress {
         }
     }
 
-    /// Notes that the member's log matches up to `matched`. Returns whether that is new.
+    /// Records that the member's log matches up to `matched`. Returns whether the match index advanced.
     pub fn accepted(&mut self, matched: Index) -> bool {
         let news = matched > self.matched;
         self.matched = self.matched.max(matched);
@@ -120,15 +120,16 @@ impl Progress {
         news
     }
 
-    /// Notes that the member does not hold `previous`, and goes back to `next`. Returns false if the reply is stale.
+    /// Handles a rejection of `previous` by backtracking to `next`. Returns false if the reply is stale.
     pub fn rejected(&mut self, previous: Index, next: Index) -> bool {
         let stale = match self.flow {
             Flow::Probe { .. } => self.next.previous() != previous,
             Flow::Replicate(_) => false,
             Flow::Snapshot => true,
         };
-        // A member cannot lack what it has acknowledged. So the reply is an old one, or an older copy of the member's disk
-        // was put back. The shell tells the two apart by time, and then says so with `Input::Forgot`.
+        // A member cannot lack entries that it acknowledged, so either the reply is stale or the member's
+        // disk was restored from an older copy. The shell distinguishes the two by timing and reports the
+        // latter with `Input::Forgot`.
         if stale || previous <= self.matched {
             return false;
         }
@@ -137,13 +138,13 @@ impl Progress {
         true
     }
 
-    /// Stops sending entries until a snapshot has ended.
+    /// Pauses replication until the snapshot transfer finishes.
     pub fn needs_snapshot(&mut self) {
         self.flow = Flow::Snapshot;
     }
 
-    /// Notes that the snapshot has ended; `installed` is the index of the state that the member holds, or `None` after
-    /// a failure.
+    /// Records the end of a snapshot transfer. `installed` is the index of the installed snapshot, or `None`
+    /// if the transfer failed.
     pub fn snapshot_ended(&mut self, installed: Option<Index>) {
         if self.flow == Flow::Snapshot {
             self.flow = Flow::Probe { waiting: false };
@@ -151,14 +152,15 @@ impl Progress {
         }
     }
 
-    /// Notes an answer to a heartbeat. The answer does not let the leader send further entries: each round of reads is a
-    /// heartbeat, so a member that was away for a moment answers hundreds at once, and would be sent the same entries for each.
+    /// Records a heartbeat reply. This deliberately does not unpause replication: every ReadIndex round sends
+    /// a heartbeat, so a briefly unresponsive member may reply to hundreds in a burst and would be sent the
+    /// same entries for each.
     pub fn heartbeat_answered(&mut self) {
         self.active = true;
     }
 
-    /// Whether the last append may be lost, as an answer to a heartbeat suggests: a probe has no answer yet, or the member lacks
-    /// entries up to `last` and has acknowledged nothing new since its answer before.
+    /// Whether a heartbeat reply suggests that the last AppendEntries was lost: a probe is still unanswered,
+    /// or the member is behind `last` and has made no progress since its previous heartbeat reply.
     pub(super) fn take_stuck(&mut self, last: Index) -> bool {
         let moved = std::mem::take(&mut self.moved);
         self.flow == (Flow::Probe { waiting: true }) || (self.matched < last && !moved)

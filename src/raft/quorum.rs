@@ -1,15 +1,14 @@
-//! Majorities: pure arithmetic over a [`Membership`].
+//! Quorum calculations over a [`Membership`].
 //!
-//! Invariant: in every rule below a learner counts for nothing, and while a membership is joint both its sets of
-//! voters have to agree. An empty set of voters decides nothing (it never votes and never commits), except that an
-//! empty `outgoing` means that no change is under way.
+//! Learners never count. A joint membership requires a majority of both voter sets. An empty `voters` set can
+//! neither elect nor commit, whereas an empty `outgoing` set means that no change is in progress.
 
 use std::collections::BTreeSet;
 
 use super::membership::Membership;
 use crate::types::{Index, NodeId};
 
-/// Returns how many of `voters` are a majority: more than half. (eRaft took half of an even number: B15.)
+/// Returns the size of a majority of `voters`: strictly more than half, also for an even number.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -17,15 +16,15 @@ pub fn majority(voters: usize) -> usize {
 /// The state of a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A quorum said yes.
+    /// A quorum granted the vote.
     Won,
-    /// A quorum can no longer say yes.
+    /// Too many voters rejected the vote for a quorum to remain possible.
     Lost,
     /// Not decided.
     Pending,
 }
 
-/// Returns the state of a vote; `answer` returns what a voter said, or `None` if it has not answered.
+/// Tallies a vote. `answer` returns a voter's response, or `None` if it has not replied.
 pub fn tally(membership: &Membership, answer: impl Fn(NodeId) -> Option<bool>) -> Outcome {
     let one = |voters: &BTreeSet<NodeId>| {
         let (mut yes, mut no) = (0, 0);
@@ -61,12 +60,12 @@ pub fn is_quorum(membership: &Membership, holds: impl Fn(NodeId) -> bool) -> boo
     tally(membership, |voter| Some(holds(voter))) == Outcome::Won
 }
 
-/// The highest index that a quorum holds; `matched` returns the last index that a voter holds.
+/// The highest index replicated on a quorum. `matched` returns a voter's match index.
 pub fn committed(membership: &Membership, matched: impl Fn(NodeId) -> Index) -> Index {
     kth_highest(membership, matched, majority)
 }
 
-/// [`committed`] with the size of a quorum as a parameter, so that a planted bug can get it wrong.
+/// [`committed`] with a configurable quorum size, so that a mutant can use a wrong one.
 pub(super) fn kth_highest(
     membership: &Membership,
     matched: impl Fn(NodeId) -> Index,

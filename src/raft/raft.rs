@@ -1,4 +1,4 @@
-//! The node: its state, and `step`, which hands each input to its topic.
+//! The state of a Raft node, and `step`, which dispatches each input to its handler.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ use super::writes::Writes;
 use crate::mutants::{Mutants, planted};
 use crate::types::{Index, NodeId, StoreId, Term};
 
-/// The settings of a node's core. Its bounds are those of this node alone.
+/// The configuration of the Raft core. The limits are local to this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// The node's own id.
     pub id: NodeId,
-    /// At most this many entries in one append.
+    /// The maximum number of entries in one AppendEntries message.
     pub append_entries_max: usize,
-    /// At most this many bytes of entries in one append (one entry may exceed it).
+    /// The maximum size of the entries in one AppendEntries message, in bytes. A single entry may exceed it.
     pub append_bytes_max: usize,
-    /// Unanswered appends per member.
+    /// The per-member limit on unacknowledged AppendEntries messages.
     pub window: Window,
-    /// Proposals are refused while this many bytes of entries wait to be committed and durable here: a group that has
-    /// no majority, or a leader whose disk stands still, keeps no more.
+    /// Proposals are rejected while this many bytes of entries are not yet committed and locally durable.
+    /// This bounds memory use when the group has lost its quorum or the leader's disk stalls.
     pub uncommitted_bytes_max: usize,
-    /// The same in entries, for small ones.
+    /// The same limit as a number of entries, which applies when entries are small.
     pub uncommitted_entries_max: u64,
-    /// Reads are refused while this many wait.
+    /// Reads are rejected while this many are pending.
     pub reads_max: usize,
-    /// Planted bugs; of size zero without the feature `mutants`.
+    /// The enabled mutants. Zero-sized without the `mutants` feature.
     pub mutants: Mutants,
 }
 
@@ -51,24 +51,24 @@ impl Config {
     }
 }
 
-/// The part that a node plays in its group.
+/// A node's Raft role.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks the others whether they would vote for it in the next term.
+    /// Runs PreVote for the next term.
     PreCandidate {
         /// The answers so far: whether each node would vote for this one.
         votes: BTreeMap<NodeId, bool>,
     },
-    /// Asks for votes in the current term.
+    /// Requests votes in the current term.
     Candidate {
         /// The answers so far: whether each node voted for this one. The node's own vote is entered once it is durable.
         votes: BTreeMap<NodeId, bool>,
         /// The write that makes its own vote durable.
         own_vote: WriteId,
     },
-    /// Leads the current term.
+    /// The leader of the current term.
     Leader(Leader),
 }
 
@@ -84,18 +84,18 @@ impl Role {
     }
 }
 
-/// The part of the state that only a leader has.
+/// Leader-only state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
-    /// What this leader knows of each other member's log.
+    /// The replication progress of every other member.
     pub progress: BTreeMap<NodeId, Progress>,
-    /// The no-op that opened the term: once it is committed, everything before it is.
+    /// The index of this term's no-op entry. Committing it also commits all earlier entries.
     pub opened_at: Index,
-    /// Linearizable reads that wait.
+    /// Pending linearizable reads.
     pub reads: Reads,
     /// The bytes of the entries that this leader appended and has not yet handed to [`Effect::Apply`].
     pub uncommitted_bytes: usize,
-    /// The transfer of leadership that is under way, if any.
+    /// The leadership transfer in progress, if any.
     pub transfer: Option<Transfer>,
 }
 
@@ -113,29 +113,30 @@ pub struct Raft {
     /// except in a transfer.
     pub(super) leader: Option<NodeId>,
     pub(super) writes: Writes,
-    /// At this node's last check of its quorum as a leader: the earliest write in flight, and for how many election timeouts
-    /// it had been the earliest. `None` unless a majority had got further without this node.
+    /// The oldest in-flight write at this leader's last quorum check, and the number of election timeouts for
+    /// which it had been the oldest. `None` unless a majority without this node was ahead of it.
     pub(super) oldest_write: Option<(WriteId, u32)>,
     /// The id of the node's data directory; 0 if the shell keeps no record of directories.
     pub(super) store: StoreId,
-    /// Set once the group has said that this node is not a member any more.
+    /// Set once a peer has reported that this node was removed from the group.
     pub(super) is_removed: bool,
 }
 
 impl Raft {
-    /// Restores a node from its disk: `hard` is its term and vote, `applied` the index up to which its state is
-    /// durable. The first effect arms the election timer: the node starts as a follower and waits for one timeout
-    /// before it asks for votes.
+    /// Restores a node from persisted state: `hard` is its term and vote, and `applied` is the index up to
+    /// which its state machine is durable. The node starts as a follower. Its first effect arms the election
+    /// timer, so it waits one timeout before campaigning.
     ///
-    /// An `applied` below the log's base means that the state is lost: see [`Raft::lacks_state`].
+    /// If `applied` is below the log's base, the state machine has been lost; see [`Raft::lacks_state`].
     pub fn new(config: Config, hard: HardState, log: Log, applied: Index, out: &mut Vec<Effect>) -> Self {
         assert!(
             applied <= log.last().index,
             "the state's applied index lies beyond the log: replica/driver/open.rs has to reset the log first"
         );
         out.push(Effect::Arm(Timer::Election));
-        // The state of a snapshot becomes durable on its own. So a crash may keep it and lose the earlier write that
-        // raised the term. The node cannot have voted in that term: a vote leaves only after the write.
+        // A snapshot is persisted independently of the log, so a crash may keep it but lose the earlier write
+        // that raised the term. The node cannot have voted in that term, because a vote is sent only after
+        // that write.
         let seen = log.last().term;
         let hard = if seen > hard.term { HardState { term: seen, vote: None } } else { hard };
         Self {
@@ -153,17 +154,17 @@ impl Raft {
         }
     }
 
-    /// Sets the data directory that this node runs on.
+    /// Sets the ID of this node's data directory.
     pub fn set_store(&mut self, store: StoreId) {
         self.store = store;
     }
 
-    /// Takes one input; the effects are appended to `out`.
+    /// Processes one input and appends the resulting effects to `out`.
     ///
     /// # Panics
     ///
-    /// If the step took back a term, a vote, a commit or an applied entry, or applies what is not committed. That is a
-    /// bug, and none of the step's effects may happen.
+    /// Panics if the step lowers the term, commit index or applied index, retracts a vote, or applies an
+    /// uncommitted entry. Any of these is a bug, and none of the step's effects may be executed.
     pub fn step(&mut self, input: Input, out: &mut Vec<Effect>) {
         let (hard, commit, applying) = (self.hard, self.commit, self.applying);
         self.take(input, out);
@@ -253,8 +254,8 @@ impl Raft {
         }
     }
 
-    /// Answers a message of an old term with the current one. Without an answer a leader or candidate that was left
-    /// behind would never learn of the new term (etcd's stuck high-term node).
+    /// Replies to a message from an old term with the current term. Otherwise a stale leader or candidate
+    /// would never learn of the new term (etcd's stuck high-term node).
     fn answer_stale(&mut self, from: NodeId, body: &Body, out: &mut Vec<Effect>) {
         let body = match body {
             Body::Vote { .. } => Body::VoteReply { granted: false },
@@ -270,9 +271,10 @@ impl Raft {
         self.send_durable(from, body, out);
     }
 
-    /// Becomes a follower in `term`, which is the current one or a later one. A new term is written at once; votes and
-    /// acknowledgements wait for that write, and so do answers to messages of an old term. Refused appends and answers to
-    /// heartbeats of this term do not: they promise nothing that has to survive a crash.
+    /// Becomes a follower in `term`, which is the current term or a later one. A new term is persisted
+    /// immediately. Votes, acknowledgements and replies to stale messages wait for that write. AppendEntries
+    /// rejections and heartbeat replies in this term do not, because they promise nothing that must survive a
+    /// crash.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>, out: &mut Vec<Effect>) {
         if let Role::Leader(leader) = &mut self.role {
             leader.reads.refuse_all(None, out);
@@ -313,7 +315,7 @@ impl Raft {
         self.apply_committed(out);
     }
 
-    /// Sends `body` to `to` at once.
+    /// Sends `body` to `to` without waiting for pending writes.
     pub(super) fn send(&self, to: NodeId, body: Body, out: &mut Vec<Effect>) {
         out.push(Effect::Send { to, message: Message { term: self.hard.term, body }, after: None });
     }
@@ -374,7 +376,7 @@ impl Raft {
         &self.config
     }
 
-    /// The node's term and vote. Their write may still be under way.
+    /// The node's term and vote, which may not be durable yet.
     pub fn hard(&self) -> HardState {
         self.hard
     }
@@ -394,9 +396,10 @@ impl Raft {
         self.applying
     }
 
-    /// Whether the node's state is lost: it ends before the log begins, because it was damaged and given up. Nothing can
-    /// be applied before a snapshot comes. Log and vote are whole, so the node votes and acknowledges; it asks for a
-    /// snapshot with each answer to a heartbeat, and does not stand for election, because a leader has to apply.
+    /// Whether the state machine was discarded after corruption, so that the applied index is below the log's
+    /// base. Nothing can be applied until a snapshot arrives. The log and vote are intact, so the node still
+    /// votes and acknowledges entries. It requests a snapshot in every heartbeat reply, and does not campaign
+    /// because a leader must be able to apply entries.
     pub fn lacks_state(&self) -> bool {
         self.applying < self.log.base().index
     }
@@ -411,39 +414,39 @@ impl Raft {
         &self.role
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// The node's data directory; 0 if it is not known.
+    /// The ID of the node's data directory; 0 if unknown.
     pub fn store(&self) -> StoreId {
         self.store
     }
 
-    /// Whether this node may stand for election: it has a vote, and the group knows it by this data directory.
+    /// Whether this node may campaign: it is a voter, and its store ID matches the one recorded for it.
     ///
-    /// A membership without this node takes its vote away only once that membership is committed. Until then this node
-    /// may be the only one that holds the entry, and then the others cannot elect a leader without its vote
-    /// (dissertation, section 4.2.2).
+    /// A node that is being removed may campaign until its removal is committed. Until then it may be the
+    /// only node that has the membership entry, in which case the others cannot elect a leader without its
+    /// vote (dissertation, section 4.2.2).
     pub fn may_lead(&self) -> bool {
         let id = self.config.id;
         let has_vote = self.log.memberships_from(self.commit).any(|members| members.is_voter(id));
         !self.is_removed && has_vote && (self.store == StoreId(0) || self.knows(id, self.store))
     }
 
-    /// Whether an answer of `node` from the data directory `store` counts towards majorities.
+    /// Whether replies from `node` with the store ID `store` count towards quorums.
     pub fn knows(&self, node: NodeId, store: StoreId) -> bool {
         planted!(self.config.mutants, FoundingEmptyDiskVotes => return true);
         self.membership().is_member_at(node, store)
     }
 
-    /// The leader that this node follows; its own id if it leads.
+    /// The current leader, if known. This is the node's own ID if it is the leader.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// The members in force.
+    /// The current membership, which may be uncommitted.
     pub fn membership(&self) -> &Membership {
         self.log.membership()
     }

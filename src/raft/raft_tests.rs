@@ -1,4 +1,4 @@
-//! What the core does with messages that no working peer sends, and on a disk that stands still.
+//! Tests of the core's response to malformed messages and to a stalled disk.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -46,7 +46,8 @@ fn acknowledge(raft: &mut Raft, nodes: &[NodeId], matched: u64) {
     }
 }
 
-/// For how many election timeouts `raft` goes on leading, while these nodes say that they have written so much. At most 99.
+/// The number of election timeouts (at most 99) for which `raft` stays leader while `nodes` acknowledge
+/// entries up to `matched`.
 fn timeouts_led(raft: &mut Raft, nodes: &[NodeId], matched: u64) -> usize {
     let leads_on = |_: &i32| {
         acknowledge(raft, nodes, matched);
@@ -148,8 +149,8 @@ fn append(previous: Position, terms: &[u64]) -> Body {
     Body::Append { previous, entries: (1..).zip(terms).map(entry).collect(), commit: Index(0) }
 }
 
-/// Messages with any numbers, except that none commits an entry: a node ends its process on purpose if peers commit two
-/// different entries at one index.
+/// Generates messages with arbitrary numbers that never commit an entry. A node deliberately panics if peers
+/// commit two different entries at one index.
 fn bodies() -> impl Strategy<Value = Body> {
     let none_or_all = || proptest::sample::select(vec![0, u64::MAX]).prop_map(Index);
     prop_oneof![

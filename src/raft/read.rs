@@ -1,8 +1,9 @@
-//! Linearizable reads without a log entry: ReadIndex (dissertation, section 6.4), batched.
+//! Batched linearizable reads using ReadIndex (dissertation, section 6.4).
 //!
-//! A read waits until (1) an entry of the leader's own term is committed, so that the commit index is up to date,
-//! and (2) a quorum has answered a heartbeat that was sent after the read arrived, so that the leader was still the
-//! leader then. All reads that arrive while a round is under way share the next one.
+//! A read waits for two conditions. The leader must have committed an entry of its own term, so that its
+//! commit index is current. A quorum must also have acknowledged a heartbeat sent after the read arrived,
+//! which proves that the node was still the leader at that time. Reads that arrive during a heartbeat round
+//! share the next round.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +13,7 @@ use super::raft::{Raft, Role};
 use crate::mutants::planted;
 use crate::types::{Index, NodeId};
 
-/// The reads that wait until a quorum has answered their leader.
+/// Reads that are waiting for a quorum to confirm the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reads {
     /// The latest round that was sent.
@@ -26,17 +27,17 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// The latest round.
+    /// The latest heartbeat round.
     pub fn round(&self) -> u64 {
         self.round
     }
 
-    /// The number of reads that wait.
+    /// The number of pending reads.
     pub fn len(&self) -> usize {
         self.in_round.len() + self.waiting.len()
     }
 
-    /// True if no read waits.
+    /// True if no reads are pending.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -77,7 +78,7 @@ impl Raft {
         self.advance_reads(out);
     }
 
-    /// Ends the round that a quorum has answered: its reads are ready. Then begins the next one.
+    /// Completes the reads of a round that a quorum has acknowledged, then starts the next round.
     pub(super) fn advance_reads(&mut self, out: &mut Vec<Effect>) {
         loop {
             let own_id = self.config.id;

@@ -1,11 +1,12 @@
-//! Replication (section 5.3) and commitment (section 5.4.2).
+//! Log replication with AppendEntries (section 5.3) and the commit rule (section 5.4.2).
 //!
-//! - A leader's appends leave before they are durable at the leader (dissertation, section 10.2.1); it counts
-//!   itself only up to what is durable.
-//! - A follower acknowledges only what is durable there, and only up to the entries that the append proved.
-//! - A follower truncates only at a real conflict: an append that arrives late and is already contained changes
+//! - The leader sends entries before they are locally durable (dissertation, section 10.2.1), but counts only
+//!   its durable entries towards a quorum.
+//! - A follower acknowledges only durable entries, and only up to the index that the message proved to match.
+//! - A follower truncates only on an actual conflict. A delayed message whose entries it already has changes
 //!   nothing.
-//! - Only entries of the leader's own term are committed by counting; earlier ones with them (figure 8).
+//! - Only entries of the leader's current term are committed by counting replicas. Earlier entries are
+//!   committed along with them (figure 8).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -51,17 +52,18 @@ impl Raft {
         planted!(self.config.mutants, ReplicationLeaderCountsBeforePersisted => self.maybe_commit(out));
     }
 
-    /// Appends an entry that records the members' data directories. The voters stay as they are, so no majority
-    /// changes.
+    /// Appends a membership entry that records the members' store IDs. The voters are unchanged, so quorums
+    /// are too.
     ///
-    /// A member whose disk was `replaced` is admitted again by this entry. That is safe although the new disk has
-    /// forgotten votes and acknowledgements, because the entry is committed without it, and the new disk takes part
-    /// only after that:
+    /// The entry readmits a member whose disk was `replaced`. The new disk lacks the member's earlier votes
+    /// and acknowledged entries. Readmitting it is safe because the entry commits without the new disk, which
+    /// participates only afterwards:
     ///
-    /// - A majority of the other disks holds the entry, and so everything before it. The winner of a later election
-    ///   needs the vote of one of them, and so holds all that too.
-    /// - The new disk casts no vote in the term in which it learns of the entry, nor in earlier ones: it may have cast
-    ///   one before it was replaced ([`HardState::of_newcomer`](super::HardState::of_newcomer)).
+    /// - A majority of the other disks stores the entry and everything before it. The winner of any later
+    ///   election needs a vote from one of them, so it has those entries too.
+    /// - The new disk does not vote in the term in which it learns of the entry, or in earlier terms, because
+    ///   the old disk may already have voted in them
+    ///   ([`HardState::of_newcomer`](super::HardState::of_newcomer)).
     pub(super) fn identify(
         &mut self,
         records: BTreeMap<NodeId, MemberRecord>,
@@ -82,7 +84,7 @@ impl Raft {
         self.reconfigure(identified, out);
     }
 
-    /// Whether too many bytes or entries that this leader appended still wait to be committed and applied.
+    /// Whether this leader's backlog of unapplied entries has reached the byte limit or the entry limit.
     pub fn is_full(&self, leader: &Leader) -> bool {
         let waiting = self.log.last().index.0 - self.applying.max(leader.opened_at.previous()).0;
         leader.uncommitted_bytes >= self.config.uncommitted_bytes_max
@@ -116,7 +118,7 @@ impl Raft {
             let room = progress.may_send(self.config.window);
             let entries_max = if room { self.config.append_entries_max } else { 0 };
             let entries = self.log.batch(progress.next, entries_max, self.config.append_bytes_max);
-            // The place where the logs meet is looked for with one append at a time, if need be without entries.
+            // While probing, send one AppendEntries at a time, even if it has no entries.
             let one_at_a_time = matches!(progress.flow, Flow::Probe { .. });
             if entries.is_empty() && !probe && !one_at_a_time {
                 return;
@@ -163,9 +165,9 @@ impl Raft {
             progress.accepted(previous);
             return self.maybe_commit(out);
         });
-        // All of the follower's entries up to `previous` have at most the term in `conflict`, so none of them matches
-        // an entry of a later term here. Go on from the last entry here of that term or an earlier one; this skips a
-        // whole term per round trip.
+        // The follower's entries up to `previous` have at most the term in `conflict`, so none of them
+        // matches a local entry of a later term. Resume from the last local entry of that term or an earlier
+        // one, which skips a whole term per round trip.
         let next = if conflict.term.0 == 0 {
             conflict.index
         } else {
@@ -182,8 +184,8 @@ impl Raft {
         }
     }
 
-    /// Looks anew for where the log of `node` ends. It has lost entries that it had acknowledged, and refuses all that follow
-    /// them. What is committed stays so.
+    /// Resets the progress of `node` and probes its log again. The follower has lost acknowledged entries and
+    /// rejects everything that follows them. The commit index is unaffected.
     pub(super) fn forgot(&mut self, node: NodeId, out: &mut Vec<Effect>) {
         let next = self.log.last().index.next();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -267,7 +269,8 @@ impl Raft {
         leader.reads.answered(from, round);
         let stuck = progress.take_stuck(last);
         if lacks_state && progress.flow != Flow::Snapshot {
-            // The log is sent on meanwhile, so the entries after the snapshot need not be sent again.
+            // Log replication continues during the transfer, so entries after the snapshot need not be
+            // resent.
             out.push(Effect::SendSnapshot { to: from, term: self.hard.term });
         }
         self.send_append(from, stuck, out);
@@ -333,8 +336,7 @@ impl Raft {
         self.persist(None, truncate, new, out);
     }
 
-    /// The position from which the leader is to look for the place where the logs part, for an append that does not
-    /// match at `previous` (the end of section 5.3).
+    /// The conflict hint for an AppendEntries message that does not match at `previous` (end of section 5.3).
     fn conflict_at(&self, previous: Index) -> Position {
         match self.log.term_at(previous) {
             None => Position { index: self.log.last().index.next(), term: Default::default() },
@@ -349,13 +351,14 @@ impl Raft {
         let last = self.log.last();
         planted!(self.config.mutants, ReplicationCommitBeyondMatched => self.commit = self.commit.max(commit.min(last.index)));
         if commit > last.index {
-            // The leader names no more than what this node has acknowledged to it. So the node has lost some of that: an
-            // older copy of its disk was put back.
+            // A heartbeat's commit index never exceeds what this node has acknowledged. The node has
+            // therefore lost acknowledged entries: its disk was restored from an older copy.
             let conflict = self.conflict_at(commit);
             self.send(from, Body::AppendRejected { previous: commit, conflict }, out);
         } else if last.term == self.hard.term {
-            // The last entry is this leader's, so all before it are, too. An older copy of the disk may end with other ones
-            // instead, which were never committed. The next append tells.
+            // The last entry is from this leader, so the whole log matches the leader's. Otherwise a restored
+            // disk might end in different entries that were never committed, and the next AppendEntries will
+            // find out.
             self.commit = self.commit.max(commit);
         }
         let lacks_state = self.lacks_state();

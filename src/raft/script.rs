@@ -1,11 +1,11 @@
-//! Golden scripts: the protocol as examples that a reader can follow. Each file in `scripts/` drives a small cluster of
-//! cores by hand, command by command, and holds what happened; a change of behaviour is a diff of a script.
+//! Golden tests that double as readable examples of the protocol. Each file in `scripts/` drives a small
+//! cluster of cores one command at a time and records the output, so a change in behavior shows up as a diff.
 //!
-//! A command in brackets does its work and prints nothing. `3@2` is entry 3 of term 2. Of a message, `→` says that it
-//! leaves, `⇒` that it arrives, `…` that it waits for a write, and `✗` that it is lost. `⇨` is a new role or term, `⇩` a
-//! leader that leads no more.
+//! A command in brackets runs silently. `3@2` is entry 3 of term 2. For messages, `→` means sent, `⇒`
+//! delivered, `…` waiting for a write, and `✗` dropped. `⇨` marks a new role or term, and `⇩` a leader that
+//! steps down.
 //!
-//! After an intended change: `UPDATE_GOLDENFILES=1 cargo test -p eraft golden`, then read the diff.
+//! After an intended change, run `UPDATE_GOLDENFILES=1 cargo test -p eraft golden` and review the diff.
 
 mod cluster;
 mod packet;
@@ -89,8 +89,8 @@ enum Command {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Messages under way arrive, without the first `skip` and at most `count` of them; those that come of it wait
-    /// for the next command.
+    /// Delivers at most `count` in-flight messages, skipping the first `skip`. Any resulting messages stay in
+    /// flight until a later command.
     Deliver {
         #[arg(key)]
         from: Option<u64>,
@@ -101,7 +101,7 @@ enum Command {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// As `deliver`, but the originals stay under way.
+    /// Like `deliver`, but the original messages stay in flight.
     Duplicate {
         #[arg(key)]
         from: Option<u64>,
@@ -112,7 +112,7 @@ enum Command {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Messages under way are lost.
+    /// Drops in-flight messages.
     Lose {
         #[arg(key)]
         from: Option<u64>,
@@ -123,15 +123,15 @@ enum Command {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Delivers and persists until nothing is under way.
+    /// Delivers messages and completes writes until nothing is in flight.
     Settle,
-    /// What is under way.
+    /// Prints the in-flight messages.
     Network,
-    /// Cuts these nodes off from the others.
+    /// Partitions these nodes from the others.
     Partition(Vec<u64>),
     /// Ends the partition.
     Heal,
-    /// Power is lost; the first `keep` writes under way were completed.
+    /// Simulates a power failure in which only the first `keep` in-flight writes complete.
     Crash {
         node: u64,
         #[arg(key, optional)]
@@ -139,7 +139,7 @@ enum Command {
     },
     /// Starts a crashed node from its disk.
     Restart(u64),
-    /// The state of a crashed node is damaged and wiped.
+    /// Wipes the state machine of a crashed node, as after corruption.
     Wipe(u64),
     /// The applied state becomes durable.
     Flush(u64),
@@ -317,7 +317,7 @@ fn every_script_is_run() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Checks that for each planted bug that the scripts can reveal, the output of some script changes.
+/// Checks that every mutant that scripts can detect changes the output of at least one script.
 #[cfg(feature = "mutants")]
 mod exam {
     use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -325,7 +325,7 @@ mod exam {
     use super::*;
     use crate::mutants::{CATALOGUE, Layer, Mutant};
 
-    /// The groups of planted bugs that scripts can reveal.
+    /// The groups of mutants that scripts can detect.
     const GROUPS: [&str; 3] = ["election", "replication", "snapshot"];
 
     /// Whether the script `name` has another output with `mutant` than the one in its file.

@@ -1,10 +1,10 @@
-//! Compaction and snapshots (section 7).
+//! Log compaction and InstallSnapshot (section 7).
 //!
-//! The core decides *that* a snapshot is sent, received and installed; the shell moves the bytes. A snapshot that is
-//! not newer than what is committed here is refused, so an older one never replaces newer state. A node that has lost
-//! its state takes any snapshot that reaches at least to the base of its log. If the log holds the snapshot's position,
-//! the entries after it stay. Otherwise the whole log is dropped, because its tail conflicts with what the group has
-//! committed.
+//! The core decides when a snapshot is sent, accepted and installed; the shell transfers the data. A snapshot
+//! at or below the local commit index is rejected, so it never replaces newer state. The exception is a node
+//! that has lost its state machine, which accepts any snapshot at or after its log's base. If the log
+//! contains the snapshot's last position, the entries after it are kept. Otherwise the whole log is
+//! discarded, because its tail conflicts with committed entries.
 
 use super::effect::{Base, Effect, Timer};
 use super::message::{Body, NUMBER_MAX, Position};

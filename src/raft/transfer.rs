@@ -1,13 +1,14 @@
-//! Leadership transfer (dissertation, section 3.10): an operator names the next leader.
+//! Leadership transfer to a member chosen by the operator (dissertation, section 3.10).
 //!
-//! - The leader brings the target's log up to its own. It takes no proposals meanwhile, so that the target can catch
-//!   up.
-//! - Then it tells the target to act as if its election timer had fired. The target asks for votes at once, without a
-//!   pre-vote, and marks its requests: nodes that hear a leader answer them all the same, by the usual rules. So a
-//!   message that is lost, late or repeated costs an election at most.
-//! - A target that lacks its state ([`Raft::lacks_state`]) does not obey: it could win the election, but could not
-//!   apply or answer anything.
-//! - The leader leads until it hears of the next term. After an election timeout it gives up and takes proposals again.
+//! - The leader brings the target's log up to date, and rejects proposals in the meantime so that the target
+//!   can catch up.
+//! - The leader then sends TimeoutNow. The target campaigns immediately, without PreVote, and flags its
+//!   RequestVote messages so that nodes apply the usual voting rules even though they are hearing from a
+//!   leader. A lost, delayed or duplicated message therefore costs at most one election.
+//! - A target that has lost its state machine ([`Raft::lacks_state`]) ignores TimeoutNow. It could win the
+//!   election, but could not apply entries or serve requests.
+//! - The leader keeps its role until it sees a higher term. After an election timeout it aborts the transfer
+//!   and accepts proposals again.
 
 use super::effect::{Effect, Refusal, RequestId, Timer};
 use super::message::Body;
@@ -15,12 +16,12 @@ use super::raft::{Raft, Role};
 use crate::mutants::planted;
 use crate::types::NodeId;
 
-/// A transfer that a leader has begun.
+/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Transfer {
-    /// The request that asked for it.
+    /// The request that started the transfer.
     pub id: RequestId,
-    /// The member that is to lead next.
+    /// The transfer target.
     pub to: NodeId,
 }
 
@@ -72,7 +73,7 @@ impl Raft {
         }
     }
 
-    /// Stands for election at once, because the leader `from` asks for it.
+    /// Handles TimeoutNow from the leader `from` by starting an election immediately.
     pub(super) fn timeout_now(&mut self, from: NodeId, out: &mut Vec<Effect>) {
         let mut could_lead = self.may_lead() && !self.lacks_state();
         planted!(self.config.mutants, ElectionTransferToStateless => could_lead = self.may_lead());

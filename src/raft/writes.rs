@@ -1,7 +1,7 @@
-//! Keeps track of the writes that are on their way to the disk, and of the index up to which the log is durable.
+//! Tracks in-flight log writes and the index up to which the log is durable.
 //!
-//! Invariant: entries up to `durable` are on disk *and* are the ones in the log in memory. A truncation lowers
-//! `durable`, and also the index that each older write makes durable when it completes.
+//! Invariant: the entries up to `durable` are on disk *and* match the in-memory log. A truncation therefore
+//! lowers both `durable` and the index that each earlier in-flight write will make durable.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,8 @@ impl Writes {
         Self { last_id: WriteId(0), pending: VecDeque::new(), durable }
     }
 
-    /// Returns the id of a new write that drops the entries from `truncate` on and then appends up to `last`.
+    /// Registers a write that truncates the log at `truncate` and then appends entries up to `last`. Returns
+    /// its ID.
     pub fn issue(&mut self, truncate: Option<Index>, last: Option<Index>) -> WriteId {
         if let Some(from) = truncate {
             let kept = from.previous();
@@ -37,7 +38,7 @@ impl Writes {
         self.last_id
     }
 
-    /// Notes that all writes up to `id` are durable.
+    /// Records that all writes up to `id` are durable.
     pub fn completed(&mut self, id: WriteId) {
         while let Some((pending, last)) = self.pending.front().copied() {
             if pending > id {
@@ -48,8 +49,8 @@ impl Writes {
         }
     }
 
-    /// Notes that the state up to `index` is durable. The log counts as durable up to there, because its entries are
-    /// not needed.
+    /// Records that a snapshot at `index` is durable. The log counts as durable up to that index, because
+    /// those entries are no longer needed.
     pub fn state_installed(&mut self, index: Index) {
         self.durable = self.durable.max(index);
     }

@@ -20,7 +20,7 @@ const SETTLE_ROUNDS_MAX: usize = 1000;
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// The make-up of a cluster.
+/// The size and configuration of a cluster.
 #[derive(Clone, Copy, Default)]
 pub struct Shape {
     pub nodes: u64,

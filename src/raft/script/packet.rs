@@ -19,7 +19,7 @@ impl Pick {
     }
 }
 
-/// A packet on its way from one node to another.
+/// A packet in flight between two nodes.
 #[derive(Clone)]
 pub(super) struct Packet {
     pub from: NodeId,
