@@ -1,5 +1,6 @@
-//! The client: `cargo run --example client` reads and writes on three nodes that it starts in this process, and has the
-//! history checked. For a cluster that runs, `eraft::client::named_members` makes the nodes out of HOST:PORT,HOST:PORT,…
+//! Using the client. `cargo run --example client` starts three nodes in this process, reads and writes some
+//! keys, and checks the recorded history for linearizability. To connect to a running cluster instead, build
+//! the node list from `HOST:PORT,HOST:PORT,…` with `eraft::client::named_members`.
 #![cfg_attr(madsim, allow(unused))]
 
 use std::error::Error;
@@ -20,14 +21,14 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     let surroundings = process::surroundings("example")?;
     let client = Client::new(ClientOptions::new(nodes), surroundings, Some(recorder.clone()));
 
-    // An operation ends in one of three ways. Only after the last one is it open whether it was executed.
+    // An operation has three possible outcomes. Only `Unknown` leaves open whether it took effect.
     match client.put("stock".into(), "3".into()).await {
         Outcome::Ok(()) => {}
         Outcome::Refused(refused) => return Err(format!("certainly not executed: {}", refused.detail).into()),
         Outcome::Unknown(detail) => return Err(format!("executed or not: {detail}").into()),
     }
 
-    // Two buyers at the same time: each one takes a piece only if the stock is still what it has seen.
+    // Two concurrent buyers. Each uses compare-and-swap, so it takes an item only if the stock is unchanged.
     let (one, other) = tokio::join!(buy(&client), buy(&client));
     one.and(other)?;
     assert_eq!(client.get("stock".into()).await, Outcome::Ok(Some("1".into())));
@@ -43,7 +44,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Takes one piece from the stock.
+/// Takes one item from the stock.
 async fn buy(client: &Client) -> Result<(), String> {
     loop {
         let Outcome::Ok(Some(seen)) = client.get("stock".into()).await else {
@@ -59,6 +60,6 @@ async fn buy(client: &Client) -> Result<(), String> {
     }
 }
 
-/// The simulator builds everything, but has no processes.
+/// The simulation build compiles every example, but lacks the `process` module.
 #[cfg(madsim)]
 fn main() {}

@@ -1,5 +1,5 @@
-//! A replicated state machine of your own: a bank. A transfer changes two accounts at once, which a key-value store
-//! does not do. `cargo run --example own_machine` runs it on three nodes in this process.
+//! A custom replicated state machine: a bank. A transfer updates two accounts atomically, which the key-value
+//! store cannot do. `cargo run --example own_machine` runs it on three nodes in this process.
 #![cfg_attr(madsim, allow(unused))]
 
 use std::error::Error;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone)]
 struct Bank;
 
-/// A command. Money that comes from nowhere is a deposit.
+/// The bank's only command. A transfer without a source account is a deposit.
 #[derive(Serialize, Deserialize)]
 struct Transfer {
     from: Option<String>,
@@ -62,7 +62,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     let bank = Client::new(ClientOptions::new(nodes), process::surroundings("example")?, None);
     assert!(transfer(&bank, None, "ann", 100).await?);
 
-    // Ten transfers at the same time, of which the account covers six.
+    // Ten concurrent transfers, of which the balance covers six.
     let transfers = (0..10).map(|_| transfer(&bank, Some("ann"), "bob", 15));
     let moved: Vec<bool> = futures_util::future::try_join_all(transfers).await?;
     assert_eq!(moved.iter().filter(|moved| **moved).count(), 6);
@@ -80,6 +80,6 @@ async fn transfer(bank: &Client, from: Option<&str>, to: &str, amount: u64) -> R
     }
 }
 
-/// The simulator builds everything, but has no processes.
+/// The simulation build compiles every example, but lacks the `process` module.
 #[cfg(madsim)]
 fn main() {}

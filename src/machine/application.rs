@@ -1,9 +1,10 @@
-//! A replicated state machine of your own.
+//! Custom replicated state machines.
 //!
-//! An [`Application`] executes commands and answers queries; both are bytes of any encoding. [`ApplicationMachine`]
-//! adds sessions, so that a command takes effect once, however often a client has to send it. Run it with
-//! [`node::serve`](crate::service::node::serve) and use it through [`Client::apply`](crate::client::Client::apply) and
-//! [`Client::read`](crate::client::Client::read); `examples/own_machine.rs` does both.
+//! An [`Application`] executes commands and answers queries, both as bytes in an encoding of its choice.
+//! [`ApplicationMachine`] adds client sessions, so that a command takes effect at most once even if the
+//! client retries it. Run it with [`node::serve`](crate::service::node::serve), and call it with
+//! [`Client::apply`](crate::client::Client::apply) and [`Client::read`](crate::client::Client::read). See
+//! `examples/own_machine.rs` for a complete program.
 
 use bytes::Bytes;
 
@@ -19,17 +20,19 @@ use crate::raft::Position;
 /// The prefix of the application's keys in the state store, which also holds sessions.
 const APPLICATION_PREFIX: &[u8] = b"a/";
 
-/// The part of a state machine that an application writes itself.
+/// The application-specific logic of a replicated state machine.
 ///
-/// Both functions must be pure. Every replica calls them for the same entries, at any time and again after a restart,
-/// and must come to the same state. So they use no clock, no randomness, no files and no hash-ordered collections.
+/// Both methods must be deterministic. Every replica applies the same entries, at different times and again
+/// after a restart, and must reach the same state. Do not use clocks, randomness, files or hash-ordered
+/// collections.
 pub trait Application: Clone + Send + Sync + 'static {
-    /// Executes a committed command: adds its writes to `batch` and returns the reply for the client. `view` is the
-    /// state before the command, without these writes. Sessions keep the reply, so it should be small: one above the
-    /// limit for values ([`KvLimits::value_bytes_max`]) is refused, and then nothing is written.
+    /// Executes a committed command, adds its writes to `batch` and returns the reply for the client. `view`
+    /// shows the state before the command and does not include `batch`. The reply is stored in the client's
+    /// session, so keep it small. If it exceeds [`KvLimits::value_bytes_max`], the command is rejected and
+    /// nothing is written.
     ///
-    /// The bytes are never trusted: reply with a refusal of your own if they make no sense. An error means that the
-    /// state cannot be read; it ends the replica.
+    /// Treat `command` as untrusted input, and report an invalid one in the reply. Return an error only if
+    /// the state cannot be read, because an error stops the replica.
     fn apply(&self, view: &dyn View, command: &[u8], batch: &mut Batch) -> Result<Vec<u8>, ViewError>;
 
     /// Answers a query from `view`.
@@ -43,9 +46,9 @@ pub struct ApplicationMachine<A>(pub A);
 /// A query of an application's state.
 #[derive(Clone, Debug)]
 pub enum ApplicationQuery {
-    /// A query of the application.
+    /// An application-defined query.
     Read(Bytes),
-    /// The machine's part of a node's status.
+    /// The state machine's section of the node status.
     Status,
 }
 

@@ -1,19 +1,21 @@
-//! The replicated state machines, and the contract between them and a replica's driver.
+//! The replicated state machines, and their contract with the replica's driver (its event loop).
 //!
-//! [`kv`] is the store of one group. [`shardkv`] runs it once for each shard that a group serves. [`ctrler`] keeps the
-//! configs, which say which group serves which shard. [`application`] runs a machine of your own. All of them use
-//! [`session`], so that a command takes effect at most once, however often it is sent.
+//! [`kv`] is the key-value store of one group, and [`shardkv`] runs one instance of it for each shard that a
+//! group serves. [`ctrler`] is the controller, which stores the configurations that assign shards to groups.
+//! [`application`] runs a custom state machine. All of them use [`session`] to deduplicate retried commands.
 //!
-//! A machine is pure: what it writes and replies depends on the view, the entry's position and the entry's bytes,
-//! and on nothing else. The same entries over the same view give the same batches and replies on every replica and
-//! at every replay. It owns no keys, so state is not bounded by memory. What a machine is configured with is no part
-//! of that function: limits travel with each command (see [`kv`]), and those of controllers are constants.
+//! A state machine is pure: its writes and replies depend only on the view of the state, the entry's position
+//! and the entry's bytes. The same entries over the same view therefore produce the same batches and replies
+//! on every replica and on every replay. The state lives in the store, so it is not bounded by memory. Local
+//! configuration does not affect the result: commands carry their own limits (see [`kv`]), and the
+//! controller's limits are constants.
 //!
-//! Keys that begin with [`DRIVER_PREFIX`] belong to the driver; no machine reads or writes them.
+//! Keys that start with [`DRIVER_PREFIX`] are reserved for the driver; state machines never read or write
+//! them.
 //!
-//! The **replica hash** is a multiset hash: the wrapping sum of one 64-bit hash per (key, value) pair. It depends on
-//! the content and not on the way that led there, and it is kept up to date from the old and new values of each
-//! batch, so comparing replicas costs nothing.
+//! The **replica hash** is a multiset hash of the state: the wrapping sum of a 64-bit hash of each key-value
+//! pair. It depends only on the content, not on the order of writes. It is updated incrementally from each
+//! batch's old and new values, so replicas can be compared without a scan.
 
 pub mod application;
 pub mod ctrler;
@@ -30,7 +32,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::machine::view::{Batch, View, ViewError};
 use crate::raft::Position;
 
-/// The first byte of every key that the driver keeps beside the machine's in the same store.
+/// The first byte of every key that the driver stores alongside the state machine's keys.
 pub const DRIVER_PREFIX: u8 = 0;
 
 /// A replicated state machine.
@@ -42,35 +44,37 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     /// The answer to a query.
     type Answer: Send + 'static;
 
-    /// Returns the writes of the committed entry at `at` and the reply to its proposer. The bytes are never trusted: a
-    /// command that does not decode gets a refusal, the same one on every replica. An error means that the state cannot
-    /// be read. Then nothing of the entry is applied, and the replica cannot go on.
+    /// Applies the committed entry at `at`, and returns its writes and the reply to its proposer.
+    ///
+    /// `command` is untrusted input. If it does not decode, the reply must be a rejection that is identical
+    /// on every replica. An error means that the state cannot be read; the entry is then not applied and the
+    /// replica stops.
     fn apply(&self, view: &dyn View, at: Position, command: &[u8])
     -> Result<(Batch, Self::Reply), ViewError>;
 
     /// Answers a query from `view`. The driver makes sure that the view is recent enough.
     fn read(&self, view: &dyn View, query: &Self::Query) -> Result<Self::Answer, ViewError>;
 
-    /// The prefixes of the keys that the machine uses for its own records, such as those of sessions. The number of
-    /// keys that operators see leaves them out.
+    /// The key prefixes of the machine's internal records, such as sessions. These keys are excluded from the
+    /// key count shown to operators.
     fn own_prefixes() -> &'static [&'static [u8]] {
         &[]
     }
 }
 
-/// A summary of all pairs of a machine, equal on two replicas that have the same content.
+/// A digest of a state machine's key-value pairs. Replicas with the same state have equal digests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Content {
     /// The replica hash.
     pub hash: u64,
     /// The number of keys.
     pub keys: u64,
-    /// The bytes of all keys and values.
+    /// The total size of all keys and values, in bytes.
     pub bytes: u64,
 }
 
 impl Content {
-    /// The summary after a batch that changes it by `delta`.
+    /// Returns the digest after applying `delta`.
     pub fn after(self, delta: ContentDelta) -> Self {
         // The sums wrap like the hash. So deltas add up in any order, and a damaged count shows instead of panicking.
         Self {
@@ -82,7 +86,7 @@ impl Content {
 }
 
 impl Content {
-    /// The summary with one more pair.
+    /// Returns the digest after adding one pair.
     pub fn with(self, key: &[u8], value: &[u8]) -> Self {
         let mut delta = ContentDelta::default();
         delta.include(key, value);
@@ -90,7 +94,7 @@ impl Content {
     }
 }
 
-/// The change of a [`Content`] by one batch.
+/// The change that one batch makes to a [`Content`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ContentDelta {
     /// Added to the hash, wrapping.
@@ -115,9 +119,9 @@ impl ContentDelta {
     }
 }
 
-/// Returns how `batch` changes the content of `view`, which must be the view just before the batch. Within a batch a
-/// later write to a key wins; deleting a key that is not there changes nothing. The batch must hold machine keys only:
-/// the driver's record contains the hash and cannot be part of it.
+/// Computes how `batch` changes the digest of `view`, which must be the state just before the batch. The last
+/// write to a key wins, and deleting a missing key has no effect. The batch must contain only state machine
+/// keys, because the driver's record stores the hash and cannot be covered by it.
 pub fn hash_delta(view: &dyn View, batch: &Batch) -> Result<ContentDelta, ViewError> {
     Ok(hash_deltas(view, batch, |_| false)?.0)
 }

@@ -1,7 +1,8 @@
-//! The interface between a state machine and its state: ordered reads, and a batch of writes.
+//! The interface between a state machine and its storage: ordered reads and atomic write batches.
 //!
-//! A machine is a pure function `apply(&dyn View, entry) -> (Batch, Reply)`. It owns no keys, so state is not
-//! bounded by memory; in tests the view is a `BTreeMap`, in the driver an overlay over a store.
+//! A state machine is a pure function, `apply(&dyn View, entry) -> (Batch, Reply)`. It holds no data itself,
+//! so its state is not bounded by memory. The view is a `BTreeMap` in tests, and an overlay on a store in a
+//! replica.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,10 +11,10 @@ use std::ops::Bound;
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// The bounds of a range of keys, as a `BTreeMap` takes them.
+/// The bounds of a key range, in the form that `BTreeMap::range` takes.
 pub type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// Half-open range of keys: from `start` (included) up to `end` (excluded; `None`: to the last key).
+/// A half-open key range, from `start` (inclusive) to `end` (exclusive; `None` is unbounded).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// First key of the range.
@@ -28,8 +29,8 @@ impl KeyRange {
         Self { start: Vec::new(), end: None }
     }
 
-    /// Every key that starts with `prefix`. The bound above it is exact: eRaft's iterator had none and cleared
-    /// its neighbours' keys (B1).
+    /// The range of all keys that start with `prefix`. Its upper bound is exact, so scanning or clearing the
+    /// range never touches neighboring keys.
     pub fn prefix(prefix: &[u8]) -> Self {
         let end = prefix.iter().rposition(|b| *b != u8::MAX).map(|last| {
             let mut end = prefix[..=last].to_vec();
@@ -39,7 +40,7 @@ impl KeyRange {
         Self { start: prefix.to_vec(), end }
     }
 
-    /// The same range without its keys up to and including `key`.
+    /// The part of this range that comes strictly after `key`.
     pub fn after(&self, key: &[u8]) -> Self {
         let mut start = key.to_vec();
         start.push(0);
@@ -56,7 +57,8 @@ impl KeyRange {
     }
 }
 
-/// The most that one page of a range may hold. The first pair is always delivered, so that a page makes progress.
+/// The size limit for one page of a range scan. The first pair is returned regardless of its size, so a scan
+/// always makes progress.
 #[derive(Clone, Copy, Debug)]
 pub struct PageLimit {
     /// At most this many pairs.
@@ -66,29 +68,30 @@ pub struct PageLimit {
 }
 
 impl PageLimit {
-    /// True while a page of `pairs` pairs and `bytes` bytes may take another pair.
+    /// Whether another pair fits into a page that already holds `pairs` pairs and `bytes` bytes.
     pub fn has_room(&self, pairs: usize, bytes: usize) -> bool {
         pairs < self.pairs_max && (pairs == 0 || bytes < self.bytes_max)
     }
 }
 
-/// A read failed below this layer, because of a damaged block or a device error. It is never retried silently.
+/// A storage read failed, for example because of a corrupt block or an I/O error. Such reads are never
+/// retried silently.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ViewError(pub String);
 
 /// Ordered read access to keys.
 pub trait View {
-    /// Returns the value of `key`. A missing key and an empty value are different things.
+    /// Returns the value of `key`. A missing key is distinct from an empty value.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError>;
 
-    /// As [`View::get`], without a copy if the view has the value in memory.
+    /// Like [`View::get`], but borrows the value if the view has it in memory.
     fn peek(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, ViewError> {
         Ok(self.get(key)?.map(Cow::Owned))
     }
 
-    /// Returns the first pairs of `range` in key order, within `limit`. An empty page means that nothing is left. The
-    /// next page is that of [`KeyRange::after`] the last key.
+    /// Returns the first pairs of `range` in key order, up to `limit`. An empty page means that the range is
+    /// exhausted. To get the next page, call [`KeyRange::after`] with the last key.
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError>;
 }
 
@@ -112,7 +115,7 @@ impl View for BTreeMap<Vec<u8>, Vec<u8>> {
     }
 }
 
-/// The part of a view whose keys start with a prefix, seen without the prefix.
+/// A view of the keys under a prefix, with the prefix stripped.
 #[derive(Clone)]
 pub struct Within<'a> {
     view: &'a dyn View,
@@ -149,7 +152,7 @@ impl View for Within<'_> {
     }
 }
 
-/// Writes that happen together or not at all. A later write to a key wins over an earlier one.
+/// An atomic batch of writes. The last write to a key wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     /// The writes in their order; `None` deletes the key.
@@ -167,12 +170,13 @@ impl Batch {
         self.writes.push((key.into(), Some(value.into())));
     }
 
-    /// Removes `key`; nothing happens if it is not there.
+    /// Deletes `key`, if it exists.
     pub fn delete(&mut self, key: impl Into<Vec<u8>>) {
         self.writes.push((key.into(), None));
     }
 
-    /// Adds the writes of `inner`, with `prefix` before their keys: the reverse of [`Within`].
+    /// Appends the writes of `inner` with `prefix` prepended to their keys. This is the inverse of
+    /// [`Within`].
     pub fn extend_within(&mut self, prefix: &[u8], inner: Batch) {
         self.writes.extend(inner.writes.into_iter().map(|(key, value)| ([prefix, &key].concat(), value)));
     }
@@ -182,14 +186,14 @@ impl Batch {
         self.writes.is_empty()
     }
 
-    /// Bytes of keys and values, for bounds.
+    /// The total size of the keys and values in bytes, used to enforce limits.
     pub fn bytes(&self) -> usize {
         self.writes.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len)).sum()
     }
 }
 
-/// Returns the first pairs of `range` within `limit`, and whether these are all. The result does not depend on the size
-/// of the view's pages.
+/// Returns the first pairs of `range` up to `limit`, and whether the end of the range was reached. The result
+/// does not depend on how the view splits the range into pages.
 pub fn collect(
     view: &dyn View,
     mut range: KeyRange,

@@ -1,8 +1,9 @@
-//! Stores in memory, for unit tests of the layers above storage. They need no runtime and also work in the simulator.
+//! In-memory stores for unit tests of the layers above storage. They need no async runtime and also work in
+//! the simulator.
 //!
-//! A [`MemoryVolume`] is the device: its clones share it, and it outlives the stores opened from it, so dropping a
-//! store and opening it again has the effect that a process death has on the real engine. A write takes effect when it
-//! is called; its future is ready at once. A snapshot shares the map and the next write copies it.
+//! A [`MemoryVolume`] stands in for the disk. Its clones share the same data, and it outlives the stores
+//! opened from it, so dropping and reopening a store behaves like a process crash with the real engine. A
+//! write takes effect during the call and returns a ready future. Snapshots are copy-on-write.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -53,7 +54,7 @@ struct Device {
     files: BTreeMap<String, Vec<u8>>,
 }
 
-/// A data directory in memory. Clones are the same directory.
+/// An in-memory data directory. Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryVolume {
     device: Arc<Mutex<Device>>,
@@ -65,7 +66,7 @@ impl MemoryVolume {
         Self::default()
     }
 
-    /// Opens the store `name` at once; see [`Volume::open`].
+    /// The synchronous version of [`Volume::open`].
     pub fn open_store(&self, name: &str) -> Result<MemoryStore, StorageError> {
         check_store_name(name)?;
         let content = lock(&self.device).stores.entry(name.to_string()).or_default().clone();
@@ -80,8 +81,8 @@ impl MemoryVolume {
         Ok(MemoryStore { content })
     }
 
-    /// Makes the next write to the store `name` fail with `error`, as a device would. Returns false if there is no such
-    /// store. Nothing of that write is applied.
+    /// Makes the next write to the store `name` fail with `error` without applying any of it, to simulate a
+    /// disk error. Returns false if there is no such store.
     pub fn fail_next_write(&self, name: &str, error: StorageError) -> bool {
         let device = lock(&self.device);
         let Some(content) = device.stores.get(name) else { return false };

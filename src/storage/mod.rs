@@ -1,12 +1,13 @@
-//! Durable storage: one contract, three engines.
+//! Durable storage: the traits that all three storage engines implement.
 //!
-//! A [`Store`] holds ordered keys. A write batch is atomic and **durable when its future resolves**; there are no
-//! unsynced writes, because LevelDB does not lose those as a suffix (it drops its old log file unsynced at
-//! rotation, so a lazy batch can vanish from the middle while later ones survive). A [`Volume`] is the data
-//! directory of one replica: named stores beside small files that are replaced atomically.
+//! A [`Store`] is an ordered key-value store. A write batch is atomic, and **durable when its future
+//! resolves**. There are no unsynced writes, because LevelDB does not guarantee that a crash loses only a
+//! suffix of them: it rotates its log without an fsync, so an unsynced batch can vanish while later ones
+//! survive. A [`Volume`] is one replica's data directory, which holds named stores and small, atomically
+//! replaced files.
 //!
-//! Engines: `leveldb` (real builds), [`memory`] (unit tests), and the simulator's disk, which lives with the
-//! simulator. All pass the one conformance suite in [`suite`].
+//! The engines are `leveldb` (production builds), [`memory`] (unit tests) and the simulated disk in the
+//! simulator crate. All of them pass the conformance tests in [`suite`].
 
 #[cfg(not(madsim))]
 pub mod leveldb;
@@ -20,7 +21,8 @@ use crate::machine::view::{Batch, View};
 
 pub use crate::env::BoxFuture;
 
-/// A failure of the device, the file system or the engine. None is ever retried as if it might have succeeded.
+/// An error from the disk, the file system or the storage engine. Failed operations are never retried on the
+/// assumption that they might have succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
     /// The device or the file system reported an error.
@@ -31,26 +33,26 @@ pub enum StorageError {
         /// The engine's or the operating system's message.
         reason: String,
     },
-    /// The device is full. Nothing of the batch is durable for certain.
+    /// The disk is full. No part of the batch is guaranteed to be durable.
     #[error("{action}: no space left on the device")]
     Full {
         /// The action that failed, with the path.
         action: String,
     },
-    /// Another process has the directory open. Nothing is wrong with it.
+    /// Another process has locked the directory. This does not indicate a problem with the data.
     #[error("{path} is in use by another process")]
     InUse {
         /// The locked file.
         path: String,
     },
-    /// Bytes on disk are not what was written.
+    /// The data on disk is corrupt.
     #[error("{path}: damaged at byte {offset}: {reason}")]
     Corrupt {
         /// The file.
         path: String,
         /// The position in the file, in bytes.
         offset: u64,
-        /// The reason why the content is wrong.
+        /// A description of the corruption.
         reason: String,
     },
     /// The store was closed, its node was stopped, or an earlier failure made it read-only.
@@ -58,37 +60,39 @@ pub enum StorageError {
     Closed(String),
 }
 
-/// Ordered keys on a device.
+/// A durable, ordered key-value store.
 ///
-/// Calls of `write` take effect in the order in which they are made (not polled), and complete in that order.
-/// After a failed write every later write fails: the store's owner must stop acknowledging.
+/// Writes take effect and complete in the order in which `write` is called, regardless of when their futures
+/// are polled. After one write fails, all later writes fail, and the store's owner must stop acknowledging
+/// requests.
 pub trait Store: View + Send + Sync + 'static {
-    /// Applies `batch` atomically; durable when the future resolves to `Ok`. On an error the batch may or may not
-    /// be there after a restart, but never in part.
+    /// Applies `batch` atomically. The batch is durable when the future resolves to `Ok`. After an error and
+    /// a restart, the batch is either fully present or fully absent.
     fn write(&self, batch: Batch) -> BoxFuture<Result<(), StorageError>>;
 
-    /// Returns a view of the completed writes, which later writes do not change.
+    /// Returns a point-in-time view of all completed writes.
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError>;
 }
 
 /// The data directory of one replica.
 pub trait Volume: Send + Sync + 'static {
-    /// Opens the store `name`, creating it if it is not there. It is an error to open a store twice.
+    /// Opens the store `name`, creating it if needed. Fails if the store is already open.
     fn open(&self, name: &str) -> BoxFuture<Result<Arc<dyn Store>, StorageError>>;
 
-    /// Removes the store `name`, which must not be open; nothing happens if it is not there.
+    /// Deletes the store `name`, if it exists. The store must not be open.
     fn remove(&self, name: &str) -> BoxFuture<Result<(), StorageError>>;
 
     /// The names of all stores, in order.
     fn list(&self) -> BoxFuture<Result<Vec<String>, StorageError>>;
 
-    /// The content of the small file `name`; `None` if it is not there.
+    /// Reads the small file `name`. Returns `None` if it does not exist.
     fn read_file(&self, name: &str) -> BoxFuture<Result<Option<Vec<u8>>, StorageError>>;
 
-    /// Replaces the small file `name` (write beside it, sync, rename, sync the directory): after a crash it holds
-    /// the old or the new content, and once the future resolves the new one.
+    /// Atomically replaces the small file `name`: writes a temporary file, fsyncs it, renames it and fsyncs
+    /// the directory. A crash leaves either the old or the new contents, and the new contents are durable
+    /// once the future resolves.
     fn replace_file(&self, name: &str, content: Vec<u8>) -> BoxFuture<Result<(), StorageError>>;
 
-    /// The bytes used on the device, for the status; an estimate.
+    /// An estimate of the disk space used, in bytes, for the node status.
     fn bytes_used(&self) -> BoxFuture<Result<u64, StorageError>>;
 }

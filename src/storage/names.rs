@@ -1,12 +1,13 @@
-//! The rules for names of stores and small files. They are the same in every engine, so that a name that works in a
-//! test also works on a file system.
+//! Validation of store and file names. All engines share these rules, so a name that works in a test also
+//! works on a real file system.
 
 use super::StorageError;
 
-/// The subdirectory of a data directory that holds the stores. Small files lie beside it, so none may have this name.
+/// The subdirectory of a data directory that holds the stores. Small files are its siblings, so they cannot
+/// use this name.
 pub const STORES_DIRECTORY: &str = "stores";
 
-/// The longest name; far below what file systems allow.
+/// The maximum length of a name in bytes, well below file system limits.
 pub const NAME_BYTES_MAX: usize = 100;
 
 /// Names become file names: lower-case letters, digits, dots and dashes, not beginning with a dot.

@@ -1,4 +1,4 @@
-//! The state machine of the key-value store: each command gives one batch of writes and one reply.
+//! The key-value state machine. Each command produces one write batch and one reply.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ use crate::machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, co
 use crate::mutants::Mutants;
 use crate::raft::Position;
 
-/// The key-value state machine; see [`super`] for its keys.
+/// The key-value state machine. See [`super`] for its key layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KvMachine {
     limits: KvLimits,
@@ -27,14 +27,14 @@ pub enum KvQuery {
     },
     /// A page of the keys that start with `prefix`, in order.
     Scan {
-        /// The beginning of the keys; empty for all keys.
+        /// The key prefix; empty to match all keys.
         prefix: Bytes,
         /// The key after which the page begins; `None` for the first page.
         after: Option<Bytes>,
-        /// The most that the page may hold.
+        /// The maximum size of the page.
         limit: PageLimit,
     },
-    /// The machine's part of a node's status.
+    /// The state machine's section of the node status.
     Status,
 }
 
@@ -57,12 +57,12 @@ pub enum KvAnswer {
     Status(KvStatus),
 }
 
-/// The machine's part of a node's status.
+/// The state machine's section of the node status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KvStatus {
-    /// Open sessions.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// The highest time stamp in the log so far.
+    /// The highest timestamp applied so far, in milliseconds.
     pub time_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Tests of the machine, command by command: replies, writes, refusals, and the sessions that it evicts.
+//! Tests of individual commands: their replies, writes, rejections and session evictions.
 
 use std::collections::BTreeMap;
 

@@ -1,28 +1,32 @@
 //! The key-value store of one Raft group.
 //!
-//! [`KvMachine`] applies [`Command`](crate::proto::kv::Command)s: it opens sessions and executes each mutation at
-//! most once ([`crate::machine::session`] says how). Reads do not go through the log; they are [`KvQuery`]s of a view.
+//! [`KvMachine`] applies [`Command`](crate::proto::kv::Command)s, which open and close sessions and execute
+//! each mutation at most once (see [`crate::machine::session`]). Reads bypass the log and run as a
+//! [`KvQuery`] against a view of the state.
 //!
-//! # Keys in the state store
+//! # Key layout in the state store
 //!
-//! | key | value |
+//! | Key | Value |
 //! |---|---|
-//! | `0x00 …` | the driver's own records ([`crate::machine::DRIVER_PREFIX`]) |
-//! | `k/` user key | the value, as it is |
-//! | `s/` 16 bytes of client id, big endian | [`proto::kv::Session`](crate::proto::kv::Session) |
+//! | `0x00 …` | The driver's own records ([`crate::machine::DRIVER_PREFIX`]) |
+//! | `k/` user key | The user's value, unmodified |
+//! | `s/` 16-byte client ID, big endian | [`proto::kv::Session`](crate::proto::kv::Session) |
 //! | `t` | [`proto::kv::SessionTable`](crate::proto::kv::SessionTable) |
 //!
-//! No key of one row is a key of another, whatever bytes a user puts into a key.
+//! These key ranges are disjoint, whatever bytes a user key contains.
 //!
 //! # Determinism
 //!
-//! What a machine writes is a function of the view and the entry. [`KvLimits`] decide what is refused *in the log* and
-//! which session is evicted, and a replica that applied one entry under another limit would hold different data for
-//! ever; so **the proposer's limits travel in each command**, and count on every replica, at every replay. Nodes may be
-//! configured differently, or changed one by one: the limits of the leader apply. A command without limits is applied
-//! under the machine's own. (Comparing the nodes' configurations when they meet would not do: entries that were
-//! committed under the old limits are applied again after a restart under the new ones.) The active mutant is still
-//! part of the function, which is why `kv.no_dedup` is switched on for a whole group.
+//! A machine's writes must depend only on the view and the entry. [`KvLimits`] determine which committed
+//! commands are rejected and which sessions are evicted, so a replica that applied an entry under different
+//! limits would diverge permanently. **Each command therefore carries its proposer's limits**, and every
+//! replica uses them whenever it applies or replays the entry. Nodes may be configured differently or
+//! reconfigured one at a time; the leader's limits take effect. A command without limits falls back to the
+//! machine's own.
+//!
+//! Comparing configurations when nodes connect would not be enough, because entries committed under the old
+//! limits are replayed after a restart with new ones. The active mutant still affects the result, which is
+//! why `kv.no_dedup` is enabled for a whole group.
 
 mod machine;
 mod operation;
@@ -41,20 +45,20 @@ pub use crate::machine::session::Reply as KvReply;
 pub use machine::{KvAnswer, KvMachine, KvQuery, KvStatus};
 pub(crate) use operation::USER_PREFIX;
 
-/// The largest `value_bytes_max` that may be configured: one value must fit into a few messages of 4 MiB.
+/// The upper bound for `value_bytes_max`. A value must fit into a few 4 MiB messages.
 pub const VALUE_BYTES_CEILING: usize = 8 << 20;
 
-/// The largest `key_bytes_max` that may be configured.
+/// The upper bound for `key_bytes_max`.
 pub const KEY_BYTES_CEILING: usize = 64 << 10;
 
-/// The limits for keys, values and sessions. They travel with each command; see the module.
+/// Limits on keys, values and sessions. Each command carries them; see the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KvLimits {
-    /// A put, append or cas that would leave a larger value is refused.
+    /// The maximum value size. A put, append or compare-and-swap that would exceed it is rejected.
     pub value_bytes_max: usize,
-    /// A mutation of a longer key is refused.
+    /// The maximum key size. Mutations of longer keys are rejected.
     pub key_bytes_max: usize,
-    /// The limits of sessions.
+    /// The session limits.
     pub sessions: SessionLimits,
 }
 
@@ -64,11 +68,11 @@ impl Default for KvLimits {
     }
 }
 
-/// A limit that makes no sense.
+/// A limit is outside its allowed range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{limit} is {value}; it must be {least} to {most}")]
 pub struct LimitError {
-    /// The field of [`KvLimits`].
+    /// The name of the field in [`KvLimits`].
     pub limit: &'static str,
     /// The value that it was set to.
     pub value: u64,
@@ -79,7 +83,7 @@ pub struct LimitError {
 }
 
 impl KvLimits {
-    /// Refuses limits under which the store cannot work.
+    /// Checks that every limit is within its allowed range.
     pub fn validate(&self) -> Result<(), LimitError> {
         let bounds = [
             ("value_bytes_max", self.value_bytes_max as u64, 1, VALUE_BYTES_CEILING as u64),

@@ -1,7 +1,8 @@
-//! Property tests: the machine against a reference model under duplicated, reordered and retried commands.
+//! Property tests that compare the machine with a reference model under duplicated, reordered and retried
+//! commands.
 //!
-//! The model states directly what sessions promise: each (client, number) runs on a plain map the first time that it is
-//! allowed to, and gets the first reply every other time.
+//! The model states the session guarantee directly: each (client, sequence number) pair is executed on a
+//! plain map the first time it is accepted, and every duplicate gets the original reply.
 
 use std::collections::BTreeMap;
 

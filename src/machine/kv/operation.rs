@@ -1,9 +1,9 @@
-//! Mutations of byte strings: put, append, delete, compare-and-set.
+//! The key-value mutations: put, append, delete and compare-and-swap.
 //!
 //! Invariants:
-//! - a missing key and an empty value are different things everywhere;
-//! - a mutation writes its one key or nothing. A refusal depends only on the view, the mutation and the limits, so
-//!   every replica refuses alike and writes nothing.
+//! - A missing key is always distinct from an empty value.
+//! - A mutation writes either its one key or nothing. A rejection depends only on the view, the mutation and
+//!   the limits, so all replicas reject the same mutations.
 
 use super::KvLimits;
 use crate::machine::session::SessionCommand;

@@ -1,4 +1,4 @@
-//! Checks that entries have the same effect on the state in every version, by hashes that never change.
+//! Uses pinned state hashes to check that entries have the same effect in every version.
 
 use super::machine_tests::{Group, append, close, execute, open, small};
 

@@ -1,12 +1,13 @@
-//! Sessions make a command take effect at most once, however often its request is sent. All machines use this module;
-//! `table.rs` explains the rules.
+//! Client sessions, which make a command take effect at most once even if it is retried. All state machines
+//! use this module. `table.rs` describes the deduplication and eviction rules.
 //!
 //! Invariants:
-//! - a command that does not decode, or lacks a part, writes nothing and is refused with a fixed text;
-//! - a mutation, the reply that its session keeps and the table are written by one batch or not at all;
-//! - nothing is executed for a session that is not in the table.
+//! - A command that does not decode or lacks a required field writes nothing and is rejected with a fixed
+//!   message.
+//! - A mutation, its cached reply and the session table are written atomically in one batch.
+//! - No mutation is executed without an open session.
 //!
-//! A machine that uses this keeps the records of the sessions under `s/` and the table under `t`.
+//! Session records are stored under the prefix `s/`, and the session table under the key `t`.
 
 mod record;
 mod table;
@@ -23,20 +24,23 @@ pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, Sessions, acknowledge, look_up, remember};
 pub(crate) use table::{OWN_PREFIXES, SESSION_PREFIX, count_open, load_table, table_of};
 
-/// The largest window that may be configured: a session's record is rewritten at each of its mutations.
+/// The upper bound for `session_window`. It is small because every mutation rewrites the whole session
+/// record.
 pub const WINDOW_CEILING: u64 = 1024;
 
-/// The limits of sessions: when one is refused, and when one is forgotten. They are part of the replicated function:
-/// see [`crate::machine::kv`].
+/// Limits that determine when sessions are rejected and evicted. They affect the replicated state; see
+/// [`crate::machine::kv`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SessionLimits {
-    /// The most sequence numbers, counted from the lowest unacknowledged one, that a session may use at the same time.
+    /// The number of sequence numbers that a session may have in flight, starting at the lowest
+    /// unacknowledged one.
     pub session_window: u64,
-    /// An `OpenSession` beyond this many sessions is refused, unless an eviction makes room.
+    /// The maximum number of open sessions. Beyond it, `OpenSession` is rejected unless an idle session can
+    /// be evicted.
     pub sessions_max: u64,
-    /// A session is evicted only if it was idle for this long by the timestamps of the log …
+    /// The minimum idle time before a session is evicted, measured by the timestamps in the log.
     pub session_idle_ms: u64,
-    /// … *and* for this many log entries.
+    /// The minimum number of log entries for which a session must *also* have been idle before it is evicted.
     pub session_idle_entries: u64,
 }
 
@@ -54,18 +58,18 @@ impl Default for SessionLimits {
 /// The reply to a command in a session.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// The session is open, since this request or an earlier one.
+    /// The session is open, as a result of this request or an earlier one.
     SessionOpened,
     /// The session is closed, or was not open.
     SessionClosed,
-    /// The result of the mutation, which this entry or an earlier one executed. A result `refused` was also decided in
-    /// the log.
+    /// The result of the mutation, executed by this entry or an earlier one. A `refused` result was also
+    /// decided by applying an entry.
     Mutation(MutationResult),
-    /// Nothing was executed by this entry.
+    /// The command was rejected, and this entry executed nothing.
     Refused {
-        /// The kind of reason.
+        /// The machine-readable reason.
         reason: RefusedReason,
-        /// The reason in words.
+        /// A human-readable explanation.
         detail: String,
     },
 }

@@ -1,7 +1,8 @@
-//! The record of a session in the state store. Its encoding is that of [`proto::kv::Session`](crate::proto::kv::Session).
+//! The stored session record, wire-compatible with [`proto::kv::Session`](crate::proto::kv::Session).
 //!
-//! Each mutation of a session writes its whole record, with all replies that the client has not acknowledged: with many requests
-//! under way these are as many replies. So their results stay encoded, and are taken apart only for a retry.
+//! Every mutation rewrites its session's whole record, including one cached reply for each unacknowledged
+//! request. To keep that cheap with many requests in flight, results stay encoded and are decoded only for a
+//! retry.
 
 use bytes::{Buf, BufMut};
 use prost::encoding::{self, DecodeContext, WireType, encode_key, encoded_len_varint, key_len};
@@ -13,10 +14,10 @@ use crate::proto::kv::MutationResult;
 /// A session.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Session {
-    /// The lowest number whose reply the client does not have yet.
+    /// The lowest sequence number whose reply the client has not acknowledged.
     #[prost(uint64, tag = "1")]
     pub acknowledged_below: u64,
-    /// Ascending by number.
+    /// The cached replies, sorted by sequence number.
     #[prost(message, repeated, tag = "2")]
     pub replies: Vec<Kept>,
     #[prost(uint64, tag = "3")]
@@ -56,7 +57,7 @@ impl Kept {
         MutationResult::decode(&self.result[..])
     }
 
-    /// Whether there is a result, as there is in each reply.
+    /// Whether the reply contains a result, as every valid reply does.
     pub fn has_result(&self) -> bool {
         self.result.first().is_some_and(|key| *key != INDEX_KEY)
     }

@@ -1,25 +1,31 @@
-//! The table of sessions, and the rules by which sessions are kept.
+//! The session table, and the rules for deduplication and eviction.
 //!
-//! A session keeps `acknowledged_below`, the lowest sequence number whose reply its client does not have yet, and
-//! the replies of the numbers executed at or above it. Invariants:
-//! - `acknowledged_below` only moves forward; no reply below it is kept, and a request below it is refused as stale;
-//! - every kept number is below `acknowledged_below + session_window`, so at most `session_window` replies are kept;
-//!   the numbers of one window may arrive in any order;
-//! - a number that has a reply is never executed again; it gets the reply that it got the first time;
-//! - the table's `time_ms` never goes back, whatever the clocks of successive proposers say.
+//! A session stores `acknowledged_below`, the lowest sequence number whose reply the client has not
+//! acknowledged, and caches the replies to executed requests at or above it. Invariants:
+//! - `acknowledged_below` never decreases. Replies below it are discarded, and requests below it are rejected
+//!   as stale.
+//! - Every cached sequence number is below `acknowledged_below + session_window`, so at most `session_window`
+//!   replies are cached. Requests within the window may arrive in any order.
+//! - A request with a cached reply is never executed again; it gets the original reply.
+//! - The table's `time_ms` never decreases, even if the clocks of successive leaders disagree.
 //!
-//! That time stands still while the clocks of proposers are behind it. The proposers see to it that this does not last
-//! long (`service/stamps.rs`).
+//! The table's time does not advance while the proposer's clock is behind it. Proposers adjust their
+//! timestamps so that this does not last long (`service/stamps.rs`).
 //!
-//! Eviction: each `OpenSession` looks at the next [`SWEEP_SESSIONS`] sessions from the table's cursor, cyclically, and
-//! evicts those that were idle by time stamps *and* by log entries. Time is what ordinary entries carry; no entry
-//! exists to let time pass, so an idle store evicts no session, and needs to evict none. A client whose session is gone
-//! must not open the same id again: a late duplicate of its old requests would run in the new session. Ids are random,
-//! so a fresh one costs nothing.
+//! # Eviction
 //!
-//! A client closes its session when it ends. Otherwise a loop of one-shot commands would fill the table for an hour. A
-//! closed session no longer counts, but its record stays for [`CLOSED_KEPT_MS`] and [`CLOSED_KEPT_ENTRIES`]: until then
-//! a late duplicate of the request that opened it, followed by one of a mutation, finds it closed and runs nothing.
+//! Each `OpenSession` examines the next [`SWEEP_SESSIONS`] sessions after the table's cursor, wrapping
+//! around, and evicts those that are idle by both timestamp *and* entry count. Time advances only through the
+//! timestamps of ordinary entries. There are no tick entries, so an idle store evicts nothing, and does not
+//! need to. A client whose session was evicted must not reopen it under the same ID, because a delayed
+//! duplicate of an old request would execute in the new session. IDs are random, so a new one is free.
+//!
+//! # Closing
+//!
+//! A client closes its session on exit; otherwise a loop of one-shot commands would fill the table for an
+//! hour. A closed session no longer counts towards the limit, but its record is retained for
+//! [`CLOSED_KEPT_MS`] and [`CLOSED_KEPT_ENTRIES`]. During that time, a delayed duplicate of its `OpenSession`
+//! followed by a duplicate mutation finds the session closed and executes nothing.
 
 use prost::Message as _;
 
@@ -33,14 +39,15 @@ use crate::types::Index;
 /// The number of sessions that one `OpenSession` examines for eviction.
 pub const SWEEP_SESSIONS: usize = 32;
 
-/// A closed session is remembered for this long, by the time stamps of the log: twice the longest deadline that a
-/// request may have …
+/// How long a closed session's record is retained, measured by the timestamps in the log. This is twice the
+/// longest allowed request deadline.
 pub const CLOSED_KEPT_MS: u64 = 2 * 60_000;
 
-/// … *and* for this many log entries; or as long as an idle one, if that is shorter.
+/// The number of log entries for which a closed session's record is *also* retained. Both retention limits
+/// are capped at the corresponding limits for idle sessions.
 pub const CLOSED_KEPT_ENTRIES: u64 = 1_000;
 
-/// The bytes of session records that are read at a time. A sweep goes on until it has examined its sessions.
+/// The page size for reading session records, in bytes. A sweep reads as many pages as it needs.
 const SWEEP_PAGE_BYTES: usize = 64 << 10;
 
 /// The prefix of the keys of sessions.
@@ -77,7 +84,7 @@ pub(super) enum Number {
 pub(super) enum Opening {
     /// The session is open, since this request or an earlier one.
     Open,
-    /// There is no room for one more.
+    /// The session table is full.
     Full,
     /// The session was open and has been closed, so the request is a late duplicate.
     Closed,

@@ -1,4 +1,4 @@
-//! Small durable steps on a file system. The effect of each survives a loss of power once the function has returned.
+//! Durable file system primitives. Once a function returns, its changes survive a power failure.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::super::StorageError;
 use super::error::from_io;
 
-/// Syncs the names in a directory, but not the content of its files.
+/// Fsyncs a directory, which makes its entries durable but not the contents of its files.
 pub(super) fn sync_directory(path: &Path) -> Result<(), StorageError> {
     File::open(path)
         .and_then(|directory| directory.sync_all())
@@ -96,7 +96,7 @@ pub(super) fn sync_file(path: &Path) -> Result<(), StorageError> {
     synced.map_err(|error| from_io("syncing", path, &error))
 }
 
-/// Cuts a file off at `length`, synced.
+/// Truncates a file to `length` and fsyncs it.
 pub(super) fn cut(path: &Path, length: u64) -> Result<(), StorageError> {
     let cut = OpenOptions::new().write(true).open(path).and_then(|file| {
         file.set_len(length)?;

@@ -1,9 +1,9 @@
-//! A safe wrapper over LevelDB's C interface: the only place that calls it.
+//! A safe wrapper around LevelDB's C API. No other module calls that API.
 //!
-//! Invariants: every pointer has one owner, whose `Drop` releases it; a snapshot keeps its database alive; cache and
-//! filter outlive the database that was opened with them. Errors are returned as LevelDB's own messages, and
-//! `super::error` gives them a type. No error looks like a missing key. LevelDB's options are fixed here: paranoid
-//! checks, verified checksums, and every write synced.
+//! Invariants: every pointer has one owner, whose `Drop` frees it; a snapshot keeps its database alive; and
+//! the block cache and filter policy outlive the database that uses them. Errors are returned as LevelDB's
+//! messages, which `super::error` converts to typed errors. An error is never reported as a missing key.
+//! Paranoid checks, checksum verification and an fsync on every write are always enabled.
 
 use std::any::Any;
 use std::ffi::{CStr, CString, c_char};
@@ -17,22 +17,23 @@ use leveldb_sys as sys;
 
 use crate::machine::view::{KeyRange, PageLimit, Pair};
 
-/// Blocks of tables kept in memory, per store, unless [`Sizes`] says otherwise.
+/// The default block cache size per store. Override it with [`Sizes`].
 pub const BLOCK_CACHE_BYTES: usize = 8 << 20;
 
-/// Bits per key of the bloom filter: about one needless table read in a hundred.
+/// The bloom filter's bits per key, for a false positive rate of about 1%.
 pub const BLOOM_BITS_PER_KEY: i32 = 10;
 
-/// A memtable of this size is written out as a table and its log dropped; it bounds what a restart replays. [`Sizes`] may
-/// say otherwise.
+/// The default memtable size. A full memtable is flushed to an SSTable and its write-ahead log is deleted, so
+/// this bounds the data replayed on restart. Override it with [`Sizes`].
 pub const WRITE_BUFFER_BYTES: usize = 16 << 20;
 
-/// How much memory a store takes.
+/// The memory settings of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Blocks of tables kept in memory.
+    /// The size of the block cache.
     pub block_cache_bytes: usize,
-    /// A memtable of this size is written out as a table. LevelDB takes at least 64 KiB and at most 1 GiB.
+    /// The size at which the memtable is flushed to an SSTable. LevelDB clamps it to between 64 KiB and 1
+    /// GiB.
     pub write_buffer_bytes: usize,
 }
 
@@ -48,8 +49,9 @@ unsafe extern "C" {
     fn set_read_only_mmap_limit(limit: std::ffi::c_int);
 }
 
-/// Lets LevelDB read tables instead of mapping them. Mapped pages that a scan has touched would count as the process's
-/// memory, and a page that the device does not deliver would end the process with SIGBUS instead of failing a read.
+/// Makes LevelDB read SSTables with system calls instead of mmap. Mapped pages touched by a scan would count
+/// towards the process's memory, and an I/O error would kill the process with SIGBUS instead of failing the
+/// read.
 fn read_tables_by_calls() {
     static ONCE: Once = Once::new();
     // SAFETY: sets a number that LevelDB looks at when its environment is made, at the first open; we come before.
@@ -59,7 +61,7 @@ fn read_tables_by_calls() {
 /// An error message of LevelDB.
 pub type Message = String;
 
-/// An open LevelDB. Reads may run on any thread, beside one writer.
+/// An open LevelDB database. Any thread may read, concurrently with one writer.
 pub struct Database {
     db: NonNull<sys::leveldb_t>,
     /// Released after the database, for which LevelDB only borrows them.
@@ -75,8 +77,8 @@ unsafe impl Send for Database {}
 unsafe impl Sync for Database {}
 
 impl Database {
-    /// Opens the database in the directory `path`; with `create`, makes it if it is not there. `keep` is released
-    /// once it is closed.
+    /// Opens the database in the directory `path`, creating it if it is missing and `create` is set. `keep`
+    /// is dropped after the database is closed.
     pub fn open(
         path: &Path,
         create: bool,
@@ -103,7 +105,7 @@ impl Database {
         Ok(Self { db, _borrowed: (cache, filter), _keep: keep })
     }
 
-    /// Writes all of `batch` atomically and synced.
+    /// Writes `batch` atomically and fsyncs it.
     pub fn write_synced(&self, batch: &mut WriteBatch) -> Result<(), Message> {
         let options = WriteOptions::synced();
         // SAFETY: database, options and batch are live; LevelDB sets the batch's sequence number, and we have it alone.
@@ -183,7 +185,7 @@ impl Database {
         iterator.error().map(|()| page)
     }
 
-    /// Returns a frozen view of the present content.
+    /// Returns a point-in-time snapshot.
     pub fn snapshot(self: &Arc<Self>) -> Snapshot {
         // SAFETY: the database is live, and the snapshot keeps it so.
         let snapshot = unsafe { sys::leveldb_create_snapshot(self.db.as_ptr()) };
@@ -198,7 +200,7 @@ impl Drop for Database {
     }
 }
 
-/// A frozen view of a database, which it keeps open.
+/// A point-in-time snapshot, which keeps its database open.
 pub struct Snapshot {
     snapshot: *mut sys::leveldb_snapshot_t,
     database: Arc<Database>,
@@ -210,12 +212,12 @@ unsafe impl Send for Snapshot {}
 unsafe impl Sync for Snapshot {}
 
 impl Snapshot {
-    /// The value that `key` had.
+    /// The value of `key` in the snapshot.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Message> {
         self.database.get_at(key, Some(self))
     }
 
-    /// The first pairs that `range` had, within `limit`.
+    /// The first pairs of `range` in the snapshot, up to `limit`.
     pub fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, Message> {
         self.database.page_at(range, limit, Some(self))
     }
@@ -228,7 +230,7 @@ impl Drop for Snapshot {
     }
 }
 
-/// Writes that LevelDB applies together.
+/// A batch of writes that LevelDB applies atomically.
 pub struct WriteBatch(*mut sys::leveldb_writebatch_t);
 
 impl WriteBatch {

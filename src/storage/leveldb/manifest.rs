@@ -1,8 +1,8 @@
-//! Reads from LevelDB's MANIFEST the number of the oldest live log, and the tables that must exist.
+//! Parses LevelDB's MANIFEST to find the oldest live write-ahead log and the SSTables that must exist.
 //!
-//! LevelDB replays the logs from that number on and deletes older ones. It does not notice if that log itself is
-//! missing, or the edit that named it. This check finds both. Of the tables LevelDB notices only at open that one is
-//! missing, and only at a read that one is cut short.
+//! LevelDB replays the logs from that number on and deletes older ones, but does not notice if that log, or
+//! the version edit that named it, is missing. This check detects both. LevelDB notices a missing SSTable
+//! only when the database is opened, and a truncated one only when it is read.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,19 +1,26 @@
-//! The real engine: LevelDB, behind our own safe wrapper.
+//! The production storage engine: LevelDB behind a safe wrapper.
 //!
-//! - `handle`: the only place that calls LevelDB's C interface.
-//! - `writer`: the thread per store that groups batches into synced writes.
-//! - [`wal`] and `recovery`: what is checked, and cut off, before LevelDB opens a store.
-//! - [`volume`]: the data directory; `copy`: a look at that of a stopped node.
+//! - `handle`: the only module that calls LevelDB's C API.
+//! - `writer`: one thread per store, which group-commits batches with one fsync.
+//! - [`wal`] and `recovery`: integrity checks and torn-write truncation before LevelDB opens a store.
+//! - [`volume`]: the data directory.
+//! - `copy`: inspection of a stopped node's data directory.
 //!
-//! LevelDB is opened with paranoid checks and every read verifies checksums, so a damaged table fails the read that
-//! meets it, and so does one that is gone since the store was opened (`handle` explains how that is noticed). If
-//! CURRENT, MANIFEST or a log is damaged, or a table is missing or cut short, the store does not open, and the error
-//! names file and offset. The exception is the very last record of a log: damage inside it, or the loss of whole
-//! records from the log's end, cannot be told from a write that the machine never finished, and is cut off with a
-//! warning. Tables are read by calls and not mapped into memory, so a device that fails to deliver one fails the read.
+//! # Corruption detection
 //!
-//! The file system must keep the order in which names in one directory change. LevelDB switches CURRENT to a new
-//! MANIFEST and deletes the old one without a sync between; file systems with a journal keep that order.
+//! LevelDB runs with paranoid checks and verifies checksums on every read. A read fails if it hits a corrupt
+//! SSTable, or one that has disappeared since the store was opened (`handle` explains how that is detected).
+//! SSTables are not memory-mapped, so an I/O error also just fails the read.
+//!
+//! A store does not open if CURRENT, the MANIFEST or a write-ahead log is corrupt, or if an SSTable is
+//! missing or truncated. The error names the file and offset. The exception is the tail of a log: corruption
+//! in its last record, or the loss of whole trailing records, is indistinguishable from a write interrupted
+//! by a crash. An invalid last record is truncated with a warning.
+//!
+//! # File system requirements
+//!
+//! The file system must preserve the order of operations within a directory, as journaling file systems do.
+//! LevelDB points CURRENT at a new MANIFEST and deletes the old one without an fsync in between.
 
 pub(crate) mod copy;
 mod error;
@@ -37,8 +44,9 @@ use crate::machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use handle::{Database, Snapshot};
 use writer::Writer;
 
-/// An open store. Dropping it completes what is queued, ends its thread and, once the last snapshot is gone, closes
-/// the database; it may then be opened again at once. That may take as long as a sync.
+/// An open LevelDB store. Dropping it completes the queued writes and stops the writer thread, which may
+/// block for an fsync. The database is closed once its last snapshot is dropped, and can then be reopened
+/// immediately.
 pub struct LevelDbStore {
     /// Declared before `database`, because its thread must end first.
     writer: Writer,

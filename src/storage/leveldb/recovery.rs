@@ -1,11 +1,11 @@
-//! Checks a store before LevelDB opens it, and cuts off a torn last write.
+//! Verifies a store before LevelDB opens it, and truncates a torn final write.
 //!
-//! The caller holds the data directory's lock. The files are checked in this order: the MANIFEST that CURRENT names;
-//! the tables that it names, for their presence and length; then every log that LevelDB would replay. Only the newest
-//! file of a kind may end in a torn write. That is cut off, because LevelDB with paranoid checks would refuse it. After
-//! any other difference from what was written the store does not open, and the error names file and offset. Each
-//! record's sequence number must follow from the one before, across logs too, so missing records between others are
-//! found as well.
+//! The caller must hold the data directory's lock. The checks cover, in order: the MANIFEST named by CURRENT,
+//! the presence and length of its SSTables, and every write-ahead log that LevelDB would replay. Only the
+//! newest file of each kind may end in a torn write, which is truncated because LevelDB's paranoid checks
+//! would reject it. Any other corruption prevents the store from opening, with an error that names the file
+//! and offset. Sequence numbers must be contiguous within and across logs, so records missing from the middle
+//! are detected too.
 
 use std::collections::BTreeMap;
 use std::fs;

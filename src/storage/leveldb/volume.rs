@@ -1,10 +1,14 @@
-//! A replica's data directory: `stores/<name>/`, each a LevelDB, small files beside it, and `LOCK`.
+//! A replica's data directory, containing one LevelDB database per `stores/<name>/`, small metadata files,
+//! and `LOCK`.
 //!
-//! Invariants: one process, and one volume in it, uses a directory at a time (`LOCK` is held until the volume and
-//! everything opened from it is gone; the check of a store's log before LevelDB opens it relies on that). A store
-//! has its name only while it is complete: it is made under a hidden name and renamed, and renamed to a hidden name
-//! before it is deleted; leftovers are swept when the volume opens. Hidden names begin with a dot, which no store's
-//! name does. Blocking work runs on the volume's own thread, in the order in which it was asked for.
+//! Invariants:
+//! - Only one volume, in one process, uses a directory at a time. `LOCK` is held until the volume and
+//!   everything opened from it have been dropped. The log check that runs before LevelDB opens a store relies
+//!   on this.
+//! - A store is visible under its name only while it is complete. It is created under a hidden name and then
+//!   renamed, and renamed back to a hidden name before deletion. Leftovers are removed when the volume is
+//!   opened. Hidden names start with a dot, which store names cannot.
+//! - Blocking work runs on the volume's own thread, in request order.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -43,18 +47,18 @@ pub struct LevelDbVolume {
 }
 
 impl LevelDbVolume {
-    /// Opens the data directory `path`, making it if it is not there, and sweeps what a crash left behind. Blocks for
-    /// a few syncs.
+    /// Opens the data directory `path`, creating it if needed, and removes leftovers from a crash. Blocks for
+    /// a few fsyncs.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         Self::open_with(path, Mutants::default())
     }
 
-    /// As [`LevelDbVolume::open`], with stores that take as much memory as `sizes` say.
+    /// Like [`LevelDbVolume::open`], with custom memory settings for the stores.
     pub fn open_sized(path: &Path, sizes: Sizes) -> Result<Self, StorageError> {
         Self::start(Directory::open(path, sizes, Mutants::default())?, path)
     }
 
-    /// As [`LevelDbVolume::open`], with planted bugs.
+    /// Like [`LevelDbVolume::open`], with mutants enabled.
     pub(super) fn open_with(path: &Path, mutants: Mutants) -> Result<Self, StorageError> {
         Self::start(Directory::open(path, Sizes::default(), mutants)?, path)
     }

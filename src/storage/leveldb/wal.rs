@@ -1,26 +1,29 @@
-//! A pure scan of LevelDB's log format, which its write-ahead logs and its MANIFEST share.
+//! A pure scanner for LevelDB's log format, which is used by both write-ahead logs and the MANIFEST.
 //!
-//! A file is a row of 32 KiB blocks; a block holds physical records: a header of 7 bytes (masked CRC32C of type and
-//! payload, length, type) and a payload that stays inside its block. A logical record is one `full` record, or a
-//! `first`, any number of `middle` and a `last`. LevelDB syncs each logical record before it writes the next one, so
-//! at most the last one can be torn. Hence the verdict on a bad spot:
+//! A file is a sequence of 32 KiB blocks that hold physical records. Each has a 7-byte header (masked CRC32C
+//! of the type and payload, length, type) and a payload that does not cross a block boundary. A logical
+//! record is either one `full` record, or a `first`, any number of `middle` and a `last` record. LevelDB
+//! fsyncs each logical record before writing the next, so only the last one can be torn. An invalid record is
+//! therefore classified as follows:
 //!
-//! - if a logical record *starts* after it (a valid `full` or `first`), the bad one had been complete: corruption;
-//! - otherwise the bad spot is in the last logical record, which is a torn write: the file ends where that begins.
-//!   Its own `middle` and `last` parts may well be valid behind the bad spot, because a device may write the parts
-//!   of one unsynced write in any order.
+//! - If another logical record *starts* after it (a valid `full` or `first`), it was once complete, so the
+//!   file is corrupt.
+//! - Otherwise it belongs to the last logical record, which is a torn write, and the valid data ends where
+//!   that record starts. Later `middle` and `last` fragments of that record may still be valid, because a
+//!   device can persist the parts of an unsynced write in any order.
 //!
-//! The bad part may be a length field. So the scan does not follow lengths after a bad spot but looks for a record at
-//! every byte of the rest of the block. LevelDB itself only goes on at the next block, and takes a length that points
-//! behind the end of the file for a torn write whatever is there: that is how it loses synced records without a word.
+//! The length field itself may be corrupt, so after an invalid record the scanner tries every remaining byte
+//! offset in the block instead of following lengths. LevelDB's own reader skips to the next block, and treats
+//! any length that points past the end of the file as a torn write. That is how it can silently lose fsynced
+//! records.
 //!
-//! What stays undetectable: damage inside the very last logical record, and the loss of whole records from the end of
-//! the file, look exactly like torn writes. One harmless case is refused: a torn write whose payload contains, in the
-//! block of the tear, bytes that are themselves a valid log record.
+//! Corruption within the last logical record, and the loss of whole trailing records, are undetectable
+//! because they look exactly like torn writes. There is also one false positive: a torn write is reported as
+//! corruption if its payload contains a valid log record within the torn block.
 
 use std::fmt;
 
-/// The size of a block. No record crosses a multiple of this.
+/// The block size. Physical records never cross a block boundary.
 pub const BLOCK_BYTES: usize = 32 << 10;
 
 /// The size of a record's header: checksum, length and type.
@@ -32,27 +35,27 @@ const MASK_DELTA: u32 = 0xa282_ead8;
 /// The result of scanning a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Every record is whole.
+    /// All records are intact.
     Whole,
-    /// The last record is not whole; every record before it is.
+    /// The last record is torn; all earlier records are intact.
     Torn {
-        /// The beginning of that record. The file should be cut off there.
+        /// The offset of the torn record, at which the file should be truncated.
         offset: usize,
-        /// What is wrong with it.
+        /// The defect in the record.
         flaw: Flaw,
     },
-    /// A record is bad and another one follows it.
+    /// An invalid record is followed by a valid one.
     Corrupt {
-        /// The position of the bad record.
+        /// The offset of the invalid record.
         offset: usize,
-        /// The flaw of that record.
+        /// The defect in the record.
         flaw: Flaw,
-        /// The beginning of the next valid record.
+        /// The offset of the next valid record.
         next: usize,
     },
 }
 
-/// A flaw of a record.
+/// A defect in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     /// The file ends inside the record's header or payload.
@@ -65,9 +68,9 @@ pub enum Flaw {
     Checksum,
     /// LevelDB writes no records of this type.
     UnknownType,
-    /// The record continues one that has not begun.
+    /// A `middle` or `last` fragment has no preceding `first` fragment.
     NoBeginning,
-    /// The record begins one that is never completed.
+    /// A `first` fragment has no matching `last` fragment.
     NoEnd,
 }
 
@@ -109,8 +112,8 @@ enum Found<'a> {
     Bad(Flaw),
 }
 
-/// Walks through `file` and calls `each` with offset and payload of every whole logical record before the first
-/// flaw.
+/// Scans `file` and calls `each` with the offset and payload of every intact logical record before the first
+/// defect.
 pub fn scan(file: &[u8], mut each: impl FnMut(usize, &[u8])) -> Verdict {
     let mut position = 0;
     // The fragmented record that the scan is in: its beginning, and the parts read so far.

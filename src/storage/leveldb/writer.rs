@@ -1,13 +1,13 @@
-//! The thread that does all writes of a store.
+//! A store's writer thread, which implements group commit.
 //!
-//! Batches queue up while the device syncs, and the next group takes all that fit into [`GROUP_BYTES_MAX`]: one LevelDB
-//! write, one sync, one log record, so a group is there as a whole or not at all. Invariants: batches are applied and
-//! completed in the order in which they were queued; nothing is completed before it is durable; after the first failure
-//! nothing is written any more, and every later batch fails with the same error.
+//! Batches queue up during an fsync, and the next group takes as many as fit into [`GROUP_BYTES_MAX`]. A
+//! group is one LevelDB write, one log record and one fsync, so it is atomic. Batches are applied and
+//! completed in queue order, and never completed before they are durable. After the first failure nothing
+//! more is written, and all later batches fail with that error.
 //!
-//! LevelDB syncs a log's content but not the directory entry of a log that it begins at rotation, so a synced write
-//! could vanish with its file. We notice that a write did not land in the newest log that we know, and sync the
-//! directory before we complete it.
+//! LevelDB fsyncs a log's contents but not the directory entry of a newly rotated log, so an fsynced write
+//! could vanish along with its file. The writer detects that a write did not go to the newest known log, and
+//! fsyncs the directory before completing the write.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -24,14 +24,15 @@ use super::recovery::logs_in;
 use crate::machine::view::Batch;
 use crate::storage::StorageError;
 
-/// A group takes no further batch once it has this many bytes of keys and values.
+/// The maximum size of a commit group's keys and values, in bytes. A larger batch is written alone.
 pub const GROUP_BYTES_MAX: usize = 1 << 20;
 
-/// The most batches that wait for the device; one more blocks its caller's thread. The callers keep fewer under way:
-/// this bounds memory and is not meant for flow control.
+/// The maximum number of queued batches; a further write blocks the calling thread. Callers keep fewer
+/// batches in flight, so this is a memory bound rather than flow control.
 pub const QUEUE_BATCHES_MAX: usize = 4096;
 
-/// The most bytes of keys and values that wait. A larger batch is taken when nothing else waits.
+/// The maximum size of the queued keys and values, in bytes. A larger batch is accepted if the queue is
+/// empty.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 struct Job {

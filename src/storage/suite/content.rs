@@ -1,4 +1,4 @@
-//! Cases about reading what was written, without a restart.
+//! Test cases that read back written data without a restart.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -1,9 +1,9 @@
-//! Cases about what is stored after the process or the machine has ended.
+//! Test cases for durability across a process crash or a power failure.
 
 use super::content::large_value;
 use super::*;
 
-/// Writes that are queued when the process ends.
+/// The number of writes still queued when the process crashes.
 const QUEUED_WRITES: usize = 40;
 
 /// The number of them that the suite waits for.

@@ -1,7 +1,8 @@
-//! The conformance suite for storage engines: plain functions that panic with a message.
+//! The conformance test suite for storage engines. Its cases are plain functions that panic on failure.
 //!
-//! An engine's tests implement [`Harness`] and call [`run_all`] and [`model::check`] from any executor; the suite
-//! starts no tasks and needs no runtime of its own. It is public because the simulator's disk lives in another crate.
+//! To test an engine, implement [`Harness`] and call [`run_all`] and [`model::check`] from any executor; the
+//! suite spawns no tasks and needs no runtime of its own. It is public because the simulated disk lives in
+//! another crate.
 
 mod content;
 mod durability;
@@ -13,23 +14,23 @@ use std::sync::Arc;
 use super::{StorageError, Store, Volume};
 use crate::machine::view::{Batch, KeyRange, PageLimit, Pair, View};
 
-/// The ways in which the process that holds a volume ends.
+/// A way in which the process that owns a volume can crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The process dies but the machine runs on. Completed writes stay, and unfinished ones may.
+    /// The process crashes but the machine stays up. Completed writes survive, and pending ones may.
     ProcessDeath,
-    /// The machine loses power. Writes that were not synced may be lost, torn at any place, or complete.
+    /// The machine loses power. Unsynced writes may be lost, torn at any offset, or complete.
     PowerLoss,
 }
 
 /// The functions that the suite needs from an engine.
 pub trait Harness: Send {
-    /// Returns an empty volume, on a device of its own. The suite does not use the previous one any more.
+    /// Returns an empty volume on a new device. The suite no longer uses the previous volume.
     fn fresh(&mut self) -> impl Future<Output = Arc<dyn Volume>> + Send;
 
-    /// Ends the process in the way of `end` and opens the volume again on the same device. The suite has dropped all
-    /// stores and hands over its last handle to the volume. Returns `None` if the engine cannot simulate that; then the
-    /// case is skipped.
+    /// Simulates the crash described by `end` and reopens the volume on the same device. The suite has
+    /// dropped all stores and passes in its last handle to the volume. Returns `None` if the engine cannot
+    /// simulate this crash, in which case the test case is skipped.
     fn reopen(
         &mut self,
         volume: Arc<dyn Volume>,

@@ -1,4 +1,4 @@
-//! Random operations against a `BTreeMap`, with random reopenings.
+//! A model-based test that compares a store with a `BTreeMap` under random operations and crashes.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ const LARGE_VALUE_BYTES: u32 = 100_000;
 /// The most writes in one batch.
 const BATCH_WRITES_MAX: u32 = 12;
 
-/// Runs `steps` random operations from `seed`, with reopenings after some of `ends`, and compares every answer with
-/// a map's. Panics name seed and step.
+/// Runs `steps` random operations generated from `seed`, interspersed with crashes chosen from `ends`, and
+/// compares every result with the model's. Panic messages include the seed and step.
 pub async fn check<H: Harness>(harness: &mut H, seed: u64, steps: u32, ends: &[End]) {
     assert!(!ends.is_empty(), "a model check without reopenings would not check durability");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -42,7 +42,7 @@ pub async fn check<H: Harness>(harness: &mut H, seed: u64, steps: u32, ends: &[E
                 write(&store, batch).await;
             }
             8..10 => {
-                // Makes several writes at once and waits only for the last one.
+                // Issues several concurrent writes and waits only for the last one.
                 let mut last = None;
                 for _ in 0..=below(&mut rng, 10) {
                     let batch = random_batch(&mut rng);
