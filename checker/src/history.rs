@@ -1,15 +1,16 @@
-//! A history: what each process asked, when it asked, and the answer that it got.
+//! Histories: the operations that processes invoked, with their timing and results.
 //!
 //! Invariants:
-//! - time is the order of the events: one operation precedes another if it returned at an earlier event than the other
-//!   was invoked. Intervals are closed, times in nanoseconds are only shown;
-//! - a process has at most one open operation, except that one whose outcome stays unknown is left behind, open for ever;
-//! - an operation that certainly was not executed is not among the operations, but told apart.
+//! - Real-time order is the order of events: an operation precedes another if its return event comes before
+//!   the other's invocation event. Intervals are closed, and timestamps are used only for display.
+//! - A process has at most one pending operation, not counting abandoned operations with an unknown outcome,
+//!   which stay open indefinitely.
+//! - Operations that definitely did not take effect are stored separately from the others.
 
 use std::collections::BTreeMap;
 
-/// A number that may be missing, in eight bytes: a history is read several times, so its size is what a check of a long one
-/// costs. The largest number there is stands for none.
+/// An optional `u64` packed into eight bytes, with `u64::MAX` meaning none. A check scans the history several
+/// times, so its size dominates the cost of checking a long one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Optional(u64);
 
@@ -35,49 +36,49 @@ impl std::fmt::Debug for Optional {
     }
 }
 
-/// Where an event stands.
+/// The position of an event in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The number of the event in the history; no two events have the same.
+    /// The event's unique sequence number.
     pub event: usize,
-    /// The line that the event was read from, counted from 1; 0 if it was not read from a file.
+    /// The 1-based line from which the event was read; 0 if it did not come from a file.
     pub line: usize,
     /// The recorder's clock, in nanoseconds.
     pub time_ns: Optional,
 }
 
-/// What is known of an operation's result.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<R> {
-    /// It returned this.
+    /// The operation completed.
     Ok {
-        /// The answer.
+        /// The result.
         ret: R,
-        /// When the answer came.
+        /// The position of the return event.
         returned: Position,
     },
-    /// It may take effect at any time after its invocation, or never.
+    /// The operation may take effect at any time after its invocation, or never.
     Unknown,
 }
 
 /// One operation of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation<O, R> {
-    /// The process that asked.
+    /// The invoking process.
     pub process: u64,
-    /// What was asked.
+    /// The request.
     pub op: O,
-    /// When it was asked.
+    /// The position of the invocation event.
     pub invoked: Position,
-    /// What came back.
+    /// The outcome.
     pub outcome: Outcome<R>,
-    /// The log index at which it took effect, if the system reports it: a hint, never trusted. An operation of unknown
-    /// outcome may have an index too, if it was found in the log.
+    /// The log index at which the operation took effect, if the system reports it. This is an untrusted hint.
+    /// An operation with an unknown outcome may also have an index, if it was found in the log.
     pub index: Optional,
 }
 
 impl<O, R> Operation<O, R> {
-    /// The answer, if there is one.
+    /// The result, if the operation completed.
     pub fn ret(&self) -> Option<&R> {
         match &self.outcome {
             Outcome::Ok { ret, .. } => Some(ret),
@@ -85,7 +86,7 @@ impl<O, R> Operation<O, R> {
         }
     }
 
-    /// When the answer came, if it came.
+    /// The position of the return event, if the operation completed.
     pub fn returned(&self) -> Option<Position> {
         match &self.outcome {
             Outcome::Ok { returned, .. } => Some(*returned),
@@ -94,7 +95,7 @@ impl<O, R> Operation<O, R> {
     }
 }
 
-/// A line of the file that is not an operation, kept for pictures of the history.
+/// An annotation in the history, kept for visualization.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Note {
     /// The number of events before it.
@@ -105,20 +106,20 @@ pub struct Note {
     pub content: serde_json::Value,
 }
 
-/// An operation that was not executed, according to the answer that its process got.
+/// An operation that definitely did not take effect, according to its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failed<O> {
-    /// The process that asked.
+    /// The invoking process.
     pub process: u64,
-    /// What was asked.
+    /// The request.
     pub op: O,
-    /// When it was asked.
+    /// The position of the invocation event.
     pub invoked: Position,
-    /// When the process learned that it had failed.
+    /// The position of the failure event.
     pub returned: Position,
 }
 
-/// A complete history, operations in the order of their invocations.
+/// A complete history, with operations in invocation order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct History<O, R> {
     /// The operations that were executed or may have been.
@@ -129,7 +130,7 @@ pub struct History<O, R> {
     pub notes: Vec<Note>,
 }
 
-/// An event that does not fit the events before it.
+/// An event that is inconsistent with the preceding events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Misfit {
     /// The process has an open operation already.
@@ -139,7 +140,7 @@ pub enum Misfit {
     StillOpen {
         /// The process.
         process: u64,
-        /// Where it invoked the open operation.
+        /// The line at which it invoked the open operation.
         line: usize,
     },
     /// The process has no open operation.
@@ -150,7 +151,7 @@ pub enum Misfit {
     },
 }
 
-/// Puts a history together, event by event.
+/// Builds a history one event at a time.
 #[derive(Debug)]
 pub struct HistoryBuilder<O, R> {
     /// `None` in the place of an operation that failed.
@@ -175,7 +176,7 @@ impl<O, R> Default for HistoryBuilder<O, R> {
 }
 
 impl<O, R> HistoryBuilder<O, R> {
-    /// A history without events.
+    /// Creates a builder with an empty history.
     pub fn new() -> Self {
         Self::default()
     }
@@ -214,7 +215,8 @@ impl<O, R> HistoryBuilder<O, R> {
         Ok(())
     }
 
-    /// Adds the answer to `process`; `index` is the log index at which the operation took effect, if that is known.
+    /// Completes the open operation of `process` with the result `ret`. `index` is the log index at which it
+    /// took effect, if known.
     pub fn ok(
         &mut self,
         process: u64,
@@ -232,7 +234,7 @@ impl<O, R> HistoryBuilder<O, R> {
         Ok(())
     }
 
-    /// Notes that the open operation of `process` certainly was not executed.
+    /// Records that the open operation of `process` definitely did not take effect.
     pub fn fail(&mut self, process: u64, line: usize, time_ns: Option<u64>) -> Result<(), Misfit> {
         let slot = self.close(process)?;
         let returned = self.position(line, time_ns);
@@ -242,8 +244,8 @@ impl<O, R> HistoryBuilder<O, R> {
         Ok(())
     }
 
-    /// Notes the log index at which the open operation of `process` took effect, according to the system. Its outcome
-    /// may be unknown.
+    /// Records the log index at which the system reports that the open operation of `process` took effect.
+    /// The operation's outcome may still be unknown.
     pub fn took_effect_at(&mut self, process: u64, index: u64) -> Result<(), Misfit> {
         let slot = self.open.get(&process).ok_or(Misfit::NothingOpen { process })?;
         if let Some(operation) = &mut self.operations[*slot] {
@@ -252,8 +254,8 @@ impl<O, R> HistoryBuilder<O, R> {
         Ok(())
     }
 
-    /// Notes that the outcome of the open operation of `process` stays unknown. The process may then invoke another
-    /// one.
+    /// Records that the open operation of `process` has an unknown outcome. The process may then invoke
+    /// another operation.
     pub fn info(&mut self, process: u64) -> Result<(), Misfit> {
         self.close(process)?;
         self.events += 1;
@@ -265,7 +267,7 @@ impl<O, R> HistoryBuilder<O, R> {
         self.notes.push(Note { event: self.events, line, content });
     }
 
-    /// The history. What is still open has an unknown outcome.
+    /// Returns the history. Operations that are still open get an unknown outcome.
     pub fn finish(self) -> History<O, R> {
         History {
             operations: self.operations.into_iter().flatten().collect(),

@@ -1,16 +1,17 @@
-//! Decides whether a recorded history is *linearizable*.
+//! A linearizability checker for recorded histories.
 //!
-//! Clients of a system ask for operations and are answered, many at the same time. The history is linearizable if one can
-//! choose for each operation an instant between its invocation and its return so that a single sequential object, asked in
-//! the order of these instants, would have given the same answers. An operation whose outcome is unknown (a timeout) may
-//! take effect at any instant after its invocation, or never.
+//! A history records the operations of concurrent clients. It is *linearizable* if each operation can be
+//! assigned a *linearization point* between its invocation and its return, such that a sequential object that
+//! executes the operations in that order returns the same results. An operation with an unknown outcome, such
+//! as a timeout, may take effect at any point after its invocation, or never.
 //!
-//! # Use
+//! # Usage
 //!
-//! `default-features = false` leaves out the command `eraft-check` and what only that needs.
+//! Set `default-features = false` to omit the `eraft-check` command and its dependencies.
 //!
-//! [`check_jsonl`] reads and checks a history in the project's format; [`read_history`] also reads three others; [`check()`]
-//! takes a [`History`] made by a [`HistoryBuilder`] and any [`Model`]. A counter, for example:
+//! [`check_jsonl`] reads and checks a history in eraft's JSON Lines format, and [`read_history`] also reads
+//! other formats, such as those of Jepsen and Porcupine. [`check()`] takes any [`Model`] and a [`History`]
+//! built with a [`HistoryBuilder`]. This example checks a counter:
 //!
 //! ```
 //! use eraft_checker::{HistoryBuilder, Model, Options, Verdict, check};
@@ -24,7 +25,7 @@
 //! impl Model for Counter {
 //!     type State = u32;
 //!     type Op = Op;
-//!     type Ret = u32; // What is read; 0 for an add.
+//!     type Ret = u32; // The value read; 0 for an add.
 //!     type Key = (); // One counter: a single partition.
 //!
 //!     fn init(&self) -> u32 { 0 }
@@ -39,88 +40,108 @@
 //!
 //! let mut events = HistoryBuilder::new();
 //! events.invoke(1, Op::Add(5), 1, None)?;
-//! events.info(1)?; // A timeout: nobody knows whether 5 was added.
+//! events.info(1)?; // A timeout: it is unknown whether 5 was added.
 //! for (line, read) in [(2, 0), (4, 5), (6, 0)] {
 //!     events.invoke(2, Op::Read, line, None)?;
 //!     events.ok(2, read, None, line + 1, None)?;
 //! }
 //! let report = check(&Counter, &events.finish(), &Options::default());
-//! assert_eq!(report.verdict, Verdict::Violation); // 5 cannot be taken back.
+//! assert_eq!(report.verdict, Verdict::Violation); // The add cannot be undone.
 //! assert_eq!(report.core[0].invoked_line, 6);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! # How it works
 //!
-//! The history is split by [`Model::key`]; parts that do not touch each other's state can be ordered one by one, and
-//! their orders merged by time.
+//! The history is partitioned by [`Model::key`]. Partitions share no state, so each is linearized
+//! independently and the orders are merged by time.
 //!
-//! Most parts need no search. If the answers carry the log index at which each operation took effect, that order is replayed,
-//! and if it explains everything, that is proof. If every operation writes, appends to, or reads the whole content, and the
-//! contents tell them apart ([`Model::reveal`]), then each read says which write it descends from and which appends came
-//! between; all operations of one content must be together, and whether these groups can be put in an order is decided by
-//! sorting them. Then a violation is told by two to six operations that contradict each other.
+//! ## Fast paths
 //!
-//! Lists to which equal elements are appended need no search either: of two equal appends the one that returns first
-//! comes first. And where a counter only rises, what its reads show says in which order they come; left is the question
-//! which additions are between each read and the next ([`Model::tally`]). What waits in a queue leaves in the order in which it
-//! came, so there the elements are sorted ([`Model::passage`]).
+//! Most partitions need no search:
 //!
-//! For any other part the search walks over the events and keeps a set of *configurations*: a
-//! state, and which of the open operations have been *placed* (have had their instant). At an invocation the operation
-//! becomes open. At a return, every configuration in which the operation is not placed is extended by all sequences of
-//! open operations that end with it; those that cannot be extended are dropped, and if none is left the history is not
-//! linearizable. Placing operations this late (*just in time*) loses nothing: an instant may be moved to just before the
-//! next return, together with all instants in between and in the same order, since no operation returns in between and
-//! all that are moved were invoked before.
+//! - If results carry the log index at which each operation took effect, that order is replayed. A successful
+//!   replay proves linearizability.
+//! - If every operation writes, appends to or reads the whole value, and the values identify the operations
+//!   ([`Model::reveal`]), each read identifies its write and the appends in between. The operations on one
+//!   written value must be contiguous, and sorting these groups decides whether they can be ordered. A
+//!   violation is then explained by two to six contradicting operations.
+//! - In a list with repeated elements, the first of two equal appends to return is placed first.
+//! - The reads of a counter that only increases are ordered by value, which leaves only the question of which
+//!   additions lie between consecutive reads ([`Model::tally`]).
+//! - The elements of a FIFO queue leave in the order in which they arrived, so they can be sorted
+//!   ([`Model::passage`]).
 //!
-//! Sets of configurations explode, so some are left out. Each time the reason is that two instants can be exchanged:
+//! ## The search
 //!
-//! - **Eager reads.** An operation of class [`Class::ReadOnly`] that is legal in a configuration is placed there and then.
-//!   If a linearization goes on from here and places it later, move its instant here: it is legal here, nothing changes
-//!   for what comes in between, because a read leaves the state alone, and nothing changes where it was, for the same
-//!   reason. A read of unknown outcome constrains nothing and is left out of the search.
-//! - **Free operations.** An operation is free if it is not placed and need not be. Operations of unknown outcome are,
-//!   from the start. And when a [`Class::BlindWrite`] is placed, every other open operation that is legal everywhere
-//!   becomes free, be it a blind write or an append ([`Reveal::Appends`]): if nothing else places it, its instant is just
-//!   before the one that was placed, and what it does is overwritten before any read sees it.
-//! - **Dominance.** Of two configurations in the same state, one may be able to go on in every way that the other can; the
-//!   other is dropped. That is so if it has free whatever non-read is not the same in both, for a free operation can be
-//!   placed where the other places it and dropped where the other has none left to place; and has placed every read that
-//!   the other has placed, for a read that is placed already is left out where the other places it.
-//! - **Twins.** Of two open operations with equal request and answer, or two blind writes that lead to the same state, the
-//!   one that returns first is placed first: if it
-//!   comes later in a linearization, exchange the two; it comes earlier than before, but both are open, and the other later
-//!   than before, but before the return of the first and so before its own. If the linearization drops the first one, then
-//!   it was free. Either the outcomes of both are unknown, and the second can be dropped in its stead; or both are blind
-//!   writes, and placing the first makes the second free. Of appends one may be free and the other not, if it was invoked
-//!   after the write that hides the first; then both are tried.
-//! - **Unseen writes.** Behind a [`Class::BlindWrite`] that no read saw, no other one is placed next: without the first the
-//!   state is the same, and the first is free. The same is true behind a free operation that no read saw, and a free
-//!   operation other than a blind write is not placed where it changes nothing.
-//! - **Focus.** [`Model::focus`] merges states that no operation of the part can ever tell apart. For the store these are
-//!   the values that are not a prefix of anything that is read or compared with; see [`models::kv`].
+//! For any other partition, the search processes the events in order and maintains a set of *configurations*.
+//! A configuration is a state, plus the set of pending operations that are *placed*, meaning that they have
+//! been given a linearization point. At a return, each configuration in which the operation is not yet placed
+//! is extended by all sequences of pending operations that end with it. Configurations that cannot be
+//! extended are dropped, and if none remain, the history is not linearizable.
 //!
-//! If the set becomes wide all the same, other searches take turns with the first. One places the same operations at
-//! the same instants, but follows one configuration to the end before it looks at others (*depth first*), and remembers
-//! for each return what it tried there. Others keep only the likeliest configurations, those that needed the fewest
-//! operations of unknown outcome: where many timed out, nearly every state can be reached at any time, and most orders
-//! differ only in what they use up for it. One of them is for accounts ([`Model::entry`]), such as those of a bank: it
-//! looks for the transfers that together lead to what a read shows. The first answer counts; the turns are counted in
-//! steps, so it is always the same. Only where time is the bound and not steps do several threads search one partition, each
-//! in one of these ways: whichever comes first is right ([`Options::jobs`]).
+//! Placing operations this late (*just in time*) loses no linearization. Any point can be delayed until just
+//! before the next return, along with all points in between and in the same order, because no operation
+//! returns in between and all the moved operations have already been invoked.
 //!
-//! Three kinds of answers are found to be impossible before any of that, whichever operations timed out: a state that no
-//! operation can have left; one that was there before the first change and that nothing brings back; and accounts that hold
-//! more, or less, than all that may have come in and gone out.
+//! The set of configurations can grow exponentially, so the search applies the following reductions, each
+//! justified by an exchange argument:
 //!
-//! [`Online`] does the same while the history is being recorded, and keeps no more than what can still matter.
+//! - **Eager reads.** A [`Class::ReadOnly`] operation is placed as soon as it is legal. If a linearization
+//!   places it later, it can be moved here: it is legal here, and moving it affects no other operation
+//!   because it does not change the state. A read with an unknown outcome constrains nothing and is ignored.
+//! - **Free operations.** An operation is *free* if it is unplaced and does not need to be placed. Operations
+//!   with an unknown outcome are free from the start. Placing a [`Class::BlindWrite`] also frees every other
+//!   pending blind write or append ([`Reveal::Appends`]), since those are legal in any state. Unless such an
+//!   operation is placed later, its point is just before the blind write, which overwrites its effect before
+//!   any read sees it.
+//! - **Dominance.** A configuration is dropped if another with the same state can continue in every way that
+//!   it can. This holds if every non-read whose status differs is free in the other configuration, and the
+//!   other has placed every read that this one has. A free operation can be placed or dropped as needed, and
+//!   an already placed read can be skipped.
+//! - **Twins.** Two pending operations are *twins* if they have the same request and result, or are blind
+//!   writes that lead to the same state. The twin that returns first is placed first. If a linearization
+//!   places it second, the two can be swapped: it moves to an earlier point at which both are pending, and
+//!   the other moves to a point before the first twin's return and hence before its own. If a linearization
+//!   drops the first twin, that twin was free. Then either both outcomes are unknown and the second can be
+//!   dropped instead, or both are blind writes and placing the first frees the second. Of two appends, one
+//!   may be free while the other is not, because it was invoked after the write that hides the first; in that
+//!   case both are tried.
+//! - **Unobserved writes.** A [`Class::BlindWrite`] is never placed directly after another that no read
+//!   observed, because omitting the first gives the same state and leaves it free. The same applies after an
+//!   unobserved free operation. A free operation other than a blind write is not placed where it changes
+//!   nothing.
+//! - **Focus.** [`Model::focus`] merges states that no operation in the partition can distinguish. For the
+//!   key-value model, these are the values that are not a prefix of any value that is read or compared; see
+//!   [`models::kv`].
 //!
-//! [`minimize`] makes a violation small; [`verify`] checks the order that [`linearize`] gives, in linear time.
+//! If the set still grows large, other searches are interleaved with the first. A depth-first search uses the
+//! same linearization points, but follows one configuration to the end before trying others, and memoizes its
+//! attempts at each return. Heuristic searches keep only the most likely configurations, which are those that
+//! use the fewest unknown-outcome operations. They help with many timeouts, when almost any state is
+//! reachable and most orders differ only in which timed-out operations they use. One heuristic search is
+//! specialized for accounts ([`Model::entry`]), and looks for sets of transfers that produce the balances
+//! that were read.
 //!
-//! No answer depends on these arguments alone. "Linearizable" is told only after an order of the operations has been
-//! replayed from scratch against the model; the tests compare both verdicts with brute force and with another checker, on
-//! thousands of random histories. A search that costs more than [`Options`] allow is *undecided*, never a verdict.
+//! The first result wins. Turns are measured in steps, so the outcome is deterministic. Only when a check is
+//! limited by time rather than steps do these searches race on separate threads ([`Options::jobs`]).
+//!
+//! Three kinds of violation are detected before those searches start, regardless of which operations timed
+//! out: observing a state that no operation can produce; observing a state from before the first change that
+//! nothing can restore; and observing account balances outside the bounds set by all possible transfers.
+//!
+//! ## Online checking, minimization and verification
+//!
+//! [`Online`] checks a history while it is being recorded, and retains only the operations that can still
+//! affect the verdict.
+//!
+//! [`minimize`] reduces a violation to a few operations. [`verify`] checks an order returned by [`linearize`]
+//! in linear time.
+//!
+//! No verdict relies on the arguments above alone. A history is reported as linearizable only after an order
+//! has been replayed against the model from the initial state. The tests compare both verdicts with brute
+//! force and with another checker on thousands of random histories. A check that exceeds the limits in
+//! [`Options`] is reported as *undecided*.
 
 pub mod check;
 mod engine;

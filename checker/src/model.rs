@@ -1,18 +1,18 @@
-//! What a sequential object is: the trait that a checked system's specification implements.
+//! The trait for the sequential specification that a history is checked against.
 //!
-//! Invariants an implementation must keep, because the search is built on them:
-//! - `step` is a function: the same arguments give the same answer, whatever was asked before; `apply` does the same;
-//! - `with_key` looks at what `key` gives;
-//! - operations with different keys do not touch each other's state (that is what makes partitions sound);
-//! - `focus` changes nothing that an operation of its partition can see.
+//! The search requires these properties of every implementation:
+//! - `step` is a pure function of its arguments, and `apply` is equivalent to it.
+//! - `with_key` sees the same key that `key` returns.
+//! - Operations with different keys share no state, which makes partitioning sound.
+//! - `focus` changes nothing that an operation in its partition can observe.
 //!
-//! [`Model::class`], [`Model::reveal`], [`Model::tally`], [`Model::entry`], [`Model::passage`], [`Model::opening`] and
-//! [`Model::initial`] are hints only: the search tests the classes on every step that it takes, and starts again without any hint
-//! when it catches a wrong one. An order that was found with the help of the others is replayed against `step`. Only a violation
-//! can rest on a wrong hint:
-//! with [`Options::confirm`](crate::Options::confirm), which debug builds have unless told otherwise, it is searched
-//! again without hints, and is undecided if that takes too long. Debug builds also compare every `apply` with the
-//! `step`.
+//! [`Model::class`], [`Model::reveal`], [`Model::tally`], [`Model::entry`], [`Model::passage`],
+//! [`Model::opening`] and [`Model::initial`] are only optimization hints. The search validates classes at
+//! every step, and restarts without hints if one is wrong. An order found with the other hints is replayed
+//! against `step`. A wrong hint can therefore only cause a false violation. With
+//! [`Options::confirm`](crate::Options::confirm), the default in debug builds, each violation is searched
+//! again without hints, and is reported as undecided if that takes too long. Debug builds also compare every
+//! `apply` with `step`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -20,21 +20,21 @@ use std::hash::Hash;
 
 use crate::value::Value;
 
-/// What the search may assume of an operation with a given result.
+/// A classification of an operation and its result, which lets the search prune.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Wherever it is legal it leaves the state as it is: a read, a comparison that failed.
+    /// Never changes the state, like a read or a failed compare-and-swap.
     ReadOnly,
-    /// Legal in every state, and the state after it does not depend on the state before it: a put.
+    /// Is legal in every state and produces a state that does not depend on the previous one, like a put.
     BlindWrite,
-    /// Anything else. Always a correct answer.
+    /// Any other operation. This classification is always safe.
     General,
 }
 
-/// The whole content of a partition, as an operation shows it.
+/// The whole value of a partition, as written or observed by an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Content<'a> {
-    /// There is nothing: a missing key, `nil`.
+    /// No value, such as a missing key or `nil`.
     Absent,
     /// A number.
     Number(u64),
@@ -46,79 +46,81 @@ pub enum Content<'a> {
     Set(&'a BTreeSet<Value>),
 }
 
-/// What an operation and its answer say about the content of the partition. The fast paths live on it: a partition whose
-/// operations all write, append to, or read the whole content need not be searched.
+/// The relation between an operation, with its result, and the partition's value. The fast paths depend on
+/// this hint: a partition needs no search if all its operations write, append to or read the whole value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reveal<'a> {
-    /// Nothing that helps. Always a correct answer.
+    /// No information. This hint is always safe.
     Nothing,
-    /// It is legal everywhere and leaves this content.
+    /// Is legal in every state and sets this value.
     Writes(Content<'a>),
-    /// It is legal everywhere and appends this to the content: bytes to bytes, an element to a list or a set. An absent
-    /// content becomes these bytes.
+    /// Is legal in every state and appends these bytes to a byte string, or adds them as an element to a list
+    /// or set. An absent value becomes these bytes.
     Appends(&'a [u8]),
-    /// It is legal where the content is this, only there, and changes nothing.
+    /// Is legal exactly when the value equals this one, and changes nothing.
     Reads(Content<'a>),
-    /// It leaves `new` where the content is `expected`, and changes nothing elsewhere. Its answer may say which.
+    /// Sets the value to `new` if it equals `expected`, and otherwise changes nothing. The result may
+    /// indicate which happened.
     Swaps {
-        /// What it compares with.
+        /// The expected value.
         expected: Content<'a>,
-        /// What it writes.
+        /// The new value.
         new: Content<'a>,
     },
 }
 
-/// What an operation and its answer have to do with a sum, if that is the whole content of the partition.
+/// The relation between an operation, with its result, and a partition whose whole state is a sum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tally {
-    /// It is legal everywhere and adds this.
+    /// Is legal in every state and adds this amount.
     Adds(i64),
-    /// It adds this where there is enough. Elsewhere it is not legal, or does nothing if its answer is unknown. What
-    /// accounts have to do with each other is told by [`Model::entry`]; with this alone a partition is searched as any
-    /// other.
+    /// Adds this amount if the balance is sufficient. Otherwise it is illegal, or has no effect if its
+    /// outcome is unknown. Use [`Model::entry`] to describe transfers between accounts; with this hint alone,
+    /// the partition gets the general search.
     Moves(i64),
-    /// It changes nothing, and is legal where the sum is this and nowhere else.
+    /// Is legal exactly when the sum equals this value, and changes nothing.
     Shows(i64),
-    /// It changes nothing, and is legal in some states: in all, if it is a read without an answer.
+    /// Is legal in some states and changes nothing. A read with an unknown outcome is legal in all states.
     Checks,
 }
 
-/// What an operation and its answer have to do with accounts, if what these hold is the whole content of the partition.
+/// The relation between an operation, with its result, and a partition whose whole state is a set of account
+/// balances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// It moves this much from one account to another where there is enough. Elsewhere it is not legal, or does nothing
-    /// if its answer is unknown.
+    /// Transfers an amount between accounts if the balance is sufficient. Otherwise it is illegal, or has no
+    /// effect if its outcome is unknown.
     Moves {
-        /// From this account.
+        /// The source account.
         from: u32,
-        /// To this account.
+        /// The destination account.
         to: u32,
         /// The amount.
         amount: u64,
     },
-    /// It changes nothing, and is legal where the account holds less than this and nowhere else.
+    /// Is legal exactly when the account's balance is less than the amount, and changes nothing.
     Lacks {
         /// The account.
         account: u32,
-        /// The amount that it does not have.
+        /// The amount that exceeds the balance.
         amount: u64,
     },
-    /// It changes nothing, and is legal where all accounts hold this and nowhere else.
+    /// Is legal exactly when all accounts have these balances, and changes nothing.
     Shows(&'a BTreeMap<u32, i64>),
-    /// It changes nothing, and is legal everywhere: a read without an answer.
+    /// Is legal in every state and changes nothing, like a read with an unknown outcome.
     Nothing,
 }
 
-/// What an operation and its answer have to do with a queue, if what waits in it is the whole content of the partition.
+/// The relation between an operation, with its result, and a partition whose whole state is a FIFO queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passage<'a> {
-    /// It is legal everywhere and puts this element at the end.
+    /// Is legal in every state and enqueues this element.
     Comes(&'a [u8]),
-    /// It is legal where this element is the first one, and nowhere else, and takes it.
+    /// Is legal exactly when this element is at the head of the queue, and dequeues it.
     Leaves(&'a [u8]),
-    /// It is legal everywhere and takes the first element, if there is one: a dequeue without an answer.
+    /// Is legal in every state and dequeues the head, if any. This is a dequeue with an unknown outcome.
     MayLeave,
-    /// It changes nothing, and is legal where nothing waits and nowhere else.
+    /// Is legal exactly when the queue is empty, and changes nothing.
     Idle,
 }
 
@@ -126,22 +128,23 @@ pub enum Passage<'a> {
 pub trait Model: Clone + Send + Sync {
     /// The state of one partition.
     type State: Clone + Eq + Hash + Debug + Send + Sync;
-    /// What was asked.
+    /// An operation's request.
     type Op: Clone + Eq + Hash + Debug + Send + Sync;
-    /// What was answered.
+    /// An operation's result.
     type Ret: Clone + Eq + Hash + Debug + Send + Sync;
-    /// The name of a partition.
+    /// The key that identifies a partition.
     type Key: Clone + Ord + Hash + Debug + Send + Sync;
 
     /// The state before the first operation.
     fn init(&self) -> Self::State;
 
-    /// The state after `op` answered `ret` in `state`, or `None` if it cannot have answered that. `ret` is `None` if
-    /// the answer is unknown: then this is the state after `op` took effect, whatever it would have answered.
+    /// Returns the state after `op` returns `ret` in `state`, or `None` if that result is impossible. If
+    /// `ret` is `None`, the result is unknown, and this returns the state after `op` takes effect with any
+    /// result.
     fn step(&self, state: &Self::State, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self::State>;
 
-    /// The same step, in place: changes `state`, or says `false` and leaves it as it is if `op` cannot have answered `ret` in
-    /// it. For states that are costly to copy.
+    /// An in-place version of `step`, for states that are expensive to copy. Returns `false` and leaves
+    /// `state` unchanged if the result is impossible.
     fn apply(&self, state: &mut Self::State, op: &Self::Op, ret: Option<&Self::Ret>) -> bool {
         let next = self.step(state, op, ret);
         let possible = next.is_some();
@@ -151,62 +154,63 @@ pub trait Model: Clone + Send + Sync {
         possible
     }
 
-    /// The part of the object that `op` touches. Parts are checked one by one. `None` stands for the whole object; one
-    /// such operation puts the whole history into one partition.
+    /// Returns the key of the partition that `op` touches. Partitions are checked independently. `None` means
+    /// the whole object, and one such operation puts the entire history into a single partition.
     fn key(&self, _op: &Self::Op) -> Option<Self::Key> {
         None
     }
 
-    /// The result of `look` for the same key, without a copy of the key. For keys that are costly to copy: this is
-    /// called for every operation.
+    /// Calls `look` with a reference to the key of `op`. This is called for every operation, so override it
+    /// if keys are expensive to copy.
     fn with_key<L>(&self, op: &Self::Op, look: impl FnOnce(Option<&Self::Key>) -> L) -> L {
         look(self.key(op).as_ref())
     }
 
-    /// A hint: what kind of operation this is.
+    /// Hint: the operation's class.
     fn class(&self, _op: &Self::Op, _ret: Option<&Self::Ret>) -> Class {
         Class::General
     }
 
-    /// A hint: what this operation shows of the content of its partition.
+    /// Hint: how the operation writes or observes its partition's value.
     fn reveal<'a>(&self, _op: &'a Self::Op, _ret: Option<&'a Self::Ret>) -> Reveal<'a> {
         Reveal::Nothing
     }
 
-    /// A hint: what this operation does to the sum, if a partition is a sum of 64 bits that is 0 at first. Several
-    /// numbers can be one sum, if each counts with a weight of its own, and sums go around. `None`: it is no sum.
+    /// Hint: the operation's effect, if a partition is a 64-bit sum that starts at 0. Several numbers can be
+    /// encoded as one wrapping sum by giving each its own weight. Return `None` if the state is not a sum.
     fn tally(&self, _op: &Self::Op, _ret: Option<&Self::Ret>) -> Option<Tally> {
         None
     }
 
-    /// A hint: what the accounts hold at first, if that is the whole content of a partition. `None`: it has no accounts.
+    /// Hint: the initial balances, if a partition consists only of accounts. Return `None` otherwise.
     fn opening(&self) -> Option<&BTreeMap<u32, i64>> {
         None
     }
 
-    /// A hint: what this operation does to the accounts. `None`: it is of another kind.
+    /// Hint: the operation's effect on the accounts, or `None` if it is not an account operation.
     fn entry<'a>(&self, _op: &'a Self::Op, _ret: Option<&'a Self::Ret>) -> Option<Entry<'a>> {
         None
     }
 
-    /// A hint: what this operation does to the queue, if a partition is a queue that is empty at first. `None`: it is none.
+    /// Hint: the operation's effect, if a partition is an initially empty queue. Return `None` otherwise.
     fn passage<'a>(&self, _op: &'a Self::Op, _ret: Option<&'a Self::Ret>) -> Option<Passage<'a>> {
         None
     }
 
-    /// A hint: the content of every partition at first. `None`: unknown, so nothing that is revealed is of use.
+    /// Hint: the initial value of every partition. `None` means unknown, which makes the `reveal` hints
+    /// unusable.
     fn initial(&self) -> Option<Content<'_>> {
         None
     }
 
-    /// A model of one partition that is the same but has `state` at first, for a check that follows a history and
-    /// cannot keep all of what was appended. `None` if the model cannot begin there.
+    /// Returns the same model for one partition, with `state` as its initial state. The online checker uses
+    /// this to discard old appends. Return `None` if the model cannot start from `state`.
     fn starting_at(&self, _state: &Self::State) -> Option<Self> {
         None
     }
 
-    /// A model of one partition that may represent states which none of the partition's operations can tell apart, now or
-    /// after any further steps, by one state. A model may always return itself.
+    /// Returns a model specialized for one partition. It may merge states that none of the partition's
+    /// operations can distinguish, now or after further steps. Returning `self` unchanged is always correct.
     fn focus<'a>(&self, _operations: impl Iterator<Item = (&'a Self::Op, Option<&'a Self::Ret>)>) -> Self
     where
         Self: 'a,
@@ -214,7 +218,7 @@ pub trait Model: Clone + Send + Sync {
         self.clone()
     }
 
-    /// An operation and its answer, for people.
+    /// Formats an operation and its result for display.
     fn describe(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> String {
         match ret {
             Some(ret) => format!("{op:?} -> {ret:?}"),
@@ -222,17 +226,17 @@ pub trait Model: Clone + Send + Sync {
         }
     }
 
-    /// A state, for people.
+    /// Formats a state for display.
     fn describe_state(&self, state: &Self::State) -> String {
         format!("{state:?}")
     }
 
-    /// A key, for people.
+    /// Formats a key for display.
     fn describe_key(&self, key: &Self::Key) -> String {
         format!("{key:?}")
     }
 
-    /// About how much memory `state` takes, for the memory budget.
+    /// The approximate memory size of `state`, for the memory budget.
     fn state_bytes(&self, _state: &Self::State) -> usize {
         size_of::<Self::State>()
     }

@@ -1,6 +1,6 @@
-//! The parts of a history that are decided by themselves.
+//! Splits a history into partitions that are checked independently.
 //!
-//! Invariant: the parts are in the order of their keys, the operations of each in the order of the history.
+//! Invariant: partitions are sorted by key, and each keeps its operations in history order.
 
 use std::hash::BuildHasher;
 

@@ -1,5 +1,5 @@
-//! A recorder for tests in Rust: clients say what they ask and what they are told, and at the end the test asserts that it is
-//! linearizable.
+//! A history recorder for Rust tests. Clients record their invocations and results, and the test then asserts
+//! that the history is linearizable.
 //!
 //! ```
 //! use eraft_checker::Recorder;
@@ -9,12 +9,12 @@
 //! std::thread::scope(|clients| {
 //!     clients.spawn(|| {
 //!         let call = recorder.invoke(RegisterOp::Write { key: None, value: "1".into() });
-//!         // Here the request is sent, and an answer comes.
+//!         // Send the request and wait for the response here.
 //!         call.ok(RegisterRet::Done);
 //!     });
 //!     clients.spawn(|| {
 //!         let call = recorder.invoke(RegisterOp::Read { key: None });
-//!         // Here a timeout leaves it open whether anything happened.
+//!         // The request timed out, so its outcome is unknown.
 //!         call.unknown();
 //!     });
 //! });
@@ -49,12 +49,13 @@ struct Shared<O, R> {
 
 struct Record<O, R> {
     builder: HistoryBuilder<O, R>,
-    /// How many processes there have been. A call is given the first that has none open, so that a picture has few rows.
+    /// The number of processes so far. A call reuses the lowest idle process, so that the timeline has few
+    /// rows.
     processes: u64,
     idle: BTreeSet<u64>,
 }
 
-/// An operation that has been invoked. If this is dropped, the outcome of the operation is unknown.
+/// A pending operation. Dropping it records an unknown outcome.
 #[must_use = "say how it ended: ok, failed or unknown"]
 pub struct Call<O, R> {
     recorder: Recorder<O, R>,
@@ -88,7 +89,7 @@ impl<O, R> fmt::Debug for Call<O, R> {
 }
 
 impl<O, R> Recorder<O, R> {
-    /// A recorder of nothing as yet.
+    /// Creates a recorder with an empty history.
     pub fn new() -> Self {
         Self::default()
     }
@@ -100,7 +101,7 @@ impl<O, R> Recorder<O, R> {
         (record, time_ns)
     }
 
-    /// `op` is about to be asked for. To be called before the request is sent.
+    /// Records the invocation of `op`. Call this before sending the request.
     pub fn invoke(&self, op: O) -> Call<O, R> {
         let (mut record, time_ns) = self.record();
         let process = record.idle.pop_first().unwrap_or_else(|| {
@@ -112,7 +113,7 @@ impl<O, R> Recorder<O, R> {
         Call { recorder: self.clone(), process, is_open: true }
     }
 
-    /// What was recorded so far. What is still open has an unknown outcome, and the recorder begins anew.
+    /// Returns the history so far and resets the recorder. Pending operations get an unknown outcome.
     pub fn take(&self) -> History<O, R> {
         let (mut record, _) = self.record();
         // Calls that are still open keep their numbers, so that they end nothing that comes later.
@@ -120,11 +121,12 @@ impl<O, R> Recorder<O, R> {
         std::mem::take(&mut record.builder).finish()
     }
 
-    /// Asserts that what was recorded is linearizable, within a minute.
+    /// Asserts that the recorded history is linearizable, with a time limit of one minute.
     ///
     /// # Panics
     ///
-    /// If it is not, or if that cannot be found out. The message is the reason, and names the file with a picture of it.
+    /// Panics if the history is not linearizable or the check is undecided. The message gives the reason and
+    /// the path of an HTML timeline.
     #[track_caller]
     pub fn assert<M: Model<Op = O, Ret = R>>(&self, model: &M) {
         let jobs = thread::available_parallelism().map_or(1, usize::from);
@@ -132,11 +134,11 @@ impl<O, R> Recorder<O, R> {
         self.assert_within(model, &options);
     }
 
-    /// The same with other limits.
+    /// Like [`Recorder::assert`], with custom limits.
     ///
     /// # Panics
     ///
-    /// As [`Recorder::assert`] does.
+    /// Panics in the same cases as [`Recorder::assert`].
     #[track_caller]
     pub fn assert_within<M: Model<Op = O, Ret = R>>(&self, model: &M, options: &Options) {
         let history = self.take();
@@ -165,17 +167,19 @@ impl<O, R> Call<O, R> {
         }
     }
 
-    /// It was executed, and this is the answer.
+    /// Records that the operation completed with the result `ret`.
     pub fn ok(self, ret: R) {
         self.end(|builder, process, time_ns| builder.ok(process, ret, None, 0, time_ns));
     }
 
-    /// It certainly was not executed and never will be. If that is not known, the outcome is [unknown](Call::unknown).
+    /// Records that the operation definitely did not take effect and never will. If that is not certain, use
+    /// [`unknown`](Call::unknown).
     pub fn failed(self) {
         self.end(|builder, process, time_ns| builder.fail(process, 0, time_ns));
     }
 
-    /// It may have been executed, or may be at any later time: a timeout, a lost connection.
+    /// Records that the operation may have taken effect or may do so later, for example after a timeout or a
+    /// lost connection.
     pub fn unknown(self) {}
 }
 
@@ -201,7 +205,8 @@ fn name_of_test() -> String {
     name.chars().map(|letter| if letter.is_alphanumeric() || letter == '_' { letter } else { '-' }).collect()
 }
 
-/// Writes a picture into Cargo's target folder, where it is found and ignored; elsewhere into that for temporary files.
+/// Writes a timeline to Cargo's target directory, where it is easy to find and ignored by version control.
+/// Falls back to the temporary directory.
 fn leave(name: &str, page: &str) -> std::io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     let mut folders = program.ancestors().skip(1);

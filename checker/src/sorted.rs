@@ -1,7 +1,7 @@
-//! Sorting in generic code.
+//! Sorting for generic code, without monomorphization bloat.
 //!
-//! A sort is some thirty functions, and the compiler makes them anew for each type of items and for each closure; a closure in
-//! generic code is another one for each model. Here all callers share the sort of a list of numbers.
+//! A sort instantiates about thirty functions for each item type and closure, and a closure in generic code
+//! is a distinct type for each model. The helpers here let all callers share one sort over a list of numbers.
 
 /// What items are sorted by: first by the first number.
 pub(crate) type Rank = [usize; 2];

@@ -1,7 +1,7 @@
-//! A key or a value: any bytes, cheap to clone.
+//! Keys and values as byte strings that are cheap to clone.
 //!
-//! In JSON a value that is UTF-8 is a string, any other is `{"hex":"ff00"}`. Both forms are read for every value, so
-//! `"a"` and `{"hex":"61"}` are equal; only one form is ever written.
+//! In JSON, valid UTF-8 is written as a string and other bytes as `{"hex":"ff00"}`. Both forms are accepted
+//! for any value, so `"a"` and `{"hex":"61"}` are equal, but each value is always written in one form.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -30,9 +30,10 @@ pub(crate) fn shown_list<T: fmt::Display>(elements: impl ExactSizeIterator<Item 
 /// and values of recorded histories are not longer.
 const INLINE_BYTES_MAX: usize = 14;
 
-/// A key or a value of a history.
+/// A key or value in a history.
 ///
-/// Invariant: what fits is inline, and the bytes behind its length are 0; so equal values are stored in the same way.
+/// Invariant: short values are stored inline and padded with zeros, so equal values have the same
+/// representation.
 pub struct Value(Stored);
 
 #[derive(Clone)]
@@ -41,12 +42,12 @@ enum Stored {
         length: u8,
         bytes: [u8; INLINE_BYTES_MAX],
     },
-    /// In a box of its own, because a reference to a slice would be 16 bytes by itself.
+    /// Boxed again because a slice pointer alone would take 16 bytes.
     Shared(Arc<Box<[u8]>>),
 }
 
 impl Value {
-    /// The value with these bytes.
+    /// Creates a value from a copy of `bytes`.
     pub fn new(bytes: &[u8]) -> Value {
         if bytes.len() > INLINE_BYTES_MAX {
             return Value(Stored::Shared(Arc::new(bytes.into())));
@@ -65,7 +66,7 @@ impl Value {
         }
     }
 
-    /// This value with `tail` after it.
+    /// Returns this value with `tail` appended.
     pub fn concat(&self, tail: &Value) -> Value {
         let bytes = [self.as_bytes(), tail.as_bytes()].concat();
         if bytes.len() > INLINE_BYTES_MAX {

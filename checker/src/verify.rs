@@ -1,34 +1,33 @@
-//! The witness of a linearizable history, verified in linear time.
+//! Verifies a linearization (a *witness*) in linear time.
 //!
-//! The verifier shares nothing with the search: it knows the model's `step` and `key`, and the times in the history.
-//! For each partition it wants an order in which every operation that returned is exactly once and every other at most
-//! once, in which none comes before another that had returned when it was invoked. The model must explain every answer
-//! in that order.
+//! The verifier shares no code with the search, and uses only the model's steps and keys and the history's
+//! event order. For each partition, it requires that every completed operation appears exactly once and every
+//! other at most once, that the order respects real time, and that the model allows every result.
 
 use std::collections::BTreeSet;
 
 use crate::history::History;
 use crate::model::Model;
 
-/// Why an order of operations proves nothing. Operations are named by their number in the history, from 0.
+/// The reason a witness is invalid. Operations are identified by their zero-based index in the history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
-    /// The number is too large.
+    /// The index is out of range.
     #[error("operation {0} does not exist")]
     Absent(usize),
-    /// It is in the witness before.
+    /// The operation appears more than once.
     #[error("operation {0} is there twice")]
     Twice(usize),
-    /// It returned, but is in none of the orders.
+    /// The operation completed but does not appear in any order.
     #[error("operation {0} returned, but is missing")]
     Missing(usize),
-    /// It is in an order with operations of another partition.
+    /// The operation appears in the order of a different partition.
     #[error("operation {0} is in an order of another partition")]
     Partition(usize),
-    /// It had returned when one before it was invoked.
+    /// The operation returned before an operation that precedes it in the order was invoked.
     #[error("operation {0} had returned before one that comes before it was invoked")]
     RealTime(usize),
-    /// The model does not explain its answer.
+    /// The model does not allow the operation's result at its position.
     #[error("operation {0} cannot have answered that in the state that the order leads to")]
     Illegal(usize),
 }

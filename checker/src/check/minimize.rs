@@ -1,19 +1,22 @@
-//! Makes a violation small, soundly: what is left is a violation by itself, and whatever linearizes the whole history
-//! would linearize what is left. So it is enough to understand what is left.
+//! Sound minimization of violations. The result is itself non-linearizable, and any linearization of the full
+//! history would also linearize the result, so understanding the result is enough.
 //!
-//! What may be taken away without making a linearizable history impossible:
-//! - everything after an event; what had not returned by then has an unknown outcome;
-//! - other partitions;
-//! - an operation that is [`Class::ReadOnly`] with its answer, or without one: it changes nothing where it is;
-//! - an answer: an operation of unknown outcome may do what it did. (The operation itself must stay: others may need it.)
-//! - where all operations write, read or swap whole contents, every operation that mentions some contents, if no other
-//!   content is swapped with one of these. What was read is what was written last; between the two there was no write, so
-//!   after leaving out writes there still is none. A swap that changed nothing goes with the reads;
-//! - what brings an element into a queue, together with what takes it: the others come and leave in the same order. What took it
-//!   without an answer need not have happened.
+//! Each of these removals keeps a linearizable history linearizable:
+//! - Everything after some event. Operations pending at that event get an unknown outcome.
+//! - Other partitions.
+//! - An operation that is [`Class::ReadOnly`] given its result (or lack of one), because it does not change
+//!   the state.
+//! - An operation's result, because an operation with an unknown outcome can still have the same effect. The
+//!   operation itself must stay, since others may depend on it.
+//! - If all operations write, read or swap the whole value: every operation that mentions a value from some
+//!   set, provided no swap connects that set with another value. A read returns the latest write, and
+//!   removing writes cannot put a write between the two. A swap that changed nothing is treated as a read.
+//! - An enqueue together with the dequeue of its element, because the other elements keep their order. A
+//!   dequeue with an unknown outcome need not have happened.
 //!
-//! Each is tried on halves, quarters, and so on, down to single operations, and kept if the rest is still a violation. A
-//! contradiction of the fast paths is small from the start: its core, with what wrote the contents.
+//! Each removal is tried on halves, quarters and so on, down to single operations, and is kept if the rest is
+//! still a violation. A contradiction found by a fast path starts out small: its core, plus the operations
+//! that wrote the values involved.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -42,8 +45,8 @@ const CORE_STEPS_MAX: u64 = 1_000_000;
 /// Operations in the core of a report. Many are hard to look through, but what is not proven is worse.
 const CORE_MAX: usize = 40;
 
-/// A small part of a history that is a violation by itself; `None` unless the history is one. It is enough to explain
-/// this part.
+/// Returns a small, non-linearizable part of `history`, or `None` if no violation is found. Explaining this
+/// part is enough to explain the violation.
 pub fn minimize<M: Model>(
     model: &M,
     history: &History<M::Op, M::Ret>,
@@ -122,8 +125,8 @@ pub(crate) fn needed<'a, M: Model>(
     Some(needed)
 }
 
-/// A few operations of the partition that are a violation by themselves, among them `last`, the operation with the
-/// first answer that no order explains. Empty if they would not be few.
+/// Returns a few operations of the partition that form a violation on their own. They include `last`, the
+/// first operation whose result cannot be linearized. Returns an empty list if no small set is found.
 pub(crate) fn core_of<'a, M: Model>(
     model: &M,
     part: Part<'_, 'a, M>,

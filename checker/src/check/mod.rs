@@ -1,9 +1,9 @@
-//! Checks a history: splits it into partitions, decides each, and tells what was found.
+//! Checks a history: splits it into partitions, checks each one and builds the report.
 //!
-//! Invariant: every partition is decided, whatever was found in others, and the answers are put together in the order of
-//! the keys, so that the report does not depend on the order or the threads in which they were decided. Of several
-//! violations the report tells the one whose answer came first. If only the verdict is asked for, the partitions before
-//! the first violation are decided, whatever the threads have seen of others.
+//! Every partition is checked regardless of the other results, and the results are combined in key order, so
+//! the report does not depend on thread scheduling. If there are several violations, the report describes the
+//! one whose operation returned first. With `verdict_only`, all partitions before the first violating one are
+//! still checked, regardless of what threads have found in later ones.
 
 pub(crate) mod minimize;
 mod race;
@@ -31,10 +31,10 @@ use crate::sorted::by_rank;
 use minimize::{core_of, needed};
 use race::Rules;
 
-/// The steps that a partition may take by default: some ten seconds.
+/// The default step limit per partition, which corresponds to roughly ten seconds.
 pub const STEPS_MAX_DEFAULT: u64 = 20_000_000;
 
-/// The memory that the search may use by default.
+/// The default memory limit of the search.
 pub const MEMORY_BYTES_MAX_DEFAULT: usize = 1 << 30;
 
 /// A partition that takes more steps than this, about a tenth of a second, is searched by all threads. In the tests of this
@@ -49,24 +49,26 @@ const SHARPEN_STEPS_MAX: u64 = 2_000_000;
 const FAST_OPERATIONS_PARALLEL_MIN: usize = 50_000;
 const SEARCHED_OPERATIONS_PARALLEL_MIN: usize = 2_000;
 
-/// What a check may cost.
+/// Resource limits and options for a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Steps of the search in each partition. Deterministic. `u64::MAX` stands for no bound: then several [`jobs`](Options::jobs)
-    /// may search one partition that takes long, and the one that is the fastest tells the reason or the order.
+    /// The maximum number of search steps per partition. This limit is deterministic. `u64::MAX` means
+    /// unlimited; several [`jobs`](Options::jobs) may then race on one hard partition, and the fastest
+    /// supplies the explanation or the linearization.
     pub steps_max: u64,
-    /// Memory of the search in each partition, estimated. Deterministic. All further searches of one partition together have
-    /// as much.
+    /// The maximum estimated search memory per partition. This limit is deterministic. Any additional
+    /// searches of the same partition share a second budget of this size.
     pub memory_bytes_max: usize,
-    /// Time for the whole history. Not deterministic, so a simulator leaves it out.
+    /// The time limit for the whole history. It is not deterministic, so simulations should leave it unset.
     pub timeout: Option<Duration>,
-    /// Whether only the verdict is wanted. Then the check ends at the first violation that it finds, and the report
-    /// does not describe it.
+    /// Stop at the first violation found and report only the verdict, without details.
     pub verdict_only: bool,
-    /// Whether a violation is searched again without the model's hints, which reveals a wrong hint. That is meant for
-    /// trying a new model. It is slow, so it gets few steps, and a violation that they do not confirm is undecided.
+    /// Confirm each violation by searching again without the model's hints, which exposes an incorrect hint.
+    /// This is intended for developing a new model. The second search is slow and gets a small step budget; a
+    /// violation that it cannot confirm is reported as undecided.
     pub confirm: bool,
-    /// Threads that decide partitions; 1 starts none. The report does not depend on it if there is a bound on steps.
+    /// The number of threads that check partitions; 1 uses only the calling thread. If steps are limited, the
+    /// report does not depend on this number.
     pub jobs: usize,
 }
 
@@ -96,12 +98,12 @@ type Looked<'a, M> = Decided<Option<Answer<'a, M>>>;
 
 type HistoryOf<M> = History<<M as Model>::Op, <M as Model>::Ret>;
 
-/// Says whether `history` is linearizable with respect to `model`.
+/// Checks whether `history` is linearizable with respect to `model`.
 pub fn check<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: &Options) -> Report {
     check_by(Engine::Portfolio, model, history, options)
 }
 
-/// Checks with some parts of the engine only, for its tests.
+/// Runs a check with only some of the engine's algorithms, for testing them.
 #[doc(hidden)]
 pub fn check_by<M: Model>(
     engine: Engine,
@@ -250,8 +252,8 @@ fn first_violation<'a, M: Model>(
     found
 }
 
-/// For each partition an order of its operations that explains every answer, given by their places in the history.
-/// `None` if the history is not linearizable, or if the budget does not suffice.
+/// Returns a linearization of each partition, as indexes into the history's operations. Returns `None` if the
+/// history is not linearizable or the budget is exhausted.
 pub fn linearize<M: Model>(
     model: &M,
     history: &History<M::Op, M::Ret>,

@@ -1,11 +1,11 @@
-//! Partitions that take long: several processors search the same one, each in another way, and the first answer counts.
+//! Races several search algorithms on separate threads for hard partitions. The first result wins.
 //!
-//! Which way is the fastest depends on the machine, the verdict does not: an order is replayed before it is believed, and
-//! a violation is only told by a search that has tried everything, so no two ways can come to different verdicts. But
-//! the order or the reason that is told may differ from run to run. So partitions are only searched like this where time
-//! is the bound, and not steps: see [`Options::steps_max`](crate::Options::steps_max).
+//! The winner depends on the machine, but the verdict does not: every linearization is verified by replay,
+//! and only an exhaustive search can report a violation. The reported linearization or explanation may still
+//! vary between runs, so racing is used only when the check is limited by time rather than steps; see
+//! [`Options::steps_max`](crate::Options::steps_max).
 //!
-//! Invariant: no partition is searched in a second way before all others have been begun.
+//! Invariant: no partition gets a second search before all partitions have been started.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -193,7 +193,8 @@ mod tests {
         }
     }
 
-    /// What one thread does not decide at once, which is little in the tests of this crate.
+    /// Races start for any partition that one thread does not decide quickly, and this crate's tests set that
+    /// threshold low.
     #[test]
     fn several_threads_come_to_the_verdict_of_one() {
         let (mut linearizable, mut violations) = (0, 0);

@@ -1,26 +1,36 @@
-//! The frontier search: it walks over the events and keeps every configuration that may be true.
+//! The frontier (breadth-first) search, which processes events in order and tracks every possible
+//! configuration.
 //!
-//! An operation is placed only when it must be, at its return (*just in time*): all orders of open operations that place
-//! the returning one last are tried from every configuration. When no configuration is left, the events so far have no
-//! linearization. The documentation of the crate says why nothing is lost by the reductions.
+//! Operations are linearized *just in time*. At each return, every configuration is extended by all sequences
+//! of pending operations that end with the returning one. If no configuration survives, the events so far are
+//! not linearizable. The crate documentation explains why the reductions lose no linearization.
 //!
-//! The search is fed event by event, so it serves a history as well as a system that is still running, and what it keeps
-//! depends on what is open, not on how much has happened.
+//! The search is incremental, so it serves both offline and online checking. Its memory use depends on the
+//! number of pending operations, not on the length of the history.
 //!
-//! **What never returns need not be kept for ever.** After a return, an operation of unknown outcome that is placed in
-//! *every* configuration of the frontier is forgotten, and its slot is vacant again ([`Breadth::finish`]). Nothing
-//! changes for later events. All later configurations descend from these, so it would be placed in all of them; and a
-//! placed operation that never returns has no effect on any rule of the search: it is no candidate, and of its twins
-//! the first *unplaced* one is, so that leaving it out of their list leaves the same one first; it is not freed by a
-//! blind write, which frees what is not placed; dominance compares where two configurations place it, which is the
-//! same; whether all that can look at the state is placed ([`Window::goes_on`]) it cannot make false; and no return
-//! asks for it. Its slot may be given to another operation because no configuration has the bit any more, and none that
-//! had it is met again: what was visited is forgotten at the next return, and a mark to go back to has its own list of
-//! what is open.
+//! # Pruning operations that never return
 //!
-//! Invariants:
-//! - between events no member of `frontier` dominates another;
-//! - what is known of states and kinds is only forgotten between events, and never while there is a mark to go back to.
+//! After a return, an unknown-outcome operation that is placed in *every* configuration of the frontier is
+//! dropped, and its slot is freed ([`Breadth::finish`]). This does not affect later events. All later
+//! configurations descend from the current ones and would have it placed too, and no rule of the search
+//! depends on a placed operation that never returns:
+//!
+//! - It is not a candidate for placement. Among its twins the candidate is the first *unplaced* one, which
+//!   stays the same.
+//! - A blind write frees only unplaced operations.
+//! - Dominance compares its status in two configurations, which is identical.
+//! - It cannot falsify the test that all operations that can observe the state are placed
+//!   ([`Window::goes_on`]).
+//! - No return event refers to it.
+//!
+//! The slot can be reused because no current configuration has its bit set and no earlier one is revisited:
+//! the visited set is cleared at the next return, and a rollback mark keeps its own list of pending
+//! operations.
+//!
+//! # Invariants
+//!
+//! - Between events, no member of `frontier` dominates another.
+//! - Interned states and kinds are discarded only between events, and never while a rollback mark exists.
 
 use crate::engine::budget::{Budget, Exhausted};
 use crate::engine::config::{Antichain, Config};
@@ -218,8 +228,8 @@ impl<const WORDS: usize> Breadth<WORDS> {
         self.resume(states, budget)
     }
 
-    /// Goes on with a return: finds all configurations in which the operation has a place, or needs none, without placing
-    /// more than that takes.
+    /// Resumes processing a return. Finds all configurations in which the operation is placed or need not be,
+    /// placing no more operations than necessary.
     pub(crate) fn resume(
         &mut self,
         states: &mut AnyStates<'_>,

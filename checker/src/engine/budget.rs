@@ -1,5 +1,5 @@
-//! What a search may cost. The number of steps and the memory are counted, not measured, so that the same history with
-//! the same budget always ends the same way; only the deadline depends on the machine.
+//! Search budgets. Steps and memory are counted rather than measured, so the same history and budget always
+//! give the same result. Only the deadline depends on the machine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,23 +10,24 @@ use crate::report::{counted, sized};
 /// The clock is read once in this many calls, or steps: some calls account for many.
 const CLOCK_PERIOD: u64 = 1024;
 
-/// What a report says if [`Options::timeout`](crate::Options::timeout) ended the search.
+/// The reason given in a report when the search hit [`Options::timeout`](crate::Options::timeout).
 pub const TIME_IS_UP: &str = "the time is up";
 
-/// The parts of the engine that may decide. The verdict does not depend on them, which the tests check.
+/// Selects which algorithms may be used. Tests check that the verdict does not depend on the choice.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Engine {
-    /// All of them, the cheapest first.
+    /// All algorithms, cheapest first.
     #[default]
     Portfolio,
-    /// The search alone, without the cheaper parts.
+    /// Only the general search, without the fast paths.
     Search,
-    /// The frontier search alone.
+    /// Only the frontier search.
     Breadth,
-    /// The depth-first search alone.
+    /// Only the depth-first search.
     Depth,
-    /// The search for likely orders alone, from the start as if so many attempts had failed. It finds no violation.
+    /// Only the heuristic search for likely orders, starting as if this many attempts had failed. It cannot
+    /// find violations.
     Likely(u32),
 }
 
@@ -86,7 +87,7 @@ pub(crate) struct Budget {
     pub(crate) engine: Engine,
     /// What another thread sets when the answer is not needed any more.
     pub(crate) is_over: Option<Arc<AtomicBool>>,
-    /// At this many steps the search pauses, to let another search go on.
+    /// The step count at which the search yields to another search.
     pub(crate) pause_at: u64,
     /// The memory of a search that is paused.
     pub(crate) waiting_bytes: usize,

@@ -1,16 +1,18 @@
-//! Configurations: what may be true after some of the events.
+//! Configurations: the possible outcomes of linearizing a prefix of the events.
 //!
-//! A configuration says that the operations that returned so far have been put in an order, together with some of those
-//! that are open; it keeps the state after that order and, of the open operations, which are in it.
+//! A configuration represents an order of all operations that have returned so far, plus some pending ones.
+//! It stores the resulting state and the set of pending operations that are *placed* in that order.
 //!
-//! An open operation that is not in the order may be *free*: then it has a place already that no answer shows (see the
-//! crate's documentation), so it may return without being placed anywhere else; or it need not take effect at all.
+//! An unplaced pending operation may be *free*, meaning that it can return without being placed. Either it
+//! already has an unobservable linearization point (see the crate documentation), or it need not take effect
+//! at all.
 //!
-//! Configuration `a` *dominates* `b` if whatever completes `b` completes `a`. With equal states, `a` dominates `b` if
-//! - every open operation that is not a read stands the same in both, or is free in `a`: where `b`'s completion places
-//!   it, `a`'s can; where `b` has placed it already or drops it, `a` drops it; and
-//! - every open read that is placed in `b` is placed in `a`: a read that is placed in `a` only is simply left out where
-//!   `b`'s completion places it, because it leaves the state as it is.
+//! Configuration `a` *dominates* `b` if every completion of `b` also completes `a`. For equal states, this
+//! holds if both of the following do:
+//! - Every pending non-read has the same status in both, or is free in `a`. If `b`'s completion places it,
+//!   `a`'s can too; if `b` has already placed it or drops it, `a` drops it.
+//! - Every pending read that is placed in `b` is also placed in `a`. A read that is placed only in `a` can be
+//!   skipped where `b`'s completion places it, because it does not change the state.
 
 use crate::engine::slots::Slots;
 use crate::engine::states::StateId;

@@ -1,13 +1,15 @@
-//! The depth-first search: it follows one configuration through the events, and goes back when nothing explains a return.
+//! The depth-first search, which follows one configuration through the events and backtracks when a return
+//! cannot be linearized.
 //!
-//! It places operations at the same instants and with the same reductions as the frontier search; only the order in which
-//! configurations are looked at differs. Where an order exists and is found by luck, it never sees most of the frontier;
-//! where none exists, it sees all of it. What was tried is remembered by the return at which it was tried and the window
-//! of operations that are open there, so a memory is as large as that window, however long the history is.
+//! It uses the same linearization points and reductions as the frontier search, and differs only in the order
+//! in which it visits configurations. With luck it finds a linearization without visiting most of the
+//! frontier; if none exists, it visits all of it. Visited configurations are memoized by return event and by
+//! the window of operations pending there, so the size of an entry depends on that window and not on the
+//! length of the history.
 //!
 //! Invariants:
-//! - the window is that of the event of the last frame, right before it is handled;
-//! - a configuration that is dominated by one that was tried at the same return is not tried.
+//! - The window reflects the moment just before the last frame's event is handled.
+//! - A configuration is skipped if it is dominated by one already tried at the same return.
 
 use rustc_hash::FxHashMap as HashMap;
 
@@ -107,7 +109,7 @@ struct Frame<const WORDS: usize> {
 
 /// A depth-first search that can be paused.
 pub(crate) trait Deep {
-    /// Goes on with the search. Returns `None` if it is another search's turn.
+    /// Resumes the search. Returns `None` to yield to another search.
     fn run(&mut self, states: &mut AnyStates<'_>, budget: &mut Budget) -> Result<Option<Found>, Stop>;
     /// About how much memory it and the states take.
     fn bytes(&self, states: &AnyStates<'_>) -> usize;
@@ -156,7 +158,8 @@ impl<const WORDS: usize> Depth<WORDS> {
         }
     }
 
-    /// From `event` on, up to the next return that `config` does not explain by itself. Returns whether there is none.
+    /// Advances from `event` to the next return that `config` cannot explain without placing more operations.
+    /// Returns the final configuration if there is no such return.
     fn follow(
         &mut self,
         states: &mut AnyStates<'_>,

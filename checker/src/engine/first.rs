@@ -1,6 +1,7 @@
-//! The first return that makes a partition impossible, for searches that decide a partition as a whole.
+//! Finds the first return that makes a partition non-linearizable, for algorithms that only decide whole
+//! partitions.
 //!
-//! A prefix of a linearizable history is linearizable, so that return is found by halving.
+//! Every prefix of a linearizable history is linearizable, so a binary search finds that return.
 
 use crate::engine::OperationOf;
 use crate::engine::budget::{Exhausted, Wanted};

@@ -1,16 +1,16 @@
-//! The first guess: each operation takes effect when it returns, except what must have come before.
+//! The greedy first attempt, which linearizes each operation at its return unless it is needed earlier.
 //!
-//! Most partitions of most histories have few operations at the same time, and then this is an order that explains them, found
-//! and replayed in one go. It walks over the events with a single state. A read has its instant as soon as it is possible.
-//! Anything else has it at its return; if it is impossible there, one other open operation may come right before it. If none
-//! makes it possible, the guess was wrong, and nothing follows from that, unless there was no choice: as long as one operation
-//! is open at a time, and each returns, there is one order, and an answer that is impossible in it is a violation.
+//! Most partitions have little concurrency, and for those this finds and verifies a linearization in one pass
+//! with a single state. A read is placed as soon as it is legal. Any other operation is placed at its return;
+//! if it is illegal there, one other pending operation may be placed just before it. If that does not help,
+//! the attempt fails and proves nothing, unless there was never a choice. As long as operations run one at a
+//! time and all return, only one order exists, and an illegal result in it is a violation.
 //!
-//! Where contents grow, the next read tells which open operation comes first: see [`shown`]. If nothing else but a search would
-//! help, it is worth to guess again, with care: see [`ahead`].
+//! For values that grow by appends, the next read shows which pending operation comes first; see [`shown`].
+//! If the only alternative is a full search, a second attempt with lookahead is worthwhile; see [`ahead`].
 //!
-//! Invariant: every operation is placed while it is open, in the order in which the model makes its steps; so what comes out
-//! is a linearization, and needs no second replay.
+//! Invariant: every operation is placed while it is pending, in the order in which the model executes the
+//! steps. The result is therefore a linearization and needs no separate replay.
 
 mod ahead;
 mod shown;
@@ -48,8 +48,7 @@ pub(crate) struct Scratch {
 /// How a guess is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Care {
-    /// An operation is placed when it returns, without a look at later operations, unless a read shows at once what
-    /// comes before it.
+    /// Places each operation at its return, without lookahead, unless a read directly shows what precedes it.
     Quick,
     /// Later operations are looked at before an operation is placed.
     Ahead,

@@ -1,10 +1,10 @@
-//! The order that the system itself tells: the log index at which each operation took effect.
+//! Derives a candidate order from the log indexes reported by the system under test.
 //!
-//! The order is a guess like any other. It is replayed by the caller, in time linear in the history; if that fails, the
-//! hint is forgotten and nothing follows from it. So a wrong index costs time, and never a verdict.
+//! The indexes are only a hint. The caller replays the order in linear time and discards it on failure, so a
+//! wrong index costs time but never changes the verdict.
 //!
-//! Operations with the same index are one write and the reads that came right after it. An operation of unknown outcome
-//! may have no index; it is put in where the next operation would be impossible without it.
+//! Operations that share an index are one write and the reads that directly followed it. An operation with an
+//! unknown outcome may have no index; it is inserted where the next operation would otherwise be illegal.
 
 use crate::engine::part::Part;
 use crate::history::Outcome;

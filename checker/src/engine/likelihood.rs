@@ -1,9 +1,9 @@
-//! How unlikely it is that operations took effect when an order says so.
+//! A cost function that estimates how unlikely a candidate order is.
 //!
-//! An operation takes effect at any instant between its invocation and its return. So one that was invoked long ago and
-//! returns soon most likely has its place already, and an order in which it has none is not a likely one.
+//! An operation may take effect at any point between its invocation and return. One that was invoked long ago
+//! and is about to return has probably taken effect already, so an order that has not placed it is unlikely.
 //!
-//! Whole numbers, so that every machine follows the same orders.
+//! Costs are integers, so the search behaves identically on every machine.
 
 /// What is likely is measured in sixteenths of a bit.
 pub(crate) const BIT: u32 = 16;

@@ -1,6 +1,6 @@
-//! A search that follows likely orders and does nothing else, for a processor of its own: see `check/race.rs`.
+//! Runs only the heuristic search for likely orders, on a dedicated thread; see `check/race.rs`.
 //!
-//! It finds an order, which the caller replays like any other, or gives up. Then nothing follows.
+//! It either finds an order, which the caller verifies by replay, or gives up, which proves nothing.
 
 use crate::engine::beam::Beam;
 use crate::engine::breadth::Stop;

@@ -1,13 +1,14 @@
-//! Lists to which the same elements may be appended many times.
+//! Checks lists to which the same element may be appended many times.
 //!
-//! The longest list that is read says in which order elements were appended, and the length of any other where it was
-//! read. Only which of several equal appends made an element is open, and that needs no search: an operation is placed
-//! when one returns that has no place yet, and of equal appends the one that returns first comes first, those of
-//! unknown outcome last. In any other order two equal ones can be exchanged, since both are open. So after every event
-//! as little of the list is there as can be, and the appends that are left return as late as they can. Where that does
-//! not do, nothing does.
+//! The longest list that was read gives the order of the elements, and the length of any other read gives its
+//! position in that order. It remains to match each element with one of several equal appends, which needs no
+//! search. Operations are placed only when an unplaced operation returns, and equal appends are used in order
+//! of return, with unknown outcomes last. Any other order can be converted to this one by swapping equal
+//! appends that are both pending. After every event the list is therefore as short as possible, and the
+//! remaining appends return as late as possible, so if this order fails, every order does.
 //!
-//! Lists whose elements are unique are left to [`fast`](crate::engine::fast), which knows more about a contradiction.
+//! Lists of unique elements are left to [`fast`](crate::engine::fast), which explains contradictions in more
+//! detail.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};

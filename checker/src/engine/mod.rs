@@ -1,13 +1,16 @@
-//! The engine: decides one partition.
+//! The engine, which decides whether one partition is linearizable.
 //!
 //! Invariants:
-//! - an order is handed out only after it was replayed against the model as its author wrote it ([`witness`], [`greedy`]), so
-//!   "linearizable" does not rest on the search, on any reduction or on any hint;
-//! - what costs least is tried first: the order that the system told ([`hinted`]), a guess ([`greedy`]), the fast paths
-//!   ([`fast`]), the search ([`search`]); each may decline, none may guess a verdict;
-//! - a wrong hint that shows itself starts the search again without hints, and if that is asked for, a violation is searched
-//!   again without hints, so that a hint that hid a linearization shows itself; what cannot be confirmed is undecided;
-//! - debug builds compare every step in place with the step.
+//! - An order is returned only after it has been replayed against the unmodified model ([`witness`],
+//!   [`greedy`]). A "linearizable" verdict therefore does not depend on the correctness of any search,
+//!   reduction or hint.
+//! - Algorithms are tried cheapest first: the order reported by the system ([`hinted`]), a greedy attempt
+//!   ([`greedy`]), the fast paths ([`fast`]) and the search ([`search`]). Each may decline, but none may
+//!   guess a verdict.
+//! - If a hint turns out to be wrong, the search restarts without hints. On request, a violation is also
+//!   confirmed without hints, which exposes a hint that hid a linearization. An unconfirmed violation is
+//!   reported as undecided.
+//! - Debug builds compare every in-place `apply` with `step`.
 
 mod beam;
 pub(crate) mod breadth;
@@ -107,7 +110,7 @@ pub(crate) struct Violation<'a, M: Model> {
     pub(crate) prefix: usize,
     /// Whether these have an order. If not, that is not known.
     pub(crate) is_first: bool,
-    /// Operations that are a violation by themselves; empty if that is not known.
+    /// Operations that form a violation on their own; empty if none are known.
     pub(crate) core: Vec<&'a OperationOf<M>>,
 }
 

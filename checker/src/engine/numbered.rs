@@ -1,6 +1,6 @@
-//! A model behind numbers: the states that the search has met, and the kinds of operations.
+//! Interns a model's states and operations as integers.
 //!
-//! Operations with the same request and answer are of one *kind*. Equal states have equal numbers.
+//! Operations with the same request and result are of the same *kind*. Equal states get the same number.
 
 use std::hash::{BuildHasher, Hash};
 use std::ops::Deref;
@@ -18,7 +18,7 @@ const STATE_OVERHEAD_BYTES: usize = 32;
 /// Whether the search may believe the model's hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hints {
-    /// Use them, test them on the way.
+    /// Use the hints, and validate them during the search.
     Trusted,
     /// One of them was wrong: every operation is general and the model is not focused.
     Ignored,

@@ -1,6 +1,6 @@
-//! The operations of one partition, without a copy of them.
+//! A borrowed view of one partition's operations.
 //!
-//! Invariant: they are in the order of their invocations; a place is a number in that order, from 0.
+//! The operations are in invocation order, and a *place* is a zero-based index into that order.
 
 use crate::engine::OperationOf;
 use crate::model::Model;

@@ -1,11 +1,13 @@
-//! Queues whose elements are all different: decided in about linear time, except for a few where much has timed out.
+//! Checks FIFO queues with unique elements in near-linear time, except for some histories with many timeouts.
 //!
-//! Elements leave a queue in the order in which they came. So it is enough to know that order ([`Queue::ranked`]): then each
-//! enqueue has its place as late as it can, and each dequeue as early as it can, which leaves the queue empty for as long as
-//! possible, for the dequeues that found nothing. The caller replays the order.
+//! Elements are dequeued in the order in which they were enqueued, so it is enough to determine that order
+//! ([`Queue::ranked`]). Each enqueue is then placed as late as possible and each dequeue as early as
+//! possible, which keeps the queue empty for as long as possible for dequeues that found nothing. The caller
+//! verifies the order by replay.
 //!
-//! That there is none is told by a few instants ([`Queue::is_impossible`]). If every outcome is known, one of the two is
-//! always found. Otherwise it may be neither, and other searches go on.
+//! Violations are detected by comparing a few event times ([`Queue::is_impossible`]). If all outcomes are
+//! known, either an order or a violation is always found. Otherwise the result may be inconclusive, and other
+//! searches take over.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,9 +1,10 @@
-//! Finds answers that no state allows: a value that no operation can have written, even if all timeouts took effect.
+//! Detects results that no reachable state allows, such as a value that was never written even if every
+//! timed-out operation took effect.
 //!
-//! A search would have to try all orders of the operations that timed out first. Here the operations that were invoked
-//! so far are applied to every state that they lead to, as often as they find a new one. These are at least the states
-//! of all orders, so an answer that none of them allows has no place in any order. The same is done once more from what
-//! the first change left: what was there before may be gone for good.
+//! A search would first have to try every order of the timed-out operations. Instead, the operations invoked
+//! so far are applied to all known states until no new state appears. This over-approximates the states of
+//! all orders, so a result that none of them allows is a violation. The analysis is then repeated from the
+//! states after the first change, because earlier states may have become permanently unreachable.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -69,9 +70,9 @@ impl<'m, 'a, M: Model> Reached<'m, 'a, M> {
         }
     }
 
-    /// The first return that is allowed only by a state that is gone for good since the first change: mostly the one at
-    /// first. Whatever is invoked after that change has returned finds a state that it left, or one that others made of it:
-    /// those that had not returned when it was invoked.
+    /// Finds the first return that only a state made unreachable by the first change (usually the initial
+    /// state) allows. An operation invoked after that change returned sees either a state that the change
+    /// produced, or one derived from it by operations that had not returned when the change was invoked.
     fn impossible_after_a_change(
         mut self,
         part: Part<'_, 'a, M>,

@@ -1,11 +1,12 @@
-//! The search of a partition: the frontier, and if that becomes wide, several searches by turns.
+//! The general search of a partition. It starts with the frontier search, and interleaves other searches if
+//! the frontier grows large.
 //!
-//! It is not known beforehand which one is the fastest: the frontier sees everything once, depth first may be lucky,
-//! and so may one that keeps only the likeliest orders ([`Ledger`] for accounts, [`Beam`] for all else). So each goes on
-//! for a number of steps that doubles from turn to turn, and the first answer counts. The turns are counted in steps, so
-//! the same partition always has the same answer from the same search.
+//! The fastest algorithm cannot be predicted. The frontier search visits every configuration once, whereas
+//! the depth-first search or a heuristic search ([`Ledger`] for accounts, [`Beam`] otherwise) may get lucky.
+//! They take turns, with a step budget that doubles each round, and the first result wins. Turns are measured
+//! in steps, so a given partition always gets the same result from the same search.
 //!
-//! Partitions whose content is a list or a sum that only grows, or a queue, have searches of their own ([`lists`], [`sums`],
+//! Append-only lists, increasing counters and queues have dedicated algorithms ([`lists`], [`sums`],
 //! [`queues`]).
 
 use std::cmp::Reverse;
@@ -115,7 +116,7 @@ impl<'p, 'a, M: Model> Walk<'p, 'a, M> {
         }
     }
 
-    /// Goes on with the search. Returns `None` if it is another search's turn.
+    /// Resumes the search. Returns `None` to yield to another search.
     fn run(&mut self, budget: &mut Budget) -> Result<Option<Found>, Stop> {
         loop {
             let first_return = self.returns.peek().map(|Reverse((event, ..))| *event);
@@ -223,7 +224,7 @@ pub(crate) fn search<'a, M: Model + 'a>(
             match result {
                 Ok(Some(found)) => break Ok(found),
                 Ok(None) => {}
-                // If the frontier search runs out of memory, the depth-first search goes on alone.
+                // If the frontier search runs out of memory, the depth-first search continues alone.
                 Err(Stop::Exhausted(Exhausted::Memory(_))) if !deep_is_over => walk = None,
                 Err(stop) => break Err(stop),
             }

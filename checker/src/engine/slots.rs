@@ -1,5 +1,5 @@
-//! A set of slots. Every open operation has a slot, and gives it back when it returns, so that the sets stay small
-//! however long the history is.
+//! A bit set of slots. Each pending operation occupies a slot and frees it on return, so the sets stay small
+//! regardless of the history's length.
 
 /// A set of at most `64 * WORDS` slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

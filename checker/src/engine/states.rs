@@ -1,11 +1,12 @@
-//! The steps between the states that the search has met, by number.
+//! A cache of transitions between interned states.
 //!
-//! The search knows states and kinds of operations by number only, and so does not depend on the model: it is compiled once,
-//! for all of them. What the numbers stand for is known to a [`Machine`].
+//! The search refers to states and operation kinds only by number, so it is independent of the model and is
+//! compiled once. A [`Machine`] maps the numbers to the model's values.
 //!
 //! Invariants:
-//! - equal states have equal numbers, so the search compares numbers; state 0 is the initial one;
-//! - every step is asked of the machine once, unless it was forgotten, and the class hint of its operation is tested on it.
+//! - Equal states have equal numbers, so the search compares only numbers. State 0 is the initial state.
+//! - Each transition is computed once unless it is evicted from the cache, and is used to validate its
+//!   operation's class hint.
 
 use rustc_hash::FxHashMap as HashMap;
 

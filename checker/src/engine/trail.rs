@@ -1,9 +1,10 @@
-//! How each configuration came about: the operations that were placed, as a tree. Branches share their beginnings.
+//! Records the operations placed by each configuration, in a tree that shares common prefixes.
 //!
-//! Most branches die, and those that live have all but their last steps in common. From time to time the trail forgets the
-//! dead branches and moves what is common to a plain list, so that its size does not depend on how much was tried.
+//! Most branches are abandoned, and the live ones differ only in their last steps. The trail periodically
+//! discards dead branches and moves the common prefix into a plain list, so its size does not depend on the
+//! amount of search.
 //!
-//! Invariants: a step comes after the step before it; every [`StepId`] that a configuration holds is among those given to
+//! Invariants: a step is stored after its parent, and every [`StepId`] held by a configuration is passed to
 //! [`Trail::prune`].
 
 /// Pruning takes time in the size of the trail, so it is done when the trail is twice as large as after the last time.
@@ -173,7 +174,7 @@ mod tests {
             assert_eq!((settled, trail.steps.len()), (Some(5), 3 + round as usize));
             one = trail.push(one, 10 + round);
         }
-        // One that ends where the other goes on keeps both from settling.
+        // A branch that ends where the other continues keeps both from settling.
         let mut early = other;
         other = trail.push(other, 9);
         trail.prune(&mut [&mut early, &mut other]);

@@ -1,5 +1,5 @@
-//! The frontier search with sets that are just large enough: most partitions have few operations open at a time, and
-//! small sets are fast.
+//! Runs the frontier search with the smallest sufficient bit sets. Most partitions have few concurrent
+//! operations, and small sets are faster.
 
 use crate::engine::breadth::{Breadth, Returned, Stop};
 use crate::engine::budget::{Budget, Exhausted};

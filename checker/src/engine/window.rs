@@ -1,9 +1,9 @@
-//! The operations that are open at some instant, and what may be placed then: the reductions of the search, which the
-//! documentation of the crate proves.
+//! The operations pending at a point in time, and the rules for which of them may be placed. This implements
+//! the search reductions that the crate documentation proves.
 //!
 //! Invariants:
-//! - `changes` holds the open operations that are not reads, twins together and the earliest return first;
-//! - in every configuration, every open read that is legal in its state has been placed.
+//! - `changes` holds the pending non-reads, with twins adjacent and the earliest return first.
+//! - In every configuration, every pending read that is legal in its state has been placed.
 
 use crate::engine::config::Config;
 use crate::engine::slots::Slots;
@@ -123,7 +123,8 @@ impl<const WORDS: usize> Window<WORDS> {
         self.changes.sort_unstable_by_key(Open::rank);
     }
 
-    /// `open` is invoked: a read is placed at once if it can be, what never returned is free.
+    /// Handles the invocation of `open`. A read is placed immediately if it is legal, and an operation that
+    /// never returns starts out free.
     pub(crate) fn enter(
         &self,
         states: &mut AnyStates<'_>,

@@ -1,7 +1,7 @@
-//! The proof of "linearizable": an order of the operations, replayed.
+//! Verifies a linearization by replaying it.
 //!
-//! The replay knows nothing of the search: it wants every operation that returned exactly once, every other at most once,
-//! none before another that had returned when it was invoked, and every answer explained by the model.
+//! The replay is independent of the search. It requires that every completed operation appears exactly once
+//! and every other at most once, that the order respects real time, and that the model allows every result.
 
 use crate::engine::part::Part;
 use crate::engine::{OperationOf, apply_step};

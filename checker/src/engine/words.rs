@@ -1,10 +1,10 @@
-//! How an operation is named in the sentences of a report.
+//! Formats operations for the text of a report.
 
 use super::OperationOf;
 use crate::history::Position;
 use crate::model::Model;
 
-/// An operation in a sentence: its request and answer, its process, its times.
+/// Describes an operation by its request, result, process and times.
 pub(crate) fn name<M: Model>(model: &M, operation: &OperationOf<M>) -> String {
     let what = model.describe(&operation.op, operation.ret());
     format!("{what} (process {}{})", operation.process, when(operation.invoked, operation.returned()))

@@ -1,7 +1,7 @@
-//! Random histories for tests and benchmarks: clients against one object that is linearizable for certain, so that
-//! every history is, unless one stale read is planted.
+//! Generates random histories for tests and benchmarks. Simulated clients use a linearizable object, so every
+//! history is linearizable unless a stale read is injected.
 //!
-//! Invariant: the same shape and seed give the same history, on every machine.
+//! The same shape and seed produce the same history on every machine.
 
 mod objects;
 mod store;
@@ -26,32 +26,32 @@ const LATE_EFFECT_PERCENT: u64 = 50;
 /// An operation without an answer takes effect about once in this many steps.
 const LATE_EFFECT_PERIOD: u64 = 20;
 
-/// What a history looks like.
+/// The parameters of a generated history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// How many operations.
+    /// The number of operations.
     pub operations: usize,
-    /// How many clients ask at the same time.
+    /// The number of concurrent clients.
     pub clients: u64,
-    /// How many keys; 0 makes it a single register.
+    /// The number of keys; 0 generates a single register.
     pub keys: u64,
-    /// How many different values are written; 0 makes every value unique.
+    /// The number of distinct values written; 0 makes every value unique.
     pub values: u64,
-    /// Percent of the operations that read.
+    /// The percentage of reads.
     pub reads: u64,
-    /// Percent that append; not for a register.
+    /// The percentage of appends. Not used for a register.
     pub appends: u64,
-    /// Percent that delete; not for a register.
+    /// The percentage of deletes. Not used for a register.
     pub deletes: u64,
-    /// Percent that compare and set.
+    /// The percentage of compare-and-swap operations.
     pub cas: u64,
-    /// The number of operations without an answer, in a thousand.
+    /// The number of operations with an unknown outcome, per thousand.
     pub unknown_permille: u64,
-    /// Whether there is a read near the end with an old value. If values are unique, it is given the value of a read
-    /// long before, and that is a violation. If they repeat and every outcome is known, the last two operations are a
-    /// write and a read of another value, which is one too; with unknown outcomes it may not be.
+    /// Whether to inject a stale read near the end. With unique values, a read gets the value of a much
+    /// earlier read, which is a violation. With repeated values, the history ends with a write and a read of
+    /// a different value; this is a violation if all outcomes are known, but may not be otherwise.
     pub stale: bool,
-    /// Whether answers carry the order in which the operations took effect, as a system with a log can tell it.
+    /// Whether results carry the index at which the operation took effect, as a log-based system can report.
     pub index: bool,
 }
 
@@ -109,13 +109,13 @@ trait Object {
 
 type HistoryOf<T> = History<<T as Object>::Op, <T as Object>::Ret>;
 
-/// A history of this shape: of a store, or of a register if it has no keys.
+/// Generates a key-value history, or a register history if `shape` has no keys.
 pub fn generate(shape: &Shape, seed: u64) -> AnyHistory {
     store::generate(shape, seed)
 }
 
-/// A history of this shape of any model. What has no keys leaves them out; a bank has as many accounts. Where numbers
-/// are asked for, such as amounts, they are as many as values.
+/// Generates a history for any model. Models without keys ignore `keys`, and a bank uses it as the number of
+/// accounts. For numeric arguments such as amounts, `values` is the number of distinct numbers.
 pub fn generate_model(kind: ModelKind, shape: &Shape, seed: u64) -> AnyHistory {
     match kind {
         ModelKind::Kv => generate(&Shape { keys: shape.keys.max(1), ..*shape }, seed),

@@ -1,4 +1,4 @@
-//! The other objects whose clients make generated histories.
+//! Reference objects for generating histories of models other than key-value stores and registers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

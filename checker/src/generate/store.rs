@@ -1,4 +1,4 @@
-//! The store whose clients make the generated histories of stores and registers.
+//! The reference store for generating key-value and register histories.
 
 use std::collections::BTreeMap;
 

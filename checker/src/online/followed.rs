@@ -1,6 +1,7 @@
-//! A partition that is followed: by what its contents tell as long as they do, then by the search, until that is too much.
+//! The online check of one partition. It uses the fast paths while values identify the operations, and then
+//! the search until its budget is exhausted.
 //!
-//! Invariant: what was given up is undecided for good, and is never asked again.
+//! Invariant: once the check of a partition gives up, the partition stays undecided and is not checked again.
 
 use std::collections::BTreeMap;
 

@@ -1,26 +1,30 @@
-//! Checking while the system runs, in bounded memory.
+//! Online checking of a running system, in bounded memory.
 //!
-//! Events are fed one by one, and the first answer that makes the history impossible is told: after
-//! [`OnlineOptions::probe_every`] more operations at most, with the exact return. What is kept is a frontier for every
-//! partition, the operations that are open, and those that are concurrent with them; it does not grow with the history,
-//! except for writes of unknown outcome that no read has shown, since these may take effect at any later time, and for
-//! what was appended since the last write, since a later read may show it: of that the content is kept that was read
-//! last, and the appends behind it. Of a set that is read as a whole one addition of each element is kept. They are looked at
-//! again when something was read, so a look takes no longer than reading the answer, which lists all elements.
+//! Events are fed in one at a time. The first return that makes the history non-linearizable is identified
+//! exactly, and is reported within [`OnlineOptions::probe_every`] further operations.
 //!
-//! # How
+//! The checker retains a frontier for each partition, the pending operations, and the operations concurrent
+//! with those. Memory does not grow with the history, except for:
 //!
-//! As long as the contents that are written and read tell the operations of a partition apart, all that still matters is
-//! decided in linear time, again and again (`recent`). Otherwise it is searched (`stream`).
+//! - Unobserved writes with an unknown outcome, which may take effect at any later time.
+//! - Data appended since the last write, which a later read may observe. The checker keeps the most recently
+//!   read value and the appends after it.
+//! - One add for each element of a set that is read as a whole. These are re-examined only after a read,
+//!   which costs no more than parsing that read's list of all elements.
 //!
-//! The search wants to know at an invocation how the operation will end: which open reads are legal, which twin returns
-//! first. So events wait until every operation that was invoked before them has ended (they are *settled* then). To know
-//! whether what has been seen so far is possible, the events that wait are handled too, what is open taken for an operation
-//! of unknown outcome, and then all that is undone (a *probe*). If a probe fails, the first return that makes it fail is
-//! found by halving, from what was settled at the last probe that did not fail: up to there no answer was used that came
-//! later.
+//! # Algorithm
 //!
-//! A clone is a snapshot: it goes on from where the original stood, and does not touch it.
+//! While the values written and read identify a partition's operations, the retained operations are rechecked
+//! in linear time (`recent`). Otherwise the partition is searched (`stream`).
+//!
+//! At an invocation, the search needs to know how the operation ends, in order to tell which pending reads
+//! are legal and which twin returns first. Events are therefore buffered until every operation invoked before
+//! them has ended, at which point they are *settled*. A *probe* checks everything seen so far: it also
+//! processes the buffered events, treating pending operations as having unknown outcomes, and then rolls
+//! back. If a probe fails, a binary search finds the first offending return. It starts from the events that
+//! were settled at the last successful probe, because those do not depend on any later result.
+//!
+//! A clone of the checker is an independent snapshot that continues from the same state.
 
 mod followed;
 mod recent;
@@ -47,23 +51,24 @@ const PROBE_EVERY_DEFAULT: usize = 64;
 /// Events of a partition that may wait, by default, for an operation that does not end.
 const WAITING_EVENTS_MAX_DEFAULT: usize = 1 << 16;
 
-/// What checking while the system runs may cost.
+/// Resource limits and options for online checking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OnlineOptions {
-    /// Steps of the search in each partition from one probe to the next.
+    /// The maximum number of search steps per partition between probes.
     pub steps_max: u64,
-    /// Memory of the search in each partition, estimated.
+    /// The maximum estimated search memory per partition.
     pub memory_bytes_max: usize,
-    /// Time of the search in each partition from one probe to the next. Not deterministic, so a simulator leaves it out.
+    /// The maximum search time per partition between probes. It is not deterministic, so simulations should
+    /// leave it unset.
     pub timeout: Option<Duration>,
-    /// Operations of a partition that end, after which it is known whether they are possible. 1 tells a violation at the very return;
-    /// more costs less.
+    /// The number of finished operations in a partition between checks. 1 reports a violation at the
+    /// offending return; larger values are cheaper.
     pub probe_every: usize,
-    /// Events of a partition that may wait for an operation that does not end. The recorder should give up on the
-    /// operation ([`Online::info`]) long before.
+    /// The maximum number of events per partition that may be buffered behind an operation that never ends.
+    /// The recorder should give up on such an operation ([`Online::info`]) well before this limit.
     pub waiting_events_max: usize,
-    /// Whether a contradiction, and what is left of a history, is looked at again without what the model reveals, so that a wrong
-    /// hint shows itself, as in [`Options::confirm`](crate::Options::confirm).
+    /// Whether to recheck contradictions and the pruned history without the model's `reveal` hints, which
+    /// exposes an incorrect hint. See [`Options::confirm`](crate::Options::confirm).
     pub confirm: bool,
 }
 
@@ -80,7 +85,7 @@ impl Default for OnlineOptions {
     }
 }
 
-/// A check of a history that is still being recorded.
+/// An incremental checker for a history that is still being recorded.
 #[derive(Clone)]
 pub struct Online<M: Model> {
     model: M,
@@ -99,7 +104,7 @@ pub struct Online<M: Model> {
 }
 
 impl<M: Model> Online<M> {
-    /// Nothing has happened yet.
+    /// Creates a checker with an empty history.
     pub fn new(model: M, options: OnlineOptions) -> Self {
         Online {
             model,
@@ -144,8 +149,8 @@ impl<M: Model> Online<M> {
         Ok(())
     }
 
-    /// Adds the answer to `process`. The report, if there is one, describes the first violation, which is this answer
-    /// or one shortly before it.
+    /// Completes the open operation of `process` with the result `ret`. Returns a report of the first
+    /// violation, if one has been found; it concerns this result or a recent one.
     pub fn ok(
         &mut self,
         process: u64,
@@ -161,8 +166,8 @@ impl<M: Model> Online<M> {
         Ok(self.violation())
     }
 
-    /// The open operation of `process` certainly was not executed. That may be a violation too: it may have been all that
-    /// explained an answer.
+    /// Records that the open operation of `process` definitely did not take effect. This can cause a
+    /// violation, if the operation was the only explanation for another result.
     pub fn fail(&mut self, process: u64) -> Result<(), Misfit> {
         self.end(process, None)?;
         self.report.unknown -= 1;
@@ -171,8 +176,8 @@ impl<M: Model> Online<M> {
         Ok(())
     }
 
-    /// Notes that the outcome of the open operation of `process` stays unknown. The process may then invoke another
-    /// one.
+    /// Records that the open operation of `process` has an unknown outcome. The process may then invoke
+    /// another operation.
     pub fn info(&mut self, process: u64) -> Result<(), Misfit> {
         self.end(process, Some(Outcome::Unknown))
     }
@@ -205,7 +210,8 @@ impl<M: Model> Online<M> {
         Some(&self.report).filter(|report| report.verdict == Verdict::Violation)
     }
 
-    /// What is known of everything that was fed. What is still open has an unknown outcome as yet.
+    /// Checks all events so far and returns the report. Open operations are treated as having an unknown
+    /// outcome.
     pub fn report(&mut self) -> &Report {
         for number in 0..self.streams.len() {
             self.probe(number);
@@ -213,7 +219,7 @@ impl<M: Model> Online<M> {
         &self.report
     }
 
-    /// Asks now whether everything that was fed is possible, and says what is not.
+    /// Checks all events so far without waiting for the next probe, and returns the violation, if any.
     pub fn probe_all(&mut self) -> Option<&Report> {
         while let Some(number) = self.unprobed.pop() {
             let stream = &mut self.streams[number];
@@ -242,7 +248,7 @@ impl<M: Model> Online<M> {
         }
         self.streams.push(Followed::new(name, self.model.clone()));
         if self.mixed {
-            // Parts that touch each other say nothing by themselves.
+            // Partitions that share state cannot be checked independently.
             self.streams.iter_mut().for_each(Followed::give_up);
         }
         self.numbers.insert(key, self.streams.len() - 1);

@@ -1,44 +1,49 @@
-//! One partition as long as its contents tell the operations apart: the fast paths decide all that is known, again and again,
-//! and what can never matter again is forgotten, so that this takes the same time however long it goes on.
+//! The online check of one partition whose values identify its operations. The fast paths repeatedly check
+//! the retained operations, and operations that can no longer matter are pruned, so the cost of a check does
+//! not grow over time.
 //!
-//! # What is forgotten
+//! # Pruning
 //!
-//! See [`crate::engine::fast`] for epochs and zones: in every order that explains the answers, the operations of an epoch are
-//! together, and they have the content to themselves from the first return `f` to the last invocation `s` among them. Let `t`
-//! be the first invocation of what is still open, or now. Every answer that is still to come is of an operation invoked at `t`
-//! or later, and so takes effect after `t`.
+//! See [`crate::engine::fast`] for epochs and zones. In every linearization, an epoch's operations are
+//! contiguous, and no other epoch is current between their first return `f` and their last invocation `s`.
+//! Let `t` be the earliest invocation of a pending operation, or the present if there is none. Every future
+//! result belongs to an operation invoked at or after `t`, which therefore takes effect after `t`.
 //!
-//! - An epoch is *over* if another had something return before `t`, and something invoked after `f`. Whatever is still
-//!   to come, if it belonged to the epoch, would come after `t`, and so the other epoch would be in the middle of this one.
-//!   If `f` is before `t` too, then all of its zone is: the other epoch begins before `t`, and this one lies before it. So it
-//!   forbids nothing to what is still to come, and is forgotten as a whole. A read of its content is from then on one of
-//!   something that was never written, which is just as impossible.
-//! - An append that no read shows is an epoch of its own. It ends no other, for a later read may still show both.
-//! - Of the reads of an epoch that returned before `t`, those with the first return, with the last invocation and with the most
-//!   content stand for all.
-//! - Of a set, every answer to come shows the elements that such a read shows. So of the additions of each of these that
-//!   returned before `t`, only the one that was invoked first is kept, which explains the element.
+//! - An epoch is *over* if another epoch has a return before `t` and an invocation after this epoch's `f`.
+//!   Any future operation of this epoch would come after `t`, which would put the other epoch in the middle
+//!   of this one. If `f` is also before `t`, so is the whole zone, because this epoch precedes the other,
+//!   which begins before `t`. The epoch then constrains no future operation and is pruned entirely. A later
+//!   read of its value looks like a read of a value that was never written, which is equally a violation.
+//! - An unobserved append is an epoch of its own. It does not end another epoch, because a later read may
+//!   still observe both.
+//! - Of an epoch's reads that returned before `t`, three represent all: those with the first return, the last
+//!   invocation and the longest value.
+//! - For a set, every future result contains the elements that such a read observed. Among the adds of one of
+//!   these elements that returned before `t`, only the earliest-invoked is kept, to explain the element.
 //!
-//! The last epoch that had something return before `t` is never over, so the content at first does not come back.
+//! The last epoch with a return before `t` is never over, so the initial value cannot reappear.
 //!
-//! # Where the history begins
+//! # Advancing the initial state
 //!
-//! Appends are never over as long as nothing is written. But let `r` be the last read in the order that returned before `t`. If
-//! all others that returned and are not of its epoch were invoked after `f`, they come behind an operation of the epoch in
-//! every order, and so behind all of it. What is still to come takes effect after `r`. So every order begins with what the epoch
-//! has up to `r`: the write, the appends that `r` shows, and reads of no more than these. (What has no outcome and was not
-//! seen can be left out there.) All of that is forgotten, and the history begins with the content that `r` shows instead.
-//! Nothing that is left had returned when something before it was invoked, since it comes later in the order that was found.
+//! Without writes, an epoch of appends is never over. Let `r` be the last read in the order that returned
+//! before `t`. If all completed operations outside its epoch were invoked after `f`, they follow an operation
+//! of the epoch, and hence the whole epoch, in every linearization. Future operations take effect after `r`.
+//! Every linearization therefore starts with the epoch's operations up to `r`: the write, the appends that
+//! `r` observed, and reads that observed no more than those. (Unobserved operations with an unknown outcome
+//! can be omitted there.) This prefix is pruned, and the value that `r` observed becomes the initial value.
+//! No remaining operation returned before a pruned one was invoked, since it comes later in the order that
+//! was found.
 //!
-//! # When to look
+//! # When to check
 //!
-//! Whatever is legal everywhere can take effect last, so that its return makes nothing impossible. Without any other answer there
-//! is no need to look, unless so much was added that there may be something to forget. What fails made something possible only if
-//! the order that was found last has it.
+//! An operation that is legal in every state can be linearized last, so its return cannot cause a violation.
+//! If only such operations have returned, a check is needed only when enough have accumulated to be worth
+//! pruning. A failed operation matters only if the most recently found order contains it.
 //!
-//! Invariant: what is kept is a history by itself, from the content on that `model` has at first, that can go on in the same
-//! ways as the whole. All this rests on what the model reveals. With [`OnlineOptions::confirm`] each violation is therefore
-//! looked at again without it, and what is kept has to lead to the same state; if not, the search decides.
+//! Invariant: the retained operations form a valid history that starts from the initial value of `model` and
+//! has the same possible continuations as the full history. This relies on the model's `reveal` hints. With
+//! [`OnlineOptions::confirm`], each violation is rechecked without them, and the retained operations must
+//! lead to the same state; otherwise the search takes over.
 
 use rustc_hash::FxHashSet;
 

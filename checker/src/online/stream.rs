@@ -1,6 +1,6 @@
-//! One partition that is searched while it goes on: what waits, what is settled, and the probe.
+//! The online search of one partition: event buffering, settling and probing.
 //!
-//! Invariant: after an error a stream is in no defined state; the caller must not use it any more.
+//! After an error, a stream's state is undefined and the caller must not use it again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -231,7 +231,7 @@ impl<M: Model> Stream<M> {
         }
     }
 
-    /// The events before the one with the number `settled` are handled for good.
+    /// Commits the events before number `settled`, which will not be rolled back.
     fn settle(&mut self, settled: usize) {
         self.waiting.drain(..settled);
         self.probed += std::mem::take(&mut self.unprobed);

@@ -1,4 +1,5 @@
-//! The history as columns, which compress well: numbers that grow are differences, text is a place in a table.
+//! Encodes a history in columns that compress well. Increasing numbers are delta-encoded, and strings are
+//! indexes into a table.
 
 use serde::Serialize;
 

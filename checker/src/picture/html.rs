@@ -1,7 +1,7 @@
-//! What a self-contained page is made of, for every picture of this project.
+//! Building blocks for self-contained HTML pages, shared by all of the project's visualizations.
 //!
-//! Invariants: data is never markup (JSON without a `<`, text escaped), and a policy in the page allows no script and no
-//! style but the page's own and no connection at all.
+//! Data is never interpreted as markup: JSON contains no `<`, and text is escaped. Each page's content
+//! security policy allows only its own script and style, and no network access.
 
 use std::io::Write;
 
@@ -12,12 +12,12 @@ use flate2::write::DeflateEncoder;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-/// The style that the pages have in common. It stands before a page's own, which defines the colours.
+/// The stylesheet shared by all pages. It precedes the page's own stylesheet, which defines the colors.
 pub const STYLE: &str = include_str!("assets/base.css");
-/// What the scripts have in common. It is the first part of each.
+/// The JavaScript shared by all pages. It is the first part of each page's script.
 pub const SCRIPT: &str = include_str!("assets/base.js");
 
-/// The parts of a script as one, in a scope of its own.
+/// Concatenates `parts` into one script with its own scope.
 pub fn script(parts: &[&str]) -> String {
     format!("'use strict';\n(() => {{\n{}}})();\n", parts.concat())
 }
@@ -35,16 +35,16 @@ fn digest(text: &str) -> String {
     format!("sha256-{}", BASE64.encode(Sha256::digest(text.as_bytes())))
 }
 
-/// JSON that cannot end the element that it is in.
+/// Serializes `value` as JSON that is safe to embed in an HTML element.
 pub fn json(value: &serde_json::Value) -> String {
     value.to_string().replace('<', "\\u003c")
 }
 
-/// A value as JSON, deflated, in base 64.
+/// Serializes `value` as JSON, compresses it with DEFLATE and encodes it in Base64.
 ///
 /// # Panics
 ///
-/// If the value cannot be written as JSON, such as a map with keys that are not text.
+/// Panics if the value cannot be serialized as JSON, such as a map with non-string keys.
 pub fn compressed(value: &impl Serialize) -> String {
     let json = serde_json::to_vec(value).expect("lists, maps, strings and numbers");
     let mut encoder = DeflateEncoder::new(Vec::new(), Compression::best());
@@ -52,7 +52,7 @@ pub fn compressed(value: &impl Serialize) -> String {
     BASE64.encode(bytes.expect("memory takes all bytes"))
 }
 
-/// Text that is neither markup nor the end of an attribute.
+/// Escapes text for use in HTML content or attribute values.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -68,13 +68,15 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// Puts the parts in the places of `@@name@@`, in one pass, so that no part can have places of its own.
+/// Replaces each `@@name@@` placeholder with `part(name)`. This takes a single pass, so placeholders in the
+/// substituted text are not expanded.
 pub fn fill(page: &str, part: impl Fn(&str) -> String) -> String {
     let pieces = page.split("@@").enumerate();
     pieces.map(|(number, piece)| if number % 2 == 0 { piece.to_owned() } else { part(piece) }).collect()
 }
 
-/// What an asset of a page must not hold: an end of its element, or a way to make markup of data.
+/// Returns a forbidden string that `asset` contains, if any: one that could close the enclosing element or
+/// turn data into markup or code.
 pub fn danger(asset: &str) -> Option<&'static str> {
     ["</", "<!--", "innerHTML", "insertAdjacent", "eval("].into_iter().find(|danger| asset.contains(danger))
 }

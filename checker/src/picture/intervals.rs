@@ -1,4 +1,4 @@
-//! The operations of a history as intervals, for a picture that shows them beside something else.
+//! Exports a history's operations as time intervals, for embedding in other visualizations.
 
 use serde::Serialize;
 
@@ -9,24 +9,25 @@ use crate::history::History;
 use crate::model::Model;
 use crate::report::{Report, Role};
 
-/// An operation, and what a check knows of it.
+/// An operation with the checker's findings about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Interval {
-    /// The logical process that asked.
+    /// The invoking logical process.
     pub process: u64,
     /// The partition that it belongs to.
     pub partition: String,
-    /// What was asked and answered.
+    /// The request and result, formatted for display.
     pub text: String,
     /// When it was invoked, on the history's clock.
     pub invoked_ns: Option<u64>,
-    /// When it was answered; `None`: never.
+    /// When it returned; `None` if it never did.
     pub returned_ns: Option<u64>,
-    /// Its place in the longest prefix of its partition that has an order; `None`: that does not hold it.
+    /// Its position in the linearization of its partition's longest linearizable prefix; `None` if it is not
+    /// part of that order.
     pub place: Option<usize>,
     /// The state after it, in that order.
     pub state: Option<String>,
-    /// Its part in the evidence of a violation.
+    /// Its role in the evidence for a violation.
     pub role: Option<Role>,
 }
 

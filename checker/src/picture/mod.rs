@@ -1,14 +1,14 @@
-//! The picture of a history: one HTML file, which needs no network.
+//! Visualizes a history as a self-contained HTML timeline.
 //!
-//! The file holds the whole history, compressed; a script of ours draws the part of it that is visible on a canvas, so
-//! that a hundred thousand operations are no more work than a hundred.
+//! The file embeds the whole history in compressed form. Its script draws only the visible part on a canvas,
+//! so a hundred thousand operations render as fast as a hundred.
 //!
 //! Invariants:
-//! - what comes from the history is data, never markup: it is JSON in a script element that is not executed, without a
-//!   `<`, or escaped; the script makes text nodes and paints letters of it; and a policy in the page allows no script
-//!   but ours and no connection;
-//! - the same history, report and options make the same bytes, unless a timeout is set;
-//! - the points that are shown as a linearization are one that was replayed against the model ([`order`]).
+//! - History data is never interpreted as markup. It is either escaped or embedded as JSON, without `<`, in a
+//!   non-executable script element. The script only turns it into text nodes and canvas text, and the content
+//!   security policy forbids other scripts and network access.
+//! - The same history, report and options produce identical output, unless a timeout is set.
+//! - The linearization points shown come from an order that was replayed against the model ([`order`]).
 
 mod data;
 pub mod html;
@@ -25,8 +25,8 @@ use crate::history::History;
 use crate::model::Model;
 use crate::report::Report;
 
-/// The picture of `history`, on which a check found `report`, as HTML. The order of the operations is searched again, at
-/// the cost that `options` allow for each partition; what cannot be ordered in time has no points.
+/// Renders `history` and its `report` as an HTML timeline. Each partition is linearized again within the
+/// limits in `options`; a partition that exceeds them is shown without linearization points.
 pub fn picture<M: Model>(
     model: &M,
     history: &History<M::Op, M::Ret>,

@@ -1,7 +1,8 @@
-//! The points of a linearization, for every partition: of all its operations, or of the longest prefix that has one.
+//! Computes linearization points for each partition, or for its longest linearizable prefix.
 //!
-//! Only the checker's own answers are used: [`linearize`] hands out what was replayed. A prefix of a history that is
-//! linearizable is linearizable too, so the longest one can be found by bisection if the report's is not the one.
+//! Only orders from [`linearize`] are used, which have been verified by replay. Every prefix of a
+//! linearizable history is linearizable, so a binary search finds the longest prefix if the one in the report
+//! is not it.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

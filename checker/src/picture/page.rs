@@ -1,4 +1,4 @@
-//! The page around the history.
+//! The HTML page that embeds the history.
 
 use serde_json::json;
 

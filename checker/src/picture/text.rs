@@ -1,7 +1,9 @@
-//! Text, taken apart so that it compresses: a history asks the same few questions about many values.
+//! Splits operation descriptions into templates and arguments. These compress well, because a history repeats
+//! a few kinds of operation with many values.
 //!
-//! A text is split at its spaces, except inside quotes. A word with a quote or a digit in it is an argument; the others
-//! are the text's *shape*, with a `?` for each argument. The script puts them together again (`assets/data.js`).
+//! Text is split at spaces outside quotes. Words that contain a quote or a digit are arguments, and the rest
+//! form the template (*shape*), with a `?` for each argument. The page's script reassembles them
+//! (`assets/data.js`).
 
 use std::collections::BTreeMap;
 

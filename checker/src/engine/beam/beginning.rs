@@ -1,4 +1,4 @@
-//! Whether an operation leads to what a read shows.
+//! Determines whether an operation produces a prefix of the value that a read returned.
 
 use crate::engine::OperationOf;
 use crate::engine::fast::begins_with;

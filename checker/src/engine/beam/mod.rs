@@ -1,18 +1,21 @@
-//! Beam search: it follows a few orders side by side, and keeps the likeliest.
+//! Beam search, which extends a few candidate orders in parallel and keeps the most likely ones.
 //!
-//! Where many operations have an unknown outcome, nearly every state can be reached at any time, and a search that keeps
-//! all that may be true drowns in it. But most orders differ only in which timeout they use up for what. So here the
-//! orders with equally many operations that returned are compared, and the likeliest go on: those that needed few of
-//! unknown outcome, and in which little has no place that returns soon. A wrong turn shows in that an operation has no
-//! place any more; then the search goes back a little, and passes that spot with a wider beam.
+//! When many operations have an unknown outcome, almost any state is reachable at any time, and an exhaustive
+//! search blows up. Most candidates, however, differ only in which timed-out operation they use for which
+//! purpose. This search compares candidates that have placed the same number of completed operations (a
+//! *level*). It prefers those that used few unknown-outcome operations and have few unplaced operations about
+//! to return. At a dead end, where some operation can no longer be placed, it backtracks a little and retries
+//! with a wider beam.
 //!
-//! If it comes to the end it has an order, which the caller replays like any other. If not, nothing follows.
+//! The search is incomplete: the caller verifies any order it finds by replay, and a failure proves nothing.
 //!
 //! Invariants:
-//! - an operation is only placed while everything without a place returns after its invocation, which keeps real time;
-//! - of the operations that returned, all before `next` have a place, except those in `open` and `reads`, which rise;
-//! - what a blind write hides is not in the order; the caller puts it in
-//!   ([`complete`](crate::engine::witness::complete)). Nothing is placed later that returned before it was invoked.
+//! - An operation is placed only if every unplaced operation returns after its invocation, which preserves
+//!   real-time order.
+//! - All completed operations before `next` are placed, except those in `open` and `reads`, which are sorted.
+//! - Operations overwritten by a blind write are omitted from the order, and the caller inserts them
+//!   ([`complete`](crate::engine::witness::complete)). No operation that returned before their invocation is
+//!   placed later.
 
 mod beginning;
 mod order;
@@ -39,7 +42,8 @@ use crate::engine::trail::{Record, StepId, Trail};
 use crate::engine::window::NEVER;
 use crate::model::{Class, Model};
 
-/// Orders that go on from each level. Each failure at the same spot multiplies them.
+/// The initial beam width: the number of candidates kept per level. Each failure at the same point multiplies
+/// it.
 const WIDTH_MIN: usize = 4;
 const WIDER_BITS: u32 = 2;
 const EFFORT_MAX: u32 = 4;
@@ -62,7 +66,8 @@ const UNSEEN_COST: u32 = 3 * BIT / 4;
 /// Reads to come that are looked at for what an operation of unknown outcome may lead to.
 const READS_AHEAD: usize = 16;
 
-/// The cost in steps of the frontier search: the steps for each order that goes on, and the tried operations that make a step.
+/// Conversion to frontier search steps: the steps charged per extended candidate, and the number of tried
+/// operations that count as one step.
 const STEPS_PER_ORDER: usize = 4;
 const TRIES_PER_STEP: usize = 16;
 
@@ -154,7 +159,8 @@ impl<'a, M: Model> Beam<'a, M> {
         Beam { care, ..self }
     }
 
-    /// Goes on until an order is found, or `None` if it is another search's turn. Gives up with `Some(None)`.
+    /// Resumes the search. Returns the order once found, `Some(None)` on giving up, or `None` to yield to
+    /// another search.
     pub(crate) fn run(&mut self, budget: &mut Budget) -> Result<Option<Option<Vec<u32>>>, Stop> {
         while !budget.is_others_turn() {
             let Some(level) = self.levels.keys().next().copied() else {
@@ -223,7 +229,8 @@ impl<'a, M: Model> Beam<'a, M> {
         orders * (size_of::<Next>() + one) + self.trail.bytes() + states.bytes() + beginnings
     }
 
-    /// Lets the likeliest of a level go on. An order of everything is told.
+    /// Extends the most likely candidates of a level. Returns a candidate's last step if it has placed all
+    /// operations.
     fn extend(&mut self, mut orders: Vec<Next>, budget: &mut Budget) -> Result<Option<StepId>, Stop> {
         let (width, bytes) = (self.width(), self.bytes());
         let rank = |(number, next): (usize, &Next)| Reverse((next.rank, number));
@@ -268,7 +275,7 @@ impl<'a, M: Model> Beam<'a, M> {
         Ok(None)
     }
 
-    /// Makes an order that goes on.
+    /// Materializes a candidate that was selected for extension.
     fn make(&mut self, next: &Next) -> Result<Config, WrongHint> {
         let mut config = Config { state: next.state, ..Config::clone(&next.before) };
         let (kind, invoked, returned) = match next.change {
@@ -314,8 +321,8 @@ impl<'a, M: Model> Beam<'a, M> {
         free.retain(|number| self.known[*number as usize].returned > *last);
     }
 
-    /// Returns the order that `change` makes of `before`, and a lower bound of its level, which counts the reads that fit
-    /// at once.
+    /// Returns the candidate that results from applying `change` to `before`, and a lower bound on its level,
+    /// counting the reads that become legal immediately.
     fn behind(
         &mut self,
         before: &Arc<Config>,
@@ -390,7 +397,7 @@ impl<'a, M: Model> Beam<'a, M> {
             }
             *tries += 1;
             let is_useful = is_free || self.leads_to_a_read(config, kind, state);
-            // Of those that lead to the same state only the first would go on.
+            // Of several operations that lead to the same state, only the first would be extended.
             if !is_useful || !led_to.insert(state) {
                 continue;
             }

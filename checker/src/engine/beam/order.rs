@@ -1,4 +1,4 @@
-//! The orders that a beam search follows, and the operations that they are made of.
+//! The candidate orders of the beam search, and the operations they consist of.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -99,7 +99,7 @@ pub(super) enum Change {
     Nothing,
 }
 
-/// An order that may go on. Most never do, so it is only made when its turn comes.
+/// A candidate for extension. Most are never selected, so they are materialized lazily.
 #[derive(Clone)]
 pub(super) struct Next {
     pub(super) before: Arc<Config>,

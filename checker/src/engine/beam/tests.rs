@@ -1,4 +1,4 @@
-//! Orders that are found are linearizations, and they are found where other searches drown.
+//! Tests that the beam search finds only valid linearizations, and succeeds where other searches blow up.
 
 use super::*;
 use crate::engine::witness::{complete, replay};

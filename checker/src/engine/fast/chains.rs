@@ -1,4 +1,5 @@
-//! Partitions with appends: makes the chain of every epoch, and walks along it. See the documentation of [`super`].
+//! The fast path for partitions with appends, which builds and validates the chain of each epoch. See
+//! [`super`] for the algorithm.
 
 use crate::engine::fast::reason::{Span, Why};
 use crate::engine::fast::sources::{Root, Sources, begins_with, length};

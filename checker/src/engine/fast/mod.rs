@@ -1,36 +1,44 @@
-//! The fast paths: partitions whose operations all write, append to or read the whole content need no search.
+//! Fast paths that need no search, for partitions whose operations all write, append to or read the whole
+//! value.
 //!
 //! # Epochs
 //!
-//! A write starts an *epoch*, which lasts until the next write; the content at first starts one too. If every read tells
-//! which write it descends from, and which appends came between, then every epoch is a *chain* that is known: its root,
-//! the appends that some read shows, in order, and each read behind the last of the appends that it shows. Three cases:
-//! unique writes without appends have chains of reads only (the *zones* of Gibbons and Korach, [`writes`]); appends without
-//! writes are a single chain, of the epoch at first (a *sweep*); both together are the general case (*blocks*, [`chains`]).
+//! A write starts an *epoch* that lasts until the next write; the initial value starts one too. If every read
+//! identifies the write it descends from and the appends in between, each epoch forms a known *chain*: its
+//! root write, then the observed appends in order, with each read directly after the last append it observed.
+//! There are three cases:
 //!
-//! **A chain by itself.** Walk along it with `t`, the latest invocation so far. If an operation returned before `t`, then
-//! one that must come before it was invoked after it had returned: a contradiction, of these two and whatever shows their
-//! order. Otherwise let `f` be the first return in the chain and `s` the last invocation. The instants `max(f, t)` are in
-//! order and inside all intervals: not before the invocation because of `t`, not after the return because `t` was compared
-//! with it and `f` is the least of all returns. If `f < s` these instants fill exactly `[f, s]` (a *forward zone*).
-//! Otherwise any one instant of `[s, f]` will do for the whole chain (a *backward zone*).
+//! - With unique writes and no appends, chains contain only a root and reads (the *zones* of Gibbons and
+//!   Korach; see [`writes`]).
+//! - With appends and no writes, there is a single chain, for the initial epoch (a *sweep*).
+//! - With both, the general case applies (*blocks*; see [`chains`]).
 //!
-//! **Chains together.** Another write between two operations of a chain would end the epoch, and an append that no read
-//! of the epoch shows would be shown by the reads and appends behind it. So chains are contiguous; an append that no
-//! read shows is a chain of its own, which can go behind any chain, since nothing of that epoch follows. A forward zone
-//! needs an instant at or before `f` and another at or after `s`: so two forward zones must not overlap, and a backward
-//! zone must not lie wholly inside a forward one. If neither is the case, every backward zone has an instant that is
-//! inside no forward zone, and the chains in the order of these instants are a linearization. The epoch at first has
-//! `f` before all events, so it comes first. Writes and appends of unknown outcome that no read shows are left out.
+//! **Checking one chain.** Walk the chain while tracking `t`, the latest invocation so far. If an operation
+//! returned before `t`, an operation that must precede it was invoked after it returned. Those two, and the
+//! operations that establish their order, form a contradiction. Otherwise, let `f` be the chain's first
+//! return and `s` its last invocation. The linearization points `max(f, t)` are in order, and each lies
+//! within its operation's interval: `t` is not before the invocation, `t` was checked against the return, and
+//! `f` is the earliest return. If `f < s`, the points span exactly `[f, s]` (a *forward zone*). Otherwise,
+//! any single point in `[s, f]` serves the whole chain (a *backward zone*).
 //!
-//! Sets that only grow are a case of their own ([`sets`]).
+//! **Combining chains.** Chains are contiguous in any linearization: another write within a chain would end
+//! the epoch, and an unobserved append would be visible to the operations after it. An unobserved append is
+//! therefore a chain of its own, and can follow any chain, since nothing else of that epoch comes later. A
+//! forward zone needs one point at or before `f` and another at or after `s`. Hence two forward zones must
+//! not overlap, and a backward zone must not lie entirely within a forward zone. If both conditions hold,
+//! every backward zone has a point outside all forward zones, and sorting the chains by their points gives a
+//! linearization. The initial epoch has `f` before all events, so it comes first. Unobserved writes and
+//! appends with an unknown outcome are omitted.
 //!
-//! # What is believed
+//! Grow-only sets are handled separately ([`sets`]).
 //!
-//! An order is replayed against the model before it is handed out. A contradiction is only told if no choice was made
-//! on the way: where a write or an append might be one of several, the best guess is tried, and if it fails, the
-//! partition is searched. What a contradiction is about ([`Proof`]) is small, and impossible whatever else is in the
-//! history: leaving out reads, whole epochs, and appends that no read shows keeps a history linearizable.
+//! # Soundness
+//!
+//! Every order is replayed against the model before it is returned. A contradiction is reported only if it
+//! involved no guess. If a write or append is ambiguous, the best guess is tried, and the partition falls
+//! back to the search if that fails. The operations in a contradiction ([`Proof`]) are few, and are
+//! non-linearizable regardless of the rest of the history, because removing reads, whole epochs and
+//! unobserved appends preserves linearizability.
 
 mod chains;
 mod reason;

@@ -1,7 +1,7 @@
-//! Contradictions in words.
+//! Human-readable explanations of contradictions.
 //!
-//! Invariant: the sentence names the operations of [`Why::core`] and no others, and these answers leave no order whatever the
-//! rest of the history did.
+//! Invariant: an explanation mentions exactly the operations in [`Why::core`], whose results are
+//! non-linearizable regardless of the rest of the history.
 
 use crate::engine::fast::NONE;
 use crate::engine::part::Part;

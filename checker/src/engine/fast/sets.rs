@@ -1,13 +1,14 @@
-//! Sets to which elements are only added, and that are read as a whole.
+//! The fast path for grow-only sets that are read as a whole.
 //!
-//! Of two reads one shows all that the other shows, or else there is no order: a set only grows. So the reads are a chain, and
-//! an addition comes after every read that misses its element; and of the additions of one element, one comes before every
-//! read that shows it. If any can, the one that was invoked first can, so nothing needs to be guessed.
+//! Because the set only grows, one of any two reads must be a superset of the other, so the reads form a
+//! chain. An add comes after every read that lacks its element, and at least one add of an element comes
+//! before every read that contains it. If any add can be that one, the earliest-invoked can, so no guessing
+//! is needed.
 //!
-//! These rules say of some operations that one comes before another, and real time of others. They contradict each other in a
-//! circle only if they do so for two operations: of two pairs that real time orders, the first of one pair or that of the
-//! other returned before the second of the other pair was invoked, so that a longer circle can be cut short. So it is enough to
-//! walk along the chain and compare each operation with the latest invocation before it.
+//! These rules order some pairs of operations, and real time orders others. If the constraints contain a
+//! cycle, they contain one of two operations. (Given two pairs ordered by real time, the first operation of
+//! one pair returned before the second of the other was invoked, so any longer cycle can be shortened.) It is
+//! therefore enough to walk the chain and compare each operation with the latest invocation before it.
 
 use std::collections::BTreeSet;
 

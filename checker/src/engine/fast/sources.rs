@@ -1,4 +1,4 @@
-//! Where a content comes from: the writes and the appended tokens of a partition, by what they write.
+//! Finds the origin of a value, using an index of a partition's writes and appended tokens.
 
 use crate::engine::fast::table::{ROOM_OPERATIONS_MAX, Table, expected};
 use crate::engine::fast::{INFINITY, NONE, NotApplicable, View};

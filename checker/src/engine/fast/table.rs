@@ -1,4 +1,4 @@
-//! A table of operations by the content that they reveal.
+//! A table of operations, indexed by the value they reveal.
 
 use std::hash::{Hash, Hasher};
 

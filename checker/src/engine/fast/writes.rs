@@ -1,13 +1,13 @@
-//! Partitions without appends: every epoch is a write and the reads of its content, so one walk over the operations makes all
-//! chains and zones. See the documentation of [`super`].
+//! The fast path for partitions without appends. Each epoch is a write and the reads of its value, so one
+//! pass over the operations builds all chains and zones. See [`super`] for the algorithm.
 //!
-//! The chain of an epoch is its root and then its reads. Those that were invoked before the root come right behind it, the
-//! others in the order of their invocations. Walking along it there is one thing to see: a read that returned before the
-//! root was invoked.
+//! An epoch's chain is its root write followed by its reads: first those invoked before the root, then the
+//! others in invocation order. The only possible contradiction within a chain is a read that returned before
+//! the root was invoked.
 //!
-//! Invariant: a read is put into an epoch by the hash of its content, so the content may be another one that was not
-//! written yet. The caller replays an order. A contradiction is believed, so the contents of its operations are
-//! compared before it is reported.
+//! Reads are assigned to epochs by hash, so a collision may assign a read of a different value that has not
+//! been written yet. Orders are safe because the caller replays them. Contradictions are not replayed, so the
+//! values of their operations are compared before one is reported.
 
 use crate::engine::fast::reason::Why;
 use crate::engine::fast::table::{ROOM_OPERATIONS_MAX, Table, expected};
@@ -197,7 +197,8 @@ impl<'v, 'a: 'v, M: Model> Epochs<'_, 'v, 'a, M> {
         Ok(())
     }
 
-    /// Whether operation `number` belongs to the epoch, judged by its content. True if `number` is [`NONE`].
+    /// Whether operation `number` belongs to the epoch, based on its actual value. True if `number` is
+    /// [`NONE`].
     fn shows(&self, number: u32, epoch: u32) -> bool {
         number == NONE
             || number == self.zones[epoch as usize].root

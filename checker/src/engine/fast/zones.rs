@@ -1,5 +1,5 @@
-//! Arranges the chains: forward zones must not overlap, backward zones need an instant outside of them. See the
-//! documentation of [`super`].
+//! Orders the chains. Forward zones must not overlap, and each backward zone needs a point outside all of
+//! them. See [`super`] for the algorithm.
 
 use crate::engine::fast::Proof;
 use crate::engine::fast::reason::{Span, Why};

@@ -1,15 +1,16 @@
-//! Guessing with care.
+//! The greedy attempt with lookahead and limited backtracking.
 //!
-//! What is open when a blind write is placed may just as well have come right before it, where the write *covers* it: the state
-//! behind the write is the same. So an operation that returns need not change the state: if it was invoked before the last
-//! blind write was placed, it can hide under it. Which is better shows in what comes next: whether the reads that will be
-//! invoked soon see the state now, or the one that the operation leaves. A read that is impossible now may hide too, behind an
-//! operation that hides with it.
+//! An operation that is pending when a blind write is placed could equally have come just before that write,
+//! which then *covers* (overwrites) it without changing the resulting state. A returning operation that was
+//! invoked before the last blind write was placed can therefore either take effect now or *hide* under that
+//! write. Lookahead decides between the two by checking whether upcoming reads see the current state or the
+//! state after the operation. A read that is illegal now may also hide, after another hidden operation.
 //!
-//! If the guess goes wrong all the same, it goes back a little and decides one of the last choices the other way.
+//! If the attempt still fails, it backtracks a little and reverses one of the most recent choices.
 //!
-//! Invariant: what hides was open when the cover was placed, and the model made the steps of all that hides, and of the cover
-//! behind it, which left the same state as before. So all that was placed behind the cover is as possible as it was.
+//! Invariant: hidden operations were pending when their cover was placed. The model has executed them,
+//! followed by the cover, and reached the same state as before, so everything placed after the cover remains
+//! legal.
 
 use crate::engine::apply;
 use crate::engine::greedy::{Guess, Scratch, Waiting};
@@ -55,9 +56,10 @@ struct Save<S> {
     choices: u32,
 }
 
-/// An attempt to mend a mistake: one or two choices are made the other way.
+/// An attempt to repair a failed guess by reversing one or two choices.
 ///
-/// First each choice by itself, the last one first, then each together with one of the next.
+/// Single choices are tried first, starting with the most recent, and then each is paired with one of the
+/// following choices.
 #[derive(Clone, Copy)]
 struct Trying {
     /// How many choices had been made when the mistake showed, of these how many behind what was gone back to.
@@ -82,7 +84,7 @@ impl Trying {
 
 /// The saved states to which a guess can go back.
 pub(super) struct Saved<S> {
-    /// The last two, so that the choices behind the older one are enough to mend a mistake.
+    /// The two latest checkpoints, so that enough choices follow the older one to repair a failed guess.
     older: Option<Save<S>>,
     newer: Option<Save<S>>,
     save_at: u32,
@@ -184,7 +186,7 @@ impl<M: Model> Guess<'_, '_, '_, M> {
         }
     }
 
-    /// Hides the operation at `place`, by itself or behind another. Says whether that was possible.
+    /// Hides the operation at `place`, alone or after another operation. Returns whether that was possible.
     pub(super) fn hide_behind_another(&mut self, place: u32) -> bool {
         if self.hide(&[place]) {
             return true;

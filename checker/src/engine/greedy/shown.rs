@@ -1,10 +1,11 @@
-//! What a read of a growing content shows of the operations before it.
+//! Uses reads of an append-only value to order pending operations.
 //!
-//! A read shows in which order all was appended that it sees. So where several operations are open, the next read tells which
-//! of them comes first: the one that it shows right behind the content now. And what is open when something is written comes
-//! before it, where the write hides it, unless a later read shows it behind the write.
+//! A read reveals the order of all the appends it observes. When several operations are pending, the next
+//! read therefore identifies the first: the one whose data directly follows the current value. An operation
+//! that is pending during a write is placed before the write, which overwrites it, unless a later read shows
+//! it after the write.
 //!
-//! This only chooses among operations that may come next, so it needs no proof.
+//! This heuristic only chooses among operations that may legally come next, so it needs no proof.
 
 use memchr::memmem;
 

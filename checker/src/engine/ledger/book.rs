@@ -1,9 +1,10 @@
-//! A partition as accounts see it: what its operations do to what they hold, without the model.
+//! A model-independent representation of a partition as changes to account balances.
 //!
 //! Invariants:
-//! - an instant is the number of an event in [`Book::events`];
-//! - equal holdings have equal keys, and the key of a change is what it adds to that of the holdings. Different ones
-//!   hardly ever have equal keys, unless amounts are multiples of a large power of two: so what has equal keys is compared.
+//! - A point in time is an index into [`Book::events`].
+//! - Equal balances have equal hash keys, and the key of a change is the amount it adds to the key of the
+//!   balances. Collisions are rare unless amounts are multiples of a large power of two, but balances with
+//!   equal keys are always compared.
 
 use rustc_hash::FxHashMap;
 

@@ -1,14 +1,14 @@
-//! Answers that no account can have come to, whatever took effect.
+//! Detects reads of balances that are out of bounds, whichever operations took effect.
 //!
-//! When a read is answered, some accounts together hold at most what they held at first, and all that may have come in by
-//! then, less what had certainly gone out when the read was invoked; and at least the same the other way round. What is
-//! moved among them does not count. So a group of accounts often tells what each of them by itself does not: for a few
-//! accounts all groups are looked at.
+//! When a read returns, a group of accounts holds at most its initial balance, plus everything that may have
+//! come in by then, minus everything that had definitely gone out before the read was invoked. The lower
+//! bound is symmetric. Transfers within the group cancel out, so a group often reveals a violation that no
+//! single account does. With few accounts, all groups are checked.
 
 use crate::engine::budget::{Budget, Exhausted};
 use crate::engine::ledger::book::{Act, Book, Event, Item, Kind};
 
-/// Of more accounts only each by itself is looked at.
+/// With more accounts than this, only single accounts are checked.
 const GROUPED_ACCOUNTS_MAX: usize = 6;
 
 /// This many events cost as much as placing an operation.

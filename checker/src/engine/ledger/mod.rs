@@ -1,16 +1,17 @@
-//! Banks, and counters from which something is taken: a search that knows what accounts hold.
+//! A heuristic search over account balances, for banks and for counters that can decrease.
 //!
-//! Here several operations of a few open ones must come together to make up what a read shows, and a search that places
-//! one after the other loses its way. This one knows where it has to go ([`Model::entry`](crate::Model::entry)): for each
-//! open read it looks for the changes that lead there ([`sets`]).
+//! In these models a read may only be explained by a combination of several pending operations, which a
+//! search that places one operation at a time rarely finds. This search knows its target
+//! ([`Model::entry`](crate::Model::entry)): for each pending read, it looks for a set of changes that
+//! produces the observed balances ([`sets`]).
 //!
-//! It keeps few orders, the likeliest ([`order`]): an operation took effect at any instant between its invocation and its
-//! return, and few of those without an answer took effect at all. A wrong turn shows when an operation has no place any
-//! more; then the search goes back a little, and passes that spot with more orders and larger sets.
+//! It keeps only a few of the most likely orders ([`order`]), assuming that an operation takes effect at a
+//! random point between its invocation and return, and that few timed-out operations take effect at all. At a
+//! dead end, it backtracks a little and retries with more orders and larger sets.
 //!
-//! An operation is placed when one returns that has no place yet, so that real time is kept. If the search comes to the
-//! end it has an order, which the caller replays like any other. If not, nothing follows; but what accounts can hold at
-//! most tells many violations before any search ([`bounds`]).
+//! Operations are placed only when an unplaced operation returns, which preserves real-time order. The caller
+//! verifies any resulting order by replay. A failure proves nothing, but bounds on the balances detect many
+//! violations before the search starts ([`bounds`]).
 
 mod book;
 mod bounds;
@@ -112,7 +113,8 @@ impl Ledger {
         Ok(bounds::impossible_read(&self.book, budget)?.map(|item| (item.place, item.event)))
     }
 
-    /// Goes on until an order is found, or `None` if it is another search's turn. Gives up with `Some(None)`.
+    /// Resumes the search. Returns the order once found, `Some(None)` on giving up, or `None` to yield to
+    /// another search.
     pub(crate) fn run(&mut self, budget: &mut Budget) -> Result<Option<Option<Vec<u32>>>, Exhausted> {
         while let Some(event) = self.book.events.get(self.next as usize).copied() {
             match event {

@@ -1,4 +1,4 @@
-//! The orders that the search for accounts follows.
+//! The candidate orders of the ledger search.
 
 use std::sync::Arc;
 

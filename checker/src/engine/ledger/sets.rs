@@ -1,4 +1,4 @@
-//! Which changes together lead from what accounts hold to what a read shows.
+//! Finds sets of changes that turn the current balances into those that a read returned.
 
 use rustc_hash::FxHashMap;
 

@@ -1,4 +1,5 @@
-//! What the bounds refute has no order, by brute force; and orders are found where other searches drown.
+//! Tests the balance bounds against brute force, and that the ledger search succeeds where other searches
+//! blow up.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The search for the additions between each read and the next; the documentation of [`sums`](super) says why it finds
-//! an order if there is one.
+//! Searches for the additions between consecutive reads. The documentation of [`sums`](super) explains why
+//! this search is complete.
 
 use rustc_hash::FxHashSet;
 
@@ -172,7 +172,7 @@ impl<'t> Fill<'t> {
         }
     }
 
-    /// The next way to go on from a return: the event to go on at, and what may be true then.
+    /// Returns the next alternative at a return: the event at which to resume, and the configuration there.
     fn go_on(
         &mut self,
         frame: &mut Frame,

@@ -1,43 +1,43 @@
-//! Counters from which nothing is taken away: a search made for sums.
+//! A dedicated search for counters that only increase.
 //!
-//! Where nothing is taken away a sum only rises, so the order of the reads is known: it is that of what they show. What
-//! is not known is which additions come between two reads, and that is a question of numbers. It is hard in general
-//! (to fill all gaps exactly is to solve *3-partition*), but not for what clients record. Two answers are tried:
+//! The reads of such a counter are ordered by their values, so the only unknown is which additions fall
+//! between consecutive reads. That problem is hard in general (filling all gaps exactly solves
+//! *3-partition*), but not for typical client histories. Two algorithms are tried:
 //!
-//! - [`ones`]: if every addition could be taken apart into ones, would there be an order? That is decided in one go
-//!   over the events, without a choice. Whatever has an order keeps it when its additions are taken apart, so if there
-//!   is none, the history has none either. If all amounts are equal this is the whole truth, for all are divided by
-//!   what divides them all.
-//! - [`fill`]: a search for the additions between each read and the next. It ends with an order, or has tried
-//!   everything.
+//! - [`ones`] checks a relaxation in which every addition is split into increments of one, in a single pass
+//!   without choices. Splitting preserves linearizability, so a violation of the relaxation is a violation of
+//!   the history. Amounts are first divided by their greatest common divisor, which makes the relaxation
+//!   exact if all amounts are equal.
+//! - [`fill`] searches for the additions between consecutive reads. It either finds an order or exhausts all
+//!   possibilities.
 //!
 //! # The search
 //!
-//! It walks over the events with a sum, and places an operation only when one returns that has no place yet (*just in
-//! time*, see the documentation of the crate). Let `x` be that one, and `next` the least value of an open read without
-//! a place; all of less value have one. A linearization goes on in one of two ways:
+//! The search tracks the sum while processing events, and places operations only when an unplaced operation
+//! `x` returns (*just in time*; see the crate documentation). Let `next` be the smallest value of a pending,
+//! unplaced read; all reads of smaller values are already placed. A linearization can continue in two ways:
 //!
-//! - `x` is an addition before the read of `next`. Between two reads the order of additions is free, so `x` is placed
-//!   first.
-//! - Otherwise the additions up to that read are open, are not `x`, and make up the difference exactly. They are
-//!   placed, and then every open read of `next`. Then `x` is looked at again.
+//! - `x` is an addition that precedes the read of `next`. Additions between two reads commute, so `x` is
+//!   placed first.
+//! - Otherwise, pending additions other than `x` make up exactly the difference to `next`. They are placed,
+//!   followed by every pending read of `next`, and then `x` is reconsidered.
 //!
-//! A sum never passes what a read shows that is invoked later. And additions of unknown outcome cannot make up more by
-//! now than any read leaves room for that is still to come: what it shows, less the additions that had returned when it
-//! was invoked.
+//! Two bounds prune the search. The sum never exceeds the value of a read that is invoked later. The total of
+//! the placed unknown-outcome additions never exceeds the slack of any future read: its value minus the
+//! additions that had returned before its invocation.
 //!
-//! Of the sets that make up a difference, these are enough, because in a linearization with another one two sides can
-//! be exchanged, which leaves all sums at all reads as they are:
+//! Of the subsets that make up a difference, only the following need to be tried, because any other can be
+//! converted by exchanges that leave the sum at every read unchanged:
 //!
-//! - of equal additions the ones that return first, and those of unknown outcome last: one that returns later can have
-//!   the place of one that returns earlier;
-//! - of additions of unknown outcome no two for which there is another one of their sum: where the linearization has
-//!   that one later, or nowhere, it can have the two.
+//! - Among equal additions, use those that return first, and those with an unknown outcome last. An addition
+//!   that returns later can take the position of one that returns earlier.
+//! - Never use two unknown-outcome additions if another one equal to their sum is available. Wherever a
+//!   linearization uses that one later, or not at all, it can use the two instead.
 //!
-//! Each exchange makes the first set that differs smaller, or exchanges one addition for one that comes before it in a
-//! fixed order, so there is a linearization that no exchange changes, and the search finds it. What was tried is
-//! remembered by the event, the sum, and how many additions of each amount are left: additions of unknown outcome and
-//! equal amount are one.
+//! Each exchange either shrinks the first subset that differs or replaces an addition with one that is
+//! earlier in a fixed order. Some linearization therefore admits no further exchange, and the search finds
+//! it. Visited configurations are memoized by event, sum and the number of remaining additions of each
+//! amount, so unknown-outcome additions of equal amount are interchangeable.
 
 mod fill;
 mod ones;

@@ -1,9 +1,10 @@
-//! Counters whose additions can be taken apart: the sum rises by ones, each of which has the interval of its addition.
+//! The relaxed counter check, which splits each addition into increments of one that share its time interval.
 //!
-//! Then there is never a choice. An operation is placed when one returns that has no place yet, and ones are placed in
-//! the order of their returns. Any other order of the same ones can be changed into this one: where it has a one that
-//! returns later before one that returns earlier, both are open, and can be exchanged. So after every event the sum is
-//! the least that it can be, and what is left returns as late as it can. Where that does not do, nothing does.
+//! The relaxation leaves no choices. Operations are placed only when an unplaced operation returns, and
+//! increments are placed in order of return. Any other order can be converted to this one, because two
+//! increments that are out of order are both pending and can be swapped. After every event the sum is
+//! therefore minimal, and the remaining increments return as late as possible, so if this order fails, every
+//! order does.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

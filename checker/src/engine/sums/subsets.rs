@@ -1,5 +1,5 @@
-//! The sets of additions that make up a difference, one after the other, without those that another set is as good as:
-//! see the documentation of [`sums`](super).
+//! Enumerates the subsets of additions that make up a difference, skipping redundant ones. See
+//! [`sums`](super) for the rules.
 
 use crate::engine::budget::{Budget, Exhausted};
 
@@ -37,7 +37,7 @@ impl Subsets {
         Subsets { supplies, unknown, together, taken, missing: vec![difference], begun: false }
     }
 
-    /// Goes on to the next set. Says `false` if there is none left.
+    /// Advances to the next subset. Returns `false` if there is none.
     pub(super) fn advance(&mut self, budget: &mut Budget, bytes: usize) -> Result<bool, Exhausted> {
         let mut goes_on = !std::mem::replace(&mut self.begun, true) || self.change_last();
         while goes_on {

@@ -1,9 +1,9 @@
-//! What clients asked of a counter and were told, as far as it was known at some event.
+//! A counter's operations and results, as known at a given event.
 //!
 //! Invariants:
-//! - amounts are above 0, except of additions of 0 that returned, and all together fit into a sum;
-//! - items are in the order of what they add, then come the reads in the order of what they show; among equals the one
-//!   that returns first comes first. So a sorted list of items has equal ones side by side, the most urgent first.
+//! - Amounts are positive, except for completed additions of 0, and their total does not overflow.
+//! - Items are ordered with additions first, by amount, and then reads, by value. Ties are broken by earliest
+//!   return, so a sorted list of items keeps equal ones adjacent with the most urgent first.
 
 use crate::engine::OperationOf;
 use crate::engine::part::Part;

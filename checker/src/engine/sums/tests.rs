@@ -1,4 +1,4 @@
-//! The search for sums against brute force.
+//! Tests the counter search against brute force.
 
 use super::*;
 use crate::engine::{OperationOf, known_after, witness};
