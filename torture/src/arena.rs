@@ -1,7 +1,7 @@
-//! A cluster of its own for scenarios, and their rounds on it.
+//! A dedicated cluster on which scenarios run in rounds.
 //!
-//! A round is one plan, from its first fault to the verdict. Each has its own keys, so it is judged by itself, and nothing
-//! grows with the number of rounds.
+//! A round executes one plan, from its first fault to the verdict. Each round uses its own keys, so it is
+//! checked independently and resource use does not grow with the number of rounds.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,26 +26,26 @@ const RECOVERY_MAX: Duration = Duration::from_secs(180);
 /// The time between two looks at them.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What a cluster is started with.
+/// The options for starting a cluster.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The program `eraft`.
+    /// The path of the `eraft` binary.
     pub eraft: PathBuf,
-    /// The planted bug that all nodes have.
+    /// The mutant to enable on all nodes.
     pub mutant: Option<MutantId>,
-    /// The seed of what happens on links.
+    /// The seed for random network behavior.
     pub seed: u64,
 }
 
-/// A cluster, its network and its directory. Everything ends with this.
+/// A cluster with its network and working directory. Dropping it stops and removes all of them.
 pub struct Arena {
-    /// The processes.
+    /// The node processes.
     pub cluster: Cluster,
-    /// What is between them.
+    /// The proxies between them.
     pub net: Net,
-    /// What real processes do not get of the plans.
+    /// The parts of the plans that cannot be applied as specified to real processes.
     pub shortfall: Shortfall,
-    /// Why disks and clocks cannot be changed although a plan wants it.
+    /// The reason disk and clock faults are unavailable, if a plan needs them.
     pub no_shim: Option<String>,
     home: TempDir,
     /// Whether the number of shards is set and the first groups have joined.
@@ -68,13 +68,13 @@ impl Drop for Ending {
     }
 }
 
-/// What came of a round.
+/// The result of a round.
 pub struct Round {
-    /// What happened.
+    /// The run's statistics and fault log.
     pub remains: Remains,
     /// The verdict.
     pub judgement: Judgement,
-    /// What the clients saw.
+    /// The recorded client history.
     pub history: Vec<u8>,
 }
 
@@ -96,8 +96,8 @@ fn node_arguments(plan: &Plan) -> Vec<String> {
 }
 
 impl Arena {
-    /// Prepares a cluster for `plan`, and for others with the same cluster; `all` are the plans whose faults it has to be
-    /// able to have. Nothing runs before [`Arena::round`].
+    /// Prepares a cluster for `plan` and for other plans with the same cluster configuration. `all` lists the
+    /// plans whose faults it must support. No process starts before [`Arena::round`].
     pub fn new(start: Start, plan: &Plan, all: &[Plan]) -> Result<Self, String> {
         let io = |error: std::io::Error| format!("preparing the cluster: {error}");
         let home = tempfile::Builder::new().prefix("eraft-torture-").tempdir().map_err(io)?;
@@ -131,7 +131,7 @@ impl Arena {
         self.home.path().join("logs")
     }
 
-    /// Starts the nodes, and founds the store of `plan`, without a round.
+    /// Starts the nodes and bootstraps the cluster of `plan`, without running a round.
     pub async fn found(&mut self, plan: Plan) -> Result<(), String> {
         let history = Arc::new(Recorder::in_memory());
         self.found_by(&World::new(0, plan, "", self.cluster.clone(), self.net.clone(), history)).await
@@ -145,8 +145,8 @@ impl Arena {
         world.bootstrap().await
     }
 
-    /// Carries out `plan`, the plan of `seed`, and judges it. The keys begin with `prefix`, and `title` is that of the
-    /// picture.
+    /// Executes `plan`, which was generated from `seed`, and checks the history. Keys start with `prefix`,
+    /// and `title` is the title of the timeline.
     pub async fn round(&mut self, seed: u64, plan: Plan, prefix: &str, title: &str) -> Result<Round, String> {
         let history = Arc::new(Recorder::in_memory());
         let world = World::new(seed, plan, prefix, self.cluster.clone(), self.net.clone(), history.clone());
@@ -157,7 +157,7 @@ impl Arena {
         let history = history.memory().unwrap_or_default();
         let (clients, violation, title) =
             (remains.clients.clone(), remains.violation.clone(), title.to_owned());
-        // The search may take long, and nodes go on meanwhile.
+        // The check may take a long time, and the nodes keep running meanwhile.
         let judging = tokio::task::spawn_blocking(move || {
             let judgement = judge(&history, &clients, violation, &title);
             (history, judgement)
@@ -171,8 +171,8 @@ impl Arena {
         Ok(Round { remains, judgement, history })
     }
 
-    /// Makes all nodes healthy again before the next round. The next round may take the data of some nodes, so this waits
-    /// until every voter has all of its data.
+    /// Restores all nodes before the next round. That round may destroy some nodes' data, so this waits until
+    /// every voter has caught up.
     pub async fn recover(&self) -> Result<(), String> {
         self.cluster.revive().map_err(|error| format!("reviving nodes: {error}"))?;
         let (begun, layout) = (Instant::now(), self.cluster.layout());
@@ -188,7 +188,7 @@ impl Arena {
     }
 }
 
-/// Copies the logs of the nodes into `folder`, and returns where they are.
+/// Copies the nodes' logs into `folder` and returns the paths of the copies.
 pub fn keep_logs(arena: &Arena, folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     std::fs::create_dir_all(folder)?;
     let mut kept = Vec::new();

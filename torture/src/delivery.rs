@@ -1,18 +1,19 @@
-//! Which faults and steps reach real processes. What does not is named before the run, and in its summary.
+//! Determines which faults and script steps can be applied to real processes. Unsupported ones are listed
+//! before the run and in its summary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_sim::scenario::{FaultKind, Step, Trigger};
 use eraft_sim::schedule::{Configuration, FaultEvent, Plan};
 
-/// How a fault reaches real processes.
+/// How faithfully a fault can be injected into real processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// As it is.
+    /// The fault is injected as specified.
     Whole,
-    /// In another way, which is told.
+    /// The fault is approximated in the way described.
     Otherwise(&'static str),
-    /// Not at all, for this reason.
+    /// The fault cannot be injected, for the reason given.
     Not(&'static str),
 }
 
@@ -22,7 +23,7 @@ const NO_SHIM: &str = "needs a C compiler, which is not there";
 /// What operators do wrong is left to simulated nodes.
 const NO_MISTAKES: &str = "real nodes always start with their own list, on their own directory";
 
-/// Whether a fault is made inside of the process, by the shim.
+/// Whether a fault must be injected or triggered inside the process, by the shim.
 pub fn needs_shim(fault: &FaultEvent) -> bool {
     let by_kind = match fault.kind() {
         FaultKind::NodeCrash | FaultKind::NodeCrashAll | FaultKind::DiskTorn => true,
@@ -37,8 +38,8 @@ fn needs_shim_to_see(trigger: Trigger) -> bool {
     matches!(trigger, Trigger::Sync | Trigger::Flush)
 }
 
-/// How a fault is delivered, with the shim or without it. Those that are `Whole` are made in `World::begin`, which has to
-/// know every kind.
+/// Returns how a fault is injected, with or without the shim. `World::begin` must handle every kind for which
+/// this returns `Whole`.
 pub fn of(fault: &FaultEvent, has_shim: bool) -> Delivery {
     use Delivery::{Not, Otherwise, Whole};
     match fault.kind() {
@@ -54,17 +55,17 @@ pub fn of(fault: &FaultEvent, has_shim: bool) -> Delivery {
     }
 }
 
-/// What real processes do not get of a plan as it is.
+/// The parts of a plan that cannot be applied as specified to real processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
-    /// What comes in another way.
+    /// The faults that are approximated.
     pub otherwise: Vec<String>,
-    /// What does not come.
+    /// The faults, settings and steps that are omitted.
     pub missing: Vec<String>,
 }
 
 impl Shortfall {
-    /// Looks through `plans`.
+    /// Collects the unsupported parts of `plans`.
     pub fn of(plans: &[Plan], has_shim: bool) -> Self {
         let mut shortfall = Self::default();
         for kind in FaultKind::ALL {
@@ -97,8 +98,8 @@ impl Shortfall {
     }
 }
 
-/// Describes each kind with a deliverable fault among `faults` that had no effect; `delivered` counts, by kind, the faults
-/// that had one.
+/// Describes each fault kind for which an injectable fault in `faults` had no effect. `delivered` counts the
+/// faults that had an effect, by kind.
 pub fn without_effect(
     faults: &[FaultEvent],
     delivered: &BTreeMap<FaultKind, u64>,
@@ -150,7 +151,7 @@ fn settings(configuration: &Configuration) -> Vec<String> {
     missing
 }
 
-/// The words of the steps among `steps` that real processes cannot take.
+/// The names of the `steps` that cannot run against real processes.
 pub fn left_out(steps: &[Step]) -> BTreeSet<String> {
     let mut words = BTreeSet::new();
     for step in steps {

@@ -1,4 +1,4 @@
-//! Judges what the clients saw.
+//! Checks the client history for linearizability.
 
 use eraft_checker::report::{Evidence, Verdict as Linearizable};
 use eraft_checker::{AnyHistory, Format, Options, read_history};
@@ -17,9 +17,9 @@ const EVIDENCE_MAX: usize = 6;
 pub struct Judgement {
     /// The verdict.
     pub verdict: Verdict,
-    /// Why it is not a pass.
+    /// The reason, if the verdict is not a pass.
     pub violation: Option<Violation>,
-    /// The picture of the history, if it is not a pass.
+    /// An HTML timeline of the history, if the verdict is not a pass.
     pub picture: Option<String>,
 }
 
@@ -34,8 +34,8 @@ fn options() -> Options {
     }
 }
 
-/// Judges `history`; `violation` is what was seen before, and `clients` has the client of each process. `title` is that of
-/// the picture. An error means that the history is malformed.
+/// Checks `history`. `violation` is a violation already found during the run, `clients` maps each process to
+/// its client, and `title` is the title of the timeline. Fails if the history is malformed.
 pub fn judge(
     history: &[u8],
     clients: &[u64],

@@ -1,14 +1,17 @@
-//! Runs the simulator's scenarios on real `eraft` processes with LevelDB, on loopback.
+//! Runs the simulator's scenarios against real `eraft` processes, with LevelDB, over loopback.
 //!
-//! A scenario and a seed give the same [`eraft_sim::schedule::Plan`] as in the simulator: the same operations, the same
-//! faults at the same times. Here time is real, so what happens between them is not, and a seed is no reproduction.
+//! A scenario and a seed produce the same [`eraft_sim::schedule::Plan`] as in the simulator, with the same
+//! operations and the same faults at the same times. Execution happens in real time, however, so a seed does
+//! not reproduce a run.
 //!
-//! - [`cluster`] starts the processes, and stops, kills and pauses them. Only [`shell`] signals others: the nodes that
-//!   its user names.
-//! - [`net`] has a proxy in front of each node. It knows which party dials, and cuts, delays, slows and breaks single links.
-//! - [`delivery`] says of each fault and step whether a real process can have it, before anything runs.
-//! - [`arena`] has a cluster for one plan or many. [`world`] carries out a plan: clients, faults, recovery. [`judge`] gives
-//!   the history to the checker.
+//! - [`cluster`] starts, stops, kills and pauses the node processes. Only [`shell`] signals any other
+//!   processes, namely the nodes that its user names.
+//! - [`net`] puts a proxy in front of each node. The proxy identifies who is connecting, so it can partition,
+//!   delay, throttle and reset individual links.
+//! - [`delivery`] determines, before the run, which faults and steps can be applied to real processes.
+//! - [`arena`] owns a cluster for one or more plans.
+//! - [`world`] executes a plan: its clients, faults and recovery.
+//! - [`judge`] passes the history to the linearizability checker.
 #![cfg(not(madsim))]
 
 pub mod arena;

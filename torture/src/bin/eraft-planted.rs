@@ -1,4 +1,4 @@
-//! `eraft` as it is, but with the planted bugs, of which the variable `ERAFT_MUTANT` switches one on.
+//! The `eraft` binary with mutants compiled in. The `ERAFT_MUTANT` environment variable enables one.
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {

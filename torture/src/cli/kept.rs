@@ -1,4 +1,4 @@
-//! Results that are kept in files, so that an interrupted command goes on where it was.
+//! Saves results to files, so that an interrupted command can resume.
 
 use std::fs;
 use std::path::{Path, PathBuf};

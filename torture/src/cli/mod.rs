@@ -1,5 +1,6 @@
-//! The commands of `eraft-torture`. Exit codes are those of `eraft-sim`: 0 passes, 1 a violation, 2 usage or malformed
-//! input, 5 undecided, 70 an internal error; and 130 if it was interrupted.
+//! The `eraft-torture` command line. Exit codes match those of `eraft-sim`: 0 for a pass, 1 for a violation,
+//! 2 for a usage error or malformed input, 5 for undecided and 70 for an internal error. An interrupted
+//! command exits with 130.
 
 mod kept;
 mod parity;

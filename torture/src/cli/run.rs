@@ -1,4 +1,4 @@
-//! `run`: a scenario on real processes, once or for a while.
+//! The `run` command, which runs a scenario on real processes, once or for a given duration.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! `shell`: faults by hand.
+//! The `shell` command, for interactive fault injection.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
-//! `soak`: scenarios that go on for minutes, several at a time.
+//! The `soak` command, which runs several scenarios in parallel for minutes each.
 //!
-//! A scenario goes from cluster to cluster, each in a process of `run`. What came of it so far is in a file, so an interrupted
-//! soak goes on there.
+//! Each scenario runs on a series of clusters, each managed by a `run` child process. Progress is saved to a
+//! file, so an interrupted soak can resume.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -27,7 +27,8 @@ use super::run::{Summary, idle};
 use super::{Failure, program};
 use crate::cluster::process::signalled;
 
-/// The scenarios that go on if none is named. Those with many processes stand apart, so that they do not run together.
+/// The default scenarios. Those with many processes are spread out in the list, so that they do not run
+/// concurrently.
 const USUAL: [&str; 12] = [
     "scenarios/swarm/shardkv.toml",
     "scenarios/swarm/kv.toml",
@@ -200,7 +201,7 @@ struct Soak {
 }
 
 impl Soak {
-    /// Lets a scenario go on until its time is over or it does not pass.
+    /// Runs a scenario until its time is up or it does not pass.
     async fn go(&self, source: &Source) -> Soaked {
         let went_wrong = |mut soaked: Soaked, why: String| {
             (soaked.verdict, soaked.why) = (None, why);
@@ -236,7 +237,7 @@ impl Soak {
         let words = |error: std::io::Error| format!("{}: {error}", log.display());
         fs::create_dir_all(&self.arguments.keep).map_err(words)?;
         let errors = File::options().create(true).append(true).open(log).map_err(words)?;
-        // With SIGTERM the child ends its nodes and removes their data if this process ends first.
+        // If this process exits first, SIGTERM makes the child stop its nodes and remove their data.
         let mut command = signalled(&self.tool, Signal::TERM);
         command.args(["run", &source.file, "--output", "json", "--seed", &seed.to_string()]);
         command.args(["--patience", &self.arguments.patience.to_string()]);

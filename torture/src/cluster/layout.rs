@@ -1,4 +1,5 @@
-//! Where the nodes are: each listens at one address and is known to others by another one, at which a proxy is.
+//! The addresses of a cluster's nodes. Each node has a listen address and a separate advertised address,
+//! which belongs to its proxy.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,15 +22,15 @@ const BLOCK_PORTS: u16 = 80;
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id among all nodes, as in the simulator.
+    /// The node's cluster-wide ID, as in the simulator.
     pub id: NodeId,
     /// Its group.
     pub place: Place,
-    /// Its id in the group, by which `eraft` knows it.
+    /// The node's ID within its group, as used by `eraft`.
     pub number: u64,
-    /// Where it listens.
+    /// The listen address.
     pub listen: SocketAddr,
-    /// Where others reach it.
+    /// The advertised address, served by the node's proxy.
     pub address: SocketAddr,
 }
 
@@ -39,7 +40,7 @@ impl Node {
         places::name(self.id)
     }
 
-    /// Its data directory, if `--db` is this one.
+    /// The node's data directory when it is started with `db` as `--db`.
     pub fn directory(&self, db: &Path) -> PathBuf {
         let node = format!("n{}", self.number);
         match self.place {
@@ -59,8 +60,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Gives each node of `cluster` a free port to listen on, and keeps the one at which others reach it: the listeners
-    /// are for the proxies.
+    /// Allocates a listen port and an advertised port for each node of `cluster`. Also returns listeners
+    /// bound to the advertised ports, for the proxies.
     pub fn new(cluster: &Cluster) -> io::Result<(Self, BTreeMap<NodeId, TcpListener>)> {
         let (mut nodes, mut listeners) = (BTreeMap::new(), BTreeMap::new());
         for (place, ids) in places::of(cluster) {
@@ -88,38 +89,38 @@ impl Layout {
         places
     }
 
-    /// The nodes of a group, machines that may join it included.
+    /// The nodes of a group, including spares that may join it.
     pub fn of(&self, place: Place) -> Vec<NodeId> {
         self.nodes.values().filter(|node| node.place == place).map(|node| node.id).collect()
     }
 
-    /// The nodes with which a group begins.
+    /// The initial members of a group.
     pub fn first_members(&self, place: Place) -> Vec<NodeId> {
         self.of(place).into_iter().filter(|id| !self.is_spare(*id)).collect()
     }
 
-    /// Whether the node belongs to no group at first.
+    /// Whether the node is a spare, which initially belongs to no group.
     pub fn is_spare(&self, id: NodeId) -> bool {
         self.spares.contains(&id)
     }
 
-    /// The addresses of the first members of a group, by their ids in it, as clients and nodes are told.
+    /// The advertised addresses of a group's initial members, by their ID within the group.
     pub fn addresses(&self, place: Place) -> BTreeMap<NodeId, SocketAddr> {
         let members = self.first_members(place).into_iter().map(|id| &self.nodes[&id]);
         members.map(|node| (NodeId(node.number), node.address)).collect()
     }
 
-    /// The same as a list for a command line.
+    /// The advertised addresses of a group's initial members, as a comma-separated list for a command line.
     pub fn list(&self, place: Place) -> String {
         self.addresses(place).values().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 
-    /// The node that others reach at `address`.
+    /// The node whose advertised address is `address`.
     pub fn at(&self, address: &str) -> Option<NodeId> {
         self.nodes.values().find(|node| node.address.to_string() == address).map(|node| node.id)
     }
 
-    /// The node of a group that has this id there.
+    /// The node with the ID `number` within the given group.
     pub fn numbered(&self, place: Place, number: u64) -> Option<&Node> {
         self.nodes.values().find(|node| node.place == place && node.number == number)
     }

@@ -1,4 +1,4 @@
-//! The processes of a cluster, and what may be done to them.
+//! Starts, stops, kills and pauses the processes of a cluster.
 
 pub mod layout;
 pub mod nobody;
@@ -29,20 +29,20 @@ const STOP_MAX: Duration = Duration::from_secs(15);
 /// The time between two looks at a process that is to end.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// What the processes are started with.
+/// The settings with which node processes are started.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The program.
+    /// The path of the `eraft` binary.
     pub eraft: PathBuf,
     /// The directory for data and logs.
     pub home: PathBuf,
-    /// Further arguments of every node.
+    /// Extra command-line arguments for every node.
     pub arguments: Vec<String>,
-    /// Further variables of every node.
+    /// Extra environment variables for every node.
     pub variables: Vec<(String, String)>,
-    /// The planted bug of the clients; nodes learn theirs from a variable.
+    /// The mutant enabled in clients. Nodes read theirs from an environment variable.
     pub mutants: Mutants,
-    /// The library by which disks fail and clocks go wrong, if a run needs it.
+    /// The `LD_PRELOAD` library that injects disk and clock faults, if the run needs it.
     pub shim: Option<PathBuf>,
 }
 
@@ -62,7 +62,7 @@ struct Slot {
     joins: Option<String>,
     /// The orders for its disk and clocks.
     control: Option<Arc<Control>>,
-    /// Its disk has given it a reason to end by itself.
+    /// An injected disk fault allows the process to exit on its own.
     may_fail: bool,
     /// It has lost what it had on its disk, or a part of it.
     has_lost_data: bool,
@@ -85,7 +85,7 @@ impl Slot {
     }
 }
 
-/// The processes of a cluster. They end when the last clone is dropped.
+/// The processes of a cluster. They are killed when the last clone is dropped.
 #[derive(Clone)]
 pub struct Cluster {
     setup: Arc<Setup>,
@@ -95,7 +95,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster whose processes are not started yet.
+    /// Creates a cluster without starting its processes.
     pub fn new(setup: Setup, layout: Layout) -> io::Result<Self> {
         std::fs::create_dir_all(setup.home.join("logs"))?;
         let mut slots = BTreeMap::new();
@@ -108,12 +108,12 @@ impl Cluster {
         Ok(Self { setup, layout, slots, nobody: Arc::default() })
     }
 
-    /// Where the nodes are.
+    /// The nodes and their addresses.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// What the processes are started with.
+    /// The settings with which node processes are started.
     pub fn setup(&self) -> &Setup {
         &self.setup
     }
@@ -122,7 +122,7 @@ impl Cluster {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The network between these nodes, with a proxy for each.
+    /// Creates the network between these nodes, with one proxy per node.
     pub fn network(&self, seed: u64, listeners: BTreeMap<NodeId, std::net::TcpListener>) -> io::Result<Net> {
         let slots = Arc::downgrade(&self.slots);
         let running = move || {
@@ -144,7 +144,7 @@ impl Cluster {
         &self.nobody
     }
 
-    /// The orders for the disk and the clocks of a node, if the run has the shim.
+    /// The control file for a node's disk and clock faults, if the run uses the shim.
     pub fn control(&self, id: NodeId) -> Option<Arc<Control>> {
         self.slots().get(&id)?.control.clone()
     }
@@ -171,19 +171,20 @@ impl Cluster {
         }
     }
 
-    /// From now on the node has a reason to end by itself.
+    /// Records that an injected fault allows the node to exit on its own from now on.
     pub fn let_fail(&self, id: NodeId) {
         if let Some(slot) = self.slots().get_mut(&id) {
             slot.may_fail = true;
         }
     }
 
-    /// Whether the node has a reason to end by itself.
+    /// Whether an injected fault allows the node to exit on its own.
     pub fn may_fail(&self, id: NodeId) -> bool {
         self.slots().get(&id).is_some_and(|slot| slot.may_fail)
     }
 
-    /// Notes that a node loses data, if with it only a minority of its group has lost any. Otherwise returns false.
+    /// Marks the node as having lost data and returns true, unless that would extend data loss beyond a
+    /// minority of its group.
     pub fn may_lose_data(&self, id: NodeId) -> bool {
         let group = self.layout.of(self.layout.nodes()[&id].place);
         let mut slots = self.slots();
@@ -195,14 +196,15 @@ impl Cluster {
         may
     }
 
-    /// Notes that a node was removed from its group. It runs on, as in the simulator: a client may have no other address.
+    /// Records that a node was removed from its group. As in the simulator, it keeps running, because a
+    /// client may know no other address.
     pub fn leave(&self, id: NodeId) {
         if let Some(slot) = self.slots().get_mut(&id) {
             slot.has_left = true;
         }
     }
 
-    /// Notes that the data of a node is damaged, in its log or elsewhere.
+    /// Records that a node's data is corrupt. `in_log` indicates whether the corruption is in its Raft log.
     pub fn spoil(&self, id: NodeId, in_log: bool) {
         if let Some(slot) = self.slots().get_mut(&id) {
             (slot.is_rotten, slot.may_fail) = (true, true);
@@ -210,22 +212,22 @@ impl Cluster {
         }
     }
 
-    /// Whether the log of the node is damaged.
+    /// Whether the node's Raft log is corrupt.
     pub fn has_bad_log(&self, id: NodeId) -> bool {
         self.slots().get(&id).is_some_and(|slot| slot.has_bad_log)
     }
 
-    /// Whether the node has lost what it had on its disk.
+    /// Whether the node has lost some or all of its data.
     pub fn has_lost_data(&self, id: NodeId) -> bool {
         self.slots().get(&id).is_some_and(|slot| slot.has_lost_data)
     }
 
-    /// The directory below which all nodes have their data.
+    /// The parent directory of all nodes' data.
     pub fn db(&self) -> PathBuf {
         self.setup.home.join("db")
     }
 
-    /// The file with what a node says.
+    /// The node's log file.
     pub fn log(&self, id: NodeId) -> PathBuf {
         self.setup.home.join("logs").join(self.layout.nodes()[&id].name()).with_extension("log")
     }
@@ -264,7 +266,7 @@ impl Cluster {
         command
     }
 
-    /// Starts a node; false if it runs or does not come back.
+    /// Starts a node. Returns false if it is already running, is retired, or is a spare that has not joined.
     pub fn start(&self, id: NodeId) -> io::Result<bool> {
         let mut slots = self.slots();
         let Some(slot) = slots.get_mut(&id) else { return Ok(false) };
@@ -276,7 +278,7 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Starts a spare machine, which `members` (a list of addresses) let into their group.
+    /// Starts a spare node that joins the group of `members`, a list of addresses.
     pub fn join(&self, id: NodeId, members: &str) -> io::Result<bool> {
         if let Some(slot) = self.slots().get_mut(&id) {
             (slot.is_idle, slot.joins) = (false, Some(members.to_owned()));
@@ -284,7 +286,7 @@ impl Cluster {
         self.start(id)
     }
 
-    /// Kills all nodes for good.
+    /// Kills all nodes and prevents them from restarting.
     pub fn end(&self) {
         for slot in self.slots().values_mut() {
             slot.is_retired = true;
@@ -297,7 +299,7 @@ impl Cluster {
         self.layout.nodes().keys().try_for_each(|id| self.start(*id).map(drop))
     }
 
-    /// Starts the nodes that the fault `owner` has ended.
+    /// Restarts the nodes that the fault `owner` killed.
     pub fn start_owned(&self, owner: &str) -> io::Result<()> {
         let owned = |slot: &Slot| slot.owner.as_deref() == Some(owner);
         let owned: Vec<NodeId> =
@@ -305,13 +307,14 @@ impl Cluster {
         owned.into_iter().try_for_each(|id| self.start(id).map(drop))
     }
 
-    /// Kills a node with `kill -9`; `owner` will start it again, if there is one. Returns false if it does not run.
+    /// Kills a node with SIGKILL. `owner` is the fault, if any, that will restart it. Returns false if the
+    /// node is not running.
     pub fn kill(&self, id: NodeId, owner: Option<&str>) -> bool {
         self.slots().get_mut(&id).is_some_and(|slot| slot.kill(owner))
     }
 
-    /// Kills nodes like [`Cluster::kill`], and then lets `change` have the directory and the orders of each. No node can be
-    /// started before that is done. Returns how many were killed.
+    /// Kills nodes like [`Cluster::kill`], then calls `change` with the data directory and control file of
+    /// each. No node can start until this returns. Returns the number of nodes killed.
     pub fn kill_and(
         &self,
         ids: impl Iterator<Item = NodeId>,
@@ -331,7 +334,8 @@ impl Cluster {
         Ok(killed.len())
     }
 
-    /// Stops a node gracefully. Returns false if it does not run, or is being stopped: a second signal would end it at once.
+    /// Shuts a node down gracefully. Returns false if it is not running or is already shutting down, since a
+    /// second signal would make it exit immediately.
     pub async fn stop(&self, id: NodeId) -> bool {
         {
             let mut slots = self.slots();
@@ -355,27 +359,27 @@ impl Cluster {
             .is_none_or(|process| process.ended().is_some())
     }
 
-    /// Lets a node stand still. Returns false if it does not run.
+    /// Pauses a node with SIGSTOP. Returns false if it is not running.
     pub fn pause(&self, id: NodeId) -> bool {
         self.slots().get_mut(&id).and_then(|slot| slot.process.as_mut()).is_some_and(Process::pause)
     }
 
-    /// Lets a node go on.
+    /// Resumes a paused node.
     pub fn resume(&self, id: NodeId) {
         if let Some(process) = self.slots().get_mut(&id).and_then(|slot| slot.process.as_mut()) {
             process.resume();
         }
     }
 
-    /// Leaves the node as it is.
+    /// Retires the node, so that it is not started again.
     pub fn retire(&self, id: NodeId) {
         if let Some(slot) = self.slots().get_mut(&id) {
             slot.is_retired = true;
         }
     }
 
-    /// Restarts the nodes that were to stay dead. A node whose data is damaged comes back with an empty disk: it may not have
-    /// read that part yet, and would end much later, when no fault explains it.
+    /// Restarts all nodes, including retired ones. A node with corrupt data restarts with an empty disk.
+    /// Otherwise it might hit the corruption much later and exit when no fault explains it.
     pub fn revive(&self) -> io::Result<()> {
         let ids: Vec<NodeId> = self.layout.nodes().keys().copied().collect();
         for id in ids {
@@ -396,7 +400,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The spare machines, first those whose nodes were started to join a group.
+    /// The spare nodes, starting with those that were already started to join a group.
     pub fn spares(&self) -> Vec<NodeId> {
         let slots = self.slots();
         let spares = slots.iter().filter(|(_, slot)| slot.is_idle || slot.joins.is_some() && !slot.has_left);
@@ -404,7 +408,7 @@ impl Cluster {
         started.into_iter().chain(idle).map(|(id, _)| *id).collect()
     }
 
-    /// Whether the node stays as it is.
+    /// Whether the node is retired and will not be started again.
     pub fn is_retired(&self, id: NodeId) -> bool {
         self.slots().get(&id).is_some_and(|slot| slot.is_retired)
     }
@@ -414,12 +418,13 @@ impl Cluster {
         self.slots().get(&id).is_some_and(|slot| slot.process.is_some())
     }
 
-    /// Whether the node stands still.
+    /// Whether the node is paused.
     pub fn is_paused(&self, id: NodeId) -> bool {
         self.slots().get(&id).and_then(|slot| slot.process.as_ref()).is_some_and(Process::is_paused)
     }
 
-    /// The nodes that have ended by themselves since the last call, and how. They count as down from now on.
+    /// Returns the nodes that have exited on their own since the last call, with their exit statuses. They
+    /// count as down from then on.
     pub fn ended(&self) -> Vec<(NodeId, ExitStatus)> {
         let mut ended = Vec::new();
         for (id, slot) in self.slots().iter_mut().filter(|(_, slot)| !slot.is_stopping) {
@@ -431,7 +436,7 @@ impl Cluster {
         ended
     }
 
-    /// The last lines that a node has written.
+    /// The last `count` lines of a node's log file.
     pub fn last_lines(&self, id: NodeId, count: usize) -> Vec<String> {
         last_lines(&self.log(id), count)
     }

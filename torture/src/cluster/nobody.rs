@@ -1,5 +1,5 @@
-//! Addresses without a node, for groups that exist in operators' commands only. The ports are taken, and nothing listens
-//! there, so no other program is ever dialled.
+//! Placeholder addresses for groups that exist only in operator commands. The ports are bound but not
+//! listening, so a connection attempt can never reach an unrelated program.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,7 +14,7 @@ use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
 /// The number of nodes of such a group.
 const NODES: usize = 3;
 
-/// The addresses that were given out.
+/// The placeholder addresses allocated so far.
 #[derive(Default)]
 pub struct Nobody(Mutex<BTreeMap<GroupId, Vec<(OwnedFd, SocketAddr)>>>);
 

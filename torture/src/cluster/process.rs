@@ -1,6 +1,6 @@
-//! One node's process.
+//! The child process of one node.
 //!
-//! Invariant: only a child that was not waited for is signalled, so its id cannot belong to another process.
+//! Invariant: signals are sent only to a child that has not been reaped, so its PID cannot have been reused.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,20 +10,20 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-/// A process that ends with this one, even if this one is killed.
+/// A child process that is killed when this process exits, even if this process is killed.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
     is_paused: bool,
 }
 
-/// The program without the `ERAFT_…` variables of the environment, which would change what nodes and commands do. It ends
-/// with this process, even if this one is killed.
+/// Builds a command for `program` that is killed when this process exits for any reason. `ERAFT_…`
+/// environment variables are removed, because they would change the behavior of nodes and commands.
 pub fn eraft(program: &Path) -> Command {
     signalled(program, Signal::KILL)
 }
 
-/// As [`eraft()`], for a program that gets `signal` when this process ends.
+/// Like [`eraft()`], but the program receives `signal` when this process exits.
 pub fn signalled(program: &Path, signal: Signal) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -40,7 +40,7 @@ pub fn signalled(program: &Path, signal: Signal) -> Command {
 }
 
 impl Process {
-    /// Starts `command`, which [`eraft()`] has made; what it says is added to `log`.
+    /// Spawns a `command` built by [`eraft()`], appending its output to `log`.
     pub fn start(mut command: Command, log: &Path) -> io::Result<Self> {
         let file: File = OpenOptions::new().create(true).append(true).open(log)?;
         command.stdout(file.try_clone()?).stderr(file);
@@ -49,17 +49,17 @@ impl Process {
         Ok(Self { child: command.spawn()?, is_paused: false })
     }
 
-    /// Its id.
+    /// The process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it has ended, if it has.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Whether it stands still.
+    /// Whether the process is paused.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
@@ -69,26 +69,26 @@ impl Process {
         self.ended().is_none() && pid.is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
 
-    /// Lets it stand still.
+    /// Pauses the process with SIGSTOP.
     pub fn pause(&mut self) -> bool {
         self.is_paused = self.signal(Signal::STOP) || self.is_paused;
         self.is_paused
     }
 
-    /// Lets it go on.
+    /// Resumes the process with SIGCONT.
     pub fn resume(&mut self) {
         if std::mem::take(&mut self.is_paused) {
             self.signal(Signal::CONT);
         }
     }
 
-    /// Asks the process to stop gracefully; [`Process::ended`] tells when it has.
+    /// Requests a graceful shutdown with SIGTERM. Poll [`Process::ended`] to see when it has finished.
     pub fn terminate(&mut self) -> bool {
         self.resume();
         self.signal(Signal::TERM)
     }
 
-    /// Kills it and waits for its end.
+    /// Kills the process and waits for it to exit.
     pub fn kill(&mut self) {
         // An error means that it has ended.
         let _ = self.child.kill();

@@ -1,4 +1,5 @@
-//! What nodes say of themselves. They are asked where they listen, past the proxies, so that no fault gets in between.
+//! Queries the status of nodes. Requests go directly to the listen addresses, bypassing the proxies, so
+//! network faults do not affect them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -63,8 +64,8 @@ pub async fn of_all(layout: &Layout, nodes: &[NodeId]) -> BTreeMap<NodeId, Statu
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// The status of each of `nodes`, which are looked up for each attempt. Fails if a node is still silent after `patience`: a
-/// claim about the nodes would otherwise hold without being checked.
+/// Returns the status of every node in `nodes`, which is re-evaluated on each attempt. Fails if a node has
+/// not responded within `patience`, because an assertion about the nodes would otherwise pass unchecked.
 pub async fn of_each(
     layout: &Layout,
     nodes: impl Fn() -> Vec<NodeId>,
@@ -73,7 +74,7 @@ pub async fn of_each(
     of_enough(layout, nodes, patience, |_| false).await
 }
 
-/// As [`of_each`], but silent nodes are not waited for once what the others have said `is_enough`.
+/// Like [`of_each`], but stops waiting for unresponsive nodes once the responses so far satisfy `is_enough`.
 pub async fn of_enough(
     layout: &Layout,
     nodes: impl Fn() -> Vec<NodeId>,
@@ -101,13 +102,14 @@ pub fn leader(said: &BTreeMap<NodeId, Status>) -> Option<NodeId> {
     leaders.max_by_key(|(_, status)| status.term).map(|(id, _)| *id)
 }
 
-/// The nodes that vote in a group, according to its leader.
+/// The voters of a group, according to its leader.
 pub fn voters(layout: &Layout, leader: &Status) -> Vec<NodeId> {
     let voters = leader.members.iter().filter(|member| member.role == "voter");
     voters.filter_map(|member| layout.at(&member.address)).collect()
 }
 
-/// Which of the nodes that vote in a group lacks a part of the data, in words; `None` if none does.
+/// Describes why a group has not caught up: it has no leader, or a voter is behind. Returns `None` if all
+/// voters are up to date.
 pub async fn lacking(layout: &Layout, place: Place) -> Option<String> {
     let said = of_all(layout, &layout.of(place)).await;
     let Some(leader) = leader(&said).map(|leader| &said[&leader]) else {
@@ -118,7 +120,7 @@ pub async fn lacking(layout: &Layout, place: Place) -> Option<String> {
     Some(format!("{} lacks a part of the data", places::name(late)))
 }
 
-/// Whether all of `nodes`, which are of one group, follow one leader, in its term.
+/// Whether all of `nodes`, which belong to one group, follow the same leader in its term.
 pub fn is_led(said: &BTreeMap<NodeId, Status>, nodes: &[NodeId]) -> bool {
     let Some(leader) = leader(said).map(|leader| &said[&leader]) else { return false };
     let follows = |status: &Status| status.term == leader.term && status.leader == leader.node_id;

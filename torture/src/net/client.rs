@@ -1,5 +1,4 @@
-//! Tells the network which connections belong to which client. All clients are in this process, so the kernel cannot
-//! tell them apart.
+//! Attributes connections to clients. All clients run in this process, so the kernel cannot tell them apart.
 
 use std::io;
 use std::sync::PoisonError;
@@ -11,12 +10,12 @@ use tokio::net::TcpStream;
 
 use super::Net;
 
-/// Names each connection of one client. It has nothing to do with TLS: this is where a client lets others see its
-/// connections before they are used.
+/// Registers each connection of one client with the network. It does not use TLS; it implements `Secure` only
+/// because that hook sees a client's connections before they are used.
 pub struct Named {
     pub net: Net,
     pub client: Party,
-    /// Whether its streams go directly on TCP, and not on gRPC.
+    /// Whether the client's streams run directly over TCP instead of gRPC.
     pub is_direct: bool,
 }
 

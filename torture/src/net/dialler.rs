@@ -1,7 +1,7 @@
-//! Finds the process that has dialled a connection on this machine.
+//! Finds the local process that opened a TCP connection.
 //!
-//! The kernel tells the inode of a TCP socket, and lists the inodes that a process has open below `/proc/PID/fd`. Only the
-//! tool's own children are looked at.
+//! The kernel reports the inode of a TCP socket, and `/proc/PID/fd` lists the inodes that a process has open.
+//! Only this tool's own processes are examined.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -85,7 +85,7 @@ fn holds(pid: u32, inode: u64) -> bool {
         .any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == socket.as_str()))
 }
 
-/// The one of `processes` that has dialled `remote` from `local`.
+/// Returns the member of `processes` that connected from `local` to `remote`.
 pub fn find<T: Copy>(local: SocketAddr, remote: SocketAddr, processes: &[(T, u32)]) -> Option<T> {
     let listed = || inode(&fs::read_to_string("/proc/net/tcp").ok()?, local, remote);
     let inode = asked_inode(local, remote).or_else(listed)?;

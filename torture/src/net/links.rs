@@ -1,7 +1,7 @@
-//! What is wrong with each link at this moment.
+//! The network faults that are currently active on each link.
 //!
-//! Faults are kept in one table, and a link is what all of them together make of it. So overlapping faults do not undo
-//! each other.
+//! All faults are kept in one table, and a link's behavior is derived from all of them, so overlapping faults
+//! do not undo each other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,34 +18,34 @@ const REPEAT_AFTER: Duration = Duration::from_millis(200);
 /// A packet is taken for lost so many times in a row at most.
 const LOSSES_MAX: u32 = 5;
 
-/// What a fault does to links.
+/// The effect of a fault on links.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Nothing passes where it cuts.
+    /// Blocks all traffic across the partition.
     Cut(Partition),
-    /// The links of some parties are bad.
+    /// Degrades the links of some parties.
     Bad {
-        /// Whose.
+        /// The affected parties.
         parties: Parties,
-        /// Which of their links.
+        /// The affected direction.
         direction: Direction,
-        /// How.
+        /// The kind of degradation.
         how: How,
     },
 }
 
-/// How a link is bad.
+/// A kind of link degradation.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum How {
-    /// Everything takes about so many milliseconds longer.
+    /// Adds about this many milliseconds of latency.
     Late(u64),
-    /// It carries so many bytes per second.
+    /// Limits bandwidth to this many bytes per second.
     Slow(u64),
-    /// This fraction of the packets is lost, and comes once TCP has repeated it.
+    /// Loses this fraction of packets, which arrive after a TCP retransmission delay.
     Lossy(f64),
 }
 
-/// A fault that lasts.
+/// An active network fault.
 #[derive(Debug)]
 pub struct Fault {
     name: String,
@@ -54,7 +54,7 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// How many times something was held up or delayed by it.
+    /// The number of times the fault has blocked or delayed traffic.
     pub fn met(&self) -> u64 {
         self.met.load(Ordering::Relaxed)
     }
@@ -69,17 +69,17 @@ impl Fault {
     }
 }
 
-/// The faults that touch one direction of a link.
+/// The faults that affect one direction of a link.
 #[derive(Clone, Debug, Default)]
 pub struct Way(Vec<Arc<Fault>>);
 
 impl Way {
-    /// The fault that cuts it, if one does.
+    /// The fault that blocks this direction, if any.
     pub fn cut(&self) -> Option<&Fault> {
         self.0.iter().find(|fault| matches!(fault.effect, Effect::Cut(_))).map(|fault| &**fault)
     }
 
-    /// How much later `bytes` arrive, and how long the link is busy with them.
+    /// Returns the added latency and the transmission time for `bytes` bytes.
     pub fn cost(&self, bytes: usize, draw: impl FnOnce() -> Draw) -> (Duration, Duration) {
         let (mut late, mut busy) = (Duration::ZERO, Duration::ZERO);
         if self.0.is_empty() {
@@ -112,7 +112,7 @@ impl Way {
     }
 }
 
-/// All links. Clones are the same.
+/// The fault state of all links. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Links {
     faults: Arc<watch::Sender<Vec<Arc<Fault>>>>,
@@ -125,7 +125,7 @@ impl Default for Links {
 }
 
 impl Links {
-    /// A fault begins; `name` ends it.
+    /// Starts a fault, which can later be ended by `name`.
     pub fn begin(&self, name: &str, effect: Effect) -> Arc<Fault> {
         let fault = Arc::new(Fault { name: name.to_owned(), effect, met: AtomicU64::new(0) });
         self.faults.send_modify(|faults| faults.push(fault.clone()));
@@ -147,12 +147,12 @@ impl Links {
         self.faults.borrow().iter().map(|fault| fault.name.clone()).collect()
     }
 
-    /// How things go from one party to another.
+    /// The faults that affect traffic from one party to another.
     pub fn way(&self, from: Party, to: Party) -> Way {
         Way(self.faults.borrow().iter().filter(|fault| fault.touches(from, to)).cloned().collect())
     }
 
-    /// Waits until nothing cuts the way from one party to another.
+    /// Waits until no partition blocks traffic from one party to another.
     pub async fn open(&self, from: Party, to: Party) {
         let mut changes = self.faults.subscribe();
         loop {

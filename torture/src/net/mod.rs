@@ -1,7 +1,8 @@
-//! The network between nodes and clients: a proxy at the address of each node, which knows the party that dials.
+//! The network between nodes and clients. A proxy at each node's advertised address identifies the connecting
+//! party and applies faults.
 //!
-//! A cut holds data back, like a network whose packets are repeated until they arrive; neither end is told. When the cut
-//! ends, connections that both ends still have go on.
+//! A partition holds data back without notifying either end, as if packets were retransmitted until they got
+//! through. When it heals, connections that both ends have kept open resume.
 
 mod client;
 mod dialler;
@@ -23,7 +24,8 @@ use tokio::task::AbortHandle;
 
 pub use links::{Effect, Fault, How, Links, Way};
 
-/// The party that stands for commands and any other program that dials; no fault names it.
+/// The party assigned to connections from CLI commands and any other unidentified program. No fault targets
+/// it.
 pub const STRANGER: Party = Party::Client(0);
 
 /// What becomes of an open connection.
@@ -45,10 +47,10 @@ struct Open {
 /// Finds the process ids of the nodes that run.
 type Running = Arc<dyn Fn() -> Vec<(Party, u32)> + Send + Sync>;
 
-/// The network of a cluster. Clones are the same.
+/// The network of a cluster. Clones share it.
 #[derive(Clone)]
 pub struct Net {
-    /// What is wrong with the links.
+    /// The active link faults.
     pub links: Links,
     shared: Arc<Shared>,
 }
@@ -72,7 +74,8 @@ impl Net {
         Self { links: Links::default(), shared: Arc::new(shared) }
     }
 
-    /// Passes connections to `listener` on to `node`, which listens at `target`, until [`Net::end`].
+    /// Proxies connections from `listener` to `node`, which listens at `target`, until [`Net::end`] is
+    /// called.
     pub fn serve(&self, node: NodeId, listener: std::net::TcpListener, target: SocketAddr) -> io::Result<()> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
@@ -85,24 +88,24 @@ impl Net {
         self.shared.proxies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes no connections any more.
+    /// Stops accepting connections.
     pub fn end(&self) {
         self.proxies().drain(..).for_each(|proxy| proxy.abort());
     }
 
-    /// The link for a client: it tells the network which connections are that client's. Their streams go directly on
-    /// TCP, as those of most users do, or on gRPC, as with TLS.
+    /// Returns a link that registers its connections as belonging to `client`. If `is_direct`, streams run
+    /// directly over TCP, as for most users; otherwise they use gRPC, as with TLS.
     pub fn link_of(&self, client: Party, is_direct: bool) -> Link {
         Link::secured(Arc::new(client::Named { net: self.clone(), client, is_direct }))
     }
 
-    /// Breaks the open connections between `parties` and all others, and returns how many there were.
+    /// Resets all open connections that involve `parties`, and returns their number.
     pub fn reset(&self, parties: &[Party]) -> usize {
         self.seal(parties, Fate::Reset)
     }
 
-    /// Lets the open connections between `parties` and all others carry nothing any more, and returns how many there
-    /// were.
+    /// Silently drops all further traffic on the open connections that involve `parties`, and returns their
+    /// number.
     pub fn forget(&self, parties: &[Party]) -> usize {
         self.seal(parties, Fate::Forgotten)
     }

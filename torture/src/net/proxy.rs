@@ -1,4 +1,4 @@
-//! Passes on the connections to one node, with what is wrong with their links.
+//! The TCP proxy in front of one node, which applies the active link faults.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Fate, Net, STRANGER, dialler};
 
-/// What is read at once.
+/// The maximum size of one read.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Chunks that are on their way in one direction, at most; then the sender has to wait.
+/// The maximum number of chunks in flight in one direction before the sender blocks.
 const CHUNKS_MAX: usize = 64;
-/// A client of this process says that a connection is its own, at once unless the machine is busy. After this time it is
-/// taken for a stranger's.
+/// How long to wait for an in-process client to register a connection, which is immediate unless the machine
+/// is busy. After this time, the connection is attributed to `STRANGER`.
 const NAMING_MAX: Duration = Duration::from_secs(5);
 /// The pause after a failure to take a connection, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -94,7 +94,7 @@ async fn pass(net: Net, node: Party, mut near: TcpStream, from: SocketAddr, targ
     }
 }
 
-/// Resolves once the connection does not go on.
+/// Resolves once a fault resets or silences the connection.
 async fn sealed(fate: &mut watch::Receiver<Fate>) -> Fate {
     let sealed = fate.wait_for(|fate| *fate != Fate::Goes).await.map(|fate| *fate);
     match sealed {

@@ -1,10 +1,10 @@
-//! Nodes of a cluster that the user has started on this machine, such as with `eraft up`, and names. They can be signalled
-//! and asked, and no more.
+//! Finds the nodes of a local cluster that the user started, for example with `eraft up`, and named on the
+//! command line. These nodes can only be signaled and queried.
 //!
-//! Only processes of the same user count, with exactly the addresses or the directory that were named, and only clusters
-//! that are on loopback as a whole.
+//! A process matches only if it belongs to the same user, has exactly the given addresses or data directory,
+//! and its whole group is on loopback.
 //!
-//! A process is held by a descriptor, so a signal reaches it and never another one that has got its number.
+//! Processes are held by pidfd, so a signal can never reach another process that reused the PID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,12 +15,12 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, PidfdFlags, Signal, geteuid, pidfd_open, pidfd_send_signal};
 
-/// Which nodes are meant.
+/// Selects the nodes to find.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// Those whose group has exactly these addresses.
+    /// Matches nodes whose group has exactly these addresses.
     pub addresses: Vec<SocketAddr>,
-    /// Those that were given this directory for their data.
+    /// Matches nodes that were started with this data directory.
     pub data: Option<PathBuf>,
 }
 
@@ -43,20 +43,20 @@ struct Seat {
     db: PathBuf,
 }
 
-/// A node that the user has started, not this tool.
+/// A node started by the user rather than by this tool.
 #[derive(Debug)]
 pub struct Foreign {
     /// Its name: `n1`, `s1`, `g100n1`.
     pub name: String,
-    /// Where it is reached.
+    /// The node's address.
     pub address: SocketAddr,
-    /// The command that starts it again.
+    /// The command line that restarts the node.
     pub command: String,
     process: OwnedFd,
 }
 
 impl Foreign {
-    /// Sends a signal. False if the process has ended.
+    /// Sends a signal. Returns false if the process has exited.
     pub fn signal(&self, signal: Signal) -> bool {
         pidfd_send_signal(&self.process, signal).is_ok()
     }
@@ -96,7 +96,7 @@ fn command_line(pid: i32) -> Option<Vec<String>> {
     Some(words.filter(|word| !word.is_empty()).collect())
 }
 
-/// Finds the nodes that are meant, by their names.
+/// Finds the nodes that match `wanted`, sorted by name.
 pub fn find(wanted: &Wanted) -> std::io::Result<Vec<Foreign>> {
     let same = |db: &Path, pid: i32| {
         let folder = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Faults by hand, for demonstrations and drills: one command a line, and what comes of it in a sentence.
+//! Interactive fault injection for demonstrations and drills. Each input line is one command, and prints a
+//! short description of its effect.
 
 mod foreign;
 
@@ -26,7 +27,7 @@ const READY_MAX: Duration = Duration::from_secs(30);
 /// The time between two looks for it.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The commands.
+/// The help text that lists the commands.
 pub const HELP: &str = "\
 cut 1 2      n1 and n2 hear nothing of each other
 cut 1        n1 hears nothing of anybody, clients included
@@ -38,35 +39,35 @@ status       who leads, and who runs
 wait 5       so many seconds
 quit         ends, with everything that was started here";
 
-/// A line that was typed.
+/// A parsed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// Links are cut.
+    /// Partitions a node from another node, or from everything.
     Cut(NodeId, Option<NodeId>),
-    /// Cuts and pauses end.
+    /// Heals all partitions and resumes all paused nodes.
     Heal,
-    /// A node is killed.
+    /// Kills a node.
     Kill(NodeId),
-    /// A node is started, perhaps again.
+    /// Starts or restarts a node.
     Restart(NodeId),
-    /// A node stands still.
+    /// Pauses a node.
     Pause(NodeId),
-    /// A node goes on.
+    /// Resumes a paused node.
     Resume(NodeId),
-    /// The status of each node is shown.
+    /// Prints the status of each node.
     Status,
-    /// Time passes.
+    /// Sleeps.
     Wait(Duration),
-    /// What can be typed.
+    /// Prints the help text.
     Help,
-    /// The end.
+    /// Exits the shell.
     Quit,
-    /// Nothing was typed.
+    /// An empty line.
     Empty,
 }
 
 impl Line {
-    /// Reads a line; nodes are written `2`, `n2`, `s1` or `g100n2`.
+    /// Parses a line. Nodes are written as `2`, `n2`, `s1` or `g100n2`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let words: Vec<&str> = text.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
         let node = |word: &str| {
@@ -95,16 +96,16 @@ impl Line {
     }
 }
 
-/// The cluster that is played with.
+/// The cluster that the shell controls.
 pub enum Shell {
-    /// One of our own: everything is possible.
+    /// A cluster started by this tool, which supports all commands.
     Own(Box<Arena>),
-    /// One that the user has started; its links go through no proxies.
+    /// A cluster started by the user. It has no proxies, so it cannot be partitioned.
     Foreign(Vec<Foreign>),
 }
 
 impl Shell {
-    /// Carries out a line, and says what came of it. An error says why it did not.
+    /// Executes a command and returns a description of its effect, or an error message.
     pub async fn obey(&self, line: &Line) -> Result<String, String> {
         let id = match line {
             Line::Empty | Line::Quit => return Ok(String::new()),
@@ -181,7 +182,7 @@ impl Shell {
         true
     }
 
-    /// Says in a sentence which node leads after a line that has touched `id`.
+    /// Describes which node is the leader after a command that affected `id`.
     async fn leadership(
         &self,
         place: Place,
@@ -279,7 +280,8 @@ async fn own(arena: &Arena, line: &Line, id: NodeId) -> Result<String, String> {
     })
 }
 
-/// Says how to have a cluster like that of the nodes with these names, with links that can be cut.
+/// Explains that the named nodes cannot be partitioned, and gives the command that starts an equivalent
+/// cluster that can.
 pub fn with_links(names: &[String]) -> String {
     let mut sizes: BTreeMap<Place, usize> = BTreeMap::new();
     for node in names.iter().filter_map(|name| places::node_of(name)) {

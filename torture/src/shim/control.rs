@@ -1,5 +1,5 @@
-//! The file by which one process gets its orders, and tells what came of them. `struct control` in `shim.c` is the other
-//! side.
+//! The control file through which a node's shim receives fault settings and reports counters.
+//! `struct control` in `shim.c` defines the same layout.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -20,45 +20,45 @@ const FILE_BYTES: usize = 16;
 /// A rate in millionths: the clock runs true.
 const TRUE_PPM: i64 = 1_000_000;
 
-/// Something that the process is told.
+/// A disk fault setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum Order {
-    /// The stores that have no room, as bits.
+    /// A bit mask of the stores whose disk is full.
     Full = 72,
-    /// The stores whose next write or sync fails, as bits.
+    /// A bit mask of the stores whose next write or fsync fails.
     Failing = 80,
-    /// How many times as long a sync takes.
+    /// The factor by which fsync is slowed.
     Slowness = 88,
-    /// Whether no sync completes.
+    /// Whether fsync blocks indefinitely.
     Stalled = 96,
 }
 
-/// Something that has happened, and how often.
+/// An event counter maintained by the shim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum Count {
-    /// Writes for which there was no room.
+    /// Writes rejected because the disk was full.
     Refused = 104,
-    /// Writes and syncs that failed.
+    /// Writes and fsyncs that failed.
     Failed = 112,
-    /// Syncs that took longer.
+    /// Fsyncs that were slowed.
     Slowed = 120,
-    /// Syncs that had to wait.
+    /// Fsyncs that were stalled.
     Held = 128,
-    /// Looks at a clock that ran too fast or too slow.
+    /// Reads of a clock that ran too fast or too slow.
     Misread = 136,
-    /// Looks at a wall clock that was set back.
+    /// Reads of a wall clock that was set back.
     Misdated = 144,
-    /// Syncs of the log.
+    /// Fsyncs of the log store.
     LogSyncs = 152,
-    /// Syncs of the state.
+    /// Fsyncs of the state store.
     StateSyncs = 160,
-    /// Files that were too many to be followed.
+    /// Files that were not tracked because the table was full.
     LostTrack = 168,
 }
 
-/// The bits of stores, as the shim has them.
+/// Converts `stores` to the shim's bit mask.
 pub fn stores_bits(stores: Stores) -> i64 {
     match stores {
         Stores::Both => 7,
@@ -90,7 +90,7 @@ impl Clock {
     }
 }
 
-/// The orders of one process.
+/// The control file of one process.
 #[derive(Debug)]
 pub struct Control {
     file: File,
@@ -103,7 +103,7 @@ fn now_ns() -> i64 {
 }
 
 impl Control {
-    /// Makes the file, with true clocks and a healthy disk.
+    /// Creates the control file, with accurate clocks and a healthy disk.
     pub fn create(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
         file.set_len(FILES_AT + (FILES_MAX * FILE_BYTES) as u64)?;
@@ -122,17 +122,17 @@ impl Control {
         self.file.read_exact_at(&mut bytes, at).map_or(0, |()| i64::from_ne_bytes(bytes))
     }
 
-    /// Gives an order.
+    /// Changes a fault setting.
     pub fn order(&self, order: Order, value: i64) -> io::Result<()> {
         self.write(order as u64, value)
     }
 
-    /// How often something has happened.
+    /// Reads an event counter.
     pub fn count(&self, count: Count) -> u64 {
         self.read(count as u64).unsigned_abs()
     }
 
-    /// Changes the clock. The new one is written beside the old one, and then counts at once.
+    /// Changes the clock atomically, by writing the inactive slot and then switching to it.
     fn set_clock(&self, change: impl FnOnce(Clock) -> Clock) -> io::Result<()> {
         let mut state = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
         let (place, clock) = (1 - state.0, change(state.1));
@@ -144,23 +144,23 @@ impl Control {
         Ok(())
     }
 
-    /// Lets the clocks run `speed` times as fast.
+    /// Makes the clocks run at `speed` times the real rate.
     pub fn run_at(&self, speed: f64) -> io::Result<()> {
         self.set_clock(|clock| clock.bent(now_ns(), 0, (speed * TRUE_PPM as f64) as i64))
     }
 
-    /// Lets the clocks jump ahead.
+    /// Moves the clocks forward by `ms` milliseconds.
     pub fn jump(&self, ms: u64) -> io::Result<()> {
         let jump_ns = i64::try_from(ms).unwrap_or(0) * 1_000_000;
         self.set_clock(|clock| clock.bent(now_ns(), jump_ns, clock.rate_ppm))
     }
 
-    /// Sets the wall clock back, by so much in all.
+    /// Sets the wall clock's total backward offset to `ms` milliseconds.
     pub fn set_back(&self, ms: u64) -> io::Result<()> {
         self.set_clock(|clock| Clock { behind_ns: i64::try_from(ms).unwrap_or(0) * 1_000_000, ..clock })
     }
 
-    /// Ends everything that is wrong. Clocks stay as far ahead as they are, because no steady clock goes back.
+    /// Clears all faults. The clocks keep any forward offset, because a monotonic clock must not go back.
     pub fn heal(&self) -> io::Result<()> {
         [Order::Full, Order::Failing, Order::Slowness, Order::Stalled]
             .into_iter()

@@ -1,6 +1,6 @@
-//! Disks that fail and clocks that are wrong, for real processes: a small library that is loaded before the C library.
+//! Disk and clock fault injection for real processes, using a small `LD_PRELOAD` library (the *shim*).
 //!
-//! It is compiled when it is needed, so a machine without a C compiler lacks only these faults.
+//! The shim is compiled on demand, so a machine without a C compiler lacks only these faults.
 
 mod control;
 mod power;
@@ -14,7 +14,7 @@ pub use power::lose_power;
 /// The library's source.
 const SOURCE: &str = include_str!("shim.c");
 
-/// Compiles the library in `folder`. The error says what is missing.
+/// Compiles the shim in `folder` and returns its path, or the reason it could not be built.
 pub fn build(folder: &Path) -> Result<PathBuf, String> {
     let (source, library) = (folder.join("shim.c"), folder.join("shim.so"));
     std::fs::write(&source, SOURCE).map_err(|error| format!("{}: {error}", source.display()))?;

@@ -1,4 +1,4 @@
-//! A loss of power: what a process had written and not synced is gone.
+//! Simulates a power failure by discarding the data that a process wrote but did not fsync.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -9,8 +9,8 @@ use eraft::env::random::Draw;
 
 use super::{Control, Count};
 
-/// Cuts off what was not synced in the files below `folder`; their process has ended. With `torn` a part of it may have
-/// reached the disk. Returns how many bytes are lost.
+/// Truncates the files under `folder` to their fsynced length. Their process must have exited. With `torn`, a
+/// random prefix of the unsynced data survives. Returns the number of bytes lost.
 pub fn lose_power(control: &Control, folder: &Path, mut torn: Option<&mut Draw>) -> io::Result<u64> {
     if control.count(Count::LostTrack) > 0 {
         let why = "the node has opened too many files to tell what was synced: take fewer --minutes";

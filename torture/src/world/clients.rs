@@ -1,4 +1,4 @@
-//! The clients of a run. Each carries out its part of the plan with the real client, phase by phase.
+//! The workload clients. Each executes its part of the plan, phase by phase, using the real client library.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -28,8 +28,8 @@ const ON_GRPC_EVERY: u64 = 4;
 /// After the faults, the pause before a client repeats an operation that was not acknowledged.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// The progress of a client. It survives the end of the client: the next one goes on from here, and operations that were
-/// under way are lost.
+/// A client's progress through the plan. It survives a client crash: the replacement resumes from here, and
+/// in-flight operations are abandoned.
 pub struct Progress {
     number: u64,
     /// Operations left for the time of the faults.
@@ -37,7 +37,7 @@ pub struct Progress {
     /// Operations left for the time after that.
     liveness: Mutex<VecDeque<Operation>>,
     memory: Memory,
-    /// Whether it stands still.
+    /// Whether the client is paused.
     pub paused: watch::Sender<bool>,
 }
 
@@ -129,7 +129,7 @@ impl World {
 }
 
 impl World {
-    /// Deletes the keys of the run, so that the next one on this cluster does not add to them.
+    /// Deletes this run's keys, so that data does not accumulate across runs on the same cluster.
     pub async fn sweep(&self) -> Result<(), String> {
         if self.plan.configuration.workload.clients == 0 {
             return Ok(());

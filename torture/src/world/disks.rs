@@ -1,4 +1,4 @@
-//! Faults of disks and clocks, and losses of power.
+//! Injects disk faults, clock faults and power failures.
 
 use std::fs::{self, OpenOptions};
 use std::io;

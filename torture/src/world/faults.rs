@@ -1,7 +1,7 @@
-//! Begins and ends the faults of a plan, in wall-clock time, and counts those that had an effect.
+//! Starts and ends a plan's faults in wall-clock time, and counts those that had an effect.
 //!
-//! Faults that last are kept in one table, and disks and clocks are set from the whole table each time it changes, so that
-//! overlapping faults do not undo each other.
+//! Active faults are kept in one table. Disk and clock settings are recomputed from the whole table on every
+//! change, so overlapping faults do not undo each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl World {
         Ok(())
     }
 
-    /// Begins a fault, and counts it if it is over at once.
+    /// Starts a fault. An instantaneous fault is counted here.
     async fn begin(
         self: &Arc<Self>,
         fault: &FaultEvent,
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// Ends every fault, those that are for good too.
+    /// Ends every fault, including those without a duration.
     pub(super) fn end_all(&self) {
         let ids: Vec<String> = lock(&self.active).keys().cloned().collect();
         ids.iter().for_each(|id| self.end(id));
@@ -223,7 +223,7 @@ impl World {
         }
     }
 
-    /// Lets a client stand still or go on: it begins nothing, and what is on its way to it waits.
+    /// Pauses or resumes a client. A paused client starts no operations, and traffic to it is held back.
     fn pause_client(&self, client: Party, is_paused: bool) -> bool {
         let Party::Client(number) = client else { return false };
         let clients = lock(&self.clients);

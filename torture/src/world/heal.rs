@@ -1,4 +1,4 @@
-//! The end of the faults: which nodes become healthy, and how long it may take until they are led.
+//! The recovery phase: chooses the nodes to heal, and bounds the time they may take to elect a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,8 @@ const OPENING_MAX: Duration = Duration::from_secs(2);
 const LEADER_MIN: Duration = Duration::from_secs(30);
 
 impl World {
-    /// Makes a random majority of each group healthy, or all nodes; the others stay dead, cut or slow for good.
+    /// Heals a random majority of each group, or all nodes. The others stay dead, partitioned or slow for the
+    /// rest of the run.
     pub(super) async fn heal(&self) -> Result<BTreeMap<Place, Vec<NodeId>>, String> {
         let mut healthy = BTreeMap::new();
         for (number, (place, mut nodes)) in (0..).zip(self.cluster.layout().places()) {
@@ -53,7 +54,7 @@ impl World {
         Ok(healthy)
     }
 
-    /// Whether a majority of these nodes is known to belong to their group. Until a group is founded, it needs all of them.
+    /// Whether a majority of these nodes is known to have joined their group. Bootstrap needs all of them.
     async fn has_begun(&self, nodes: &[NodeId]) -> bool {
         let is_majority = |said: &BTreeMap<NodeId, Status>| {
             said.values().filter(|status| status.term > 0).count() > nodes.len() / 2

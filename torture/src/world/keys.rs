@@ -1,8 +1,8 @@
-//! The keys of a run, each with so few operations that the checker can judge them.
+//! Limits the number of operations per key, to keep the history tractable for the checker.
 //!
-//! A write of unknown outcome may take effect at any time after it was asked for. Some dozens on one key, and the search
-//! for an order does not end. So once a key has a few writes without an answer, a *copy* takes its place: another key,
-//! which is judged by itself.
+//! A write with an unknown outcome may take effect at any time after its invocation, and a few dozen on one
+//! key make the search intractable. Once a key has several unacknowledged writes, it is therefore replaced by
+//! a *copy*: a different key that is checked independently.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,8 +11,9 @@ use bytes::Bytes;
 
 use super::lock;
 
-/// The limit of a key's writes without an answer: those under way, and those of unknown outcome. With this limit the checker
-/// decides rounds of thousands of operations within a million steps; without one it hardly gets started in as many.
+/// The maximum number of writes per key that are in flight or have an unknown outcome. With this limit, the
+/// checker decides rounds of thousands of operations within a million steps; without it, that many steps make
+/// almost no progress.
 const UNANSWERED_MAX: usize = 8;
 /// Operations on a key.
 const OPERATIONS_MAX: usize = 5_000;

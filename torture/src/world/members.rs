@@ -1,5 +1,5 @@
-//! Changes the members of a group while it serves, with the real commands: a spare machine is added, perhaps in place of
-//! a member, or a member leaves.
+//! Changes the membership of a running group with the real CLI commands, by adding a spare node, replacing a
+//! member or removing one.
 
 use eraft::env::random::Draw;
 use eraft::types::NodeId;

@@ -1,5 +1,5 @@
-//! Carries out one plan on a running cluster: clients work while faults happen, then the faults end and the cluster has to
-//! recover, and at the end everything is read.
+//! Executes one plan on a running cluster. Clients run while faults are injected; then the faults stop and
+//! the cluster must recover; finally, every key is read.
 
 mod clients;
 mod disks;
@@ -36,7 +36,7 @@ use keys::Keys;
 /// The phase of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Workload and faults together.
+    /// The workload runs while faults are injected.
     #[default]
     Safety,
     /// The faults have stopped.
@@ -75,7 +75,7 @@ pub struct World {
     keys: Keys,
     cluster: Cluster,
     net: Net,
-    /// What the clients saw.
+    /// The client history.
     pub history: Arc<Recorder>,
     phases: Phases,
     draws: Draws,
@@ -95,22 +95,22 @@ pub struct World {
     violation: watch::Sender<Option<Violation>>,
 }
 
-/// What is left of a run besides the history.
+/// The results of a run, apart from its history.
 #[derive(Clone, Debug, Default)]
 pub struct Remains {
-    /// Operations that clients began.
+    /// The number of operations that clients invoked.
     pub operations: u64,
-    /// Operations that were acknowledged.
+    /// The number of operations that were acknowledged.
     pub acknowledged: u64,
-    /// Faults that had an effect.
+    /// The number of faults that had an effect, by kind.
     pub delivered: BTreeMap<FaultKind, u64>,
     /// The faults that fired, in order.
     pub hits: Vec<Hit>,
-    /// What was violated before the history is judged.
+    /// A violation found during the run, before the history is checked.
     pub violation: Option<Violation>,
     /// For each process of the history, the number of its client.
     pub clients: Vec<u64>,
-    /// How long it took.
+    /// The duration of the run.
     pub took: Duration,
 }
 
@@ -119,8 +119,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl World {
-    /// A run of `plan`, the plan of `seed`, that has not begun. Its keys begin with `prefix`, so that runs on one cluster do
-    /// not meet.
+    /// Prepares a run of `plan`, which was generated from `seed`. Keys start with `prefix`, so that runs on
+    /// the same cluster do not interfere.
     pub fn new(
         seed: u64,
         plan: Plan,
@@ -152,7 +152,8 @@ impl World {
         })
     }
 
-    /// Carries out the plan, up to the first violation. An error is one of this tool.
+    /// Executes the plan, stopping at the first violation. An error indicates a failure of this tool, not of
+    /// the cluster.
     pub async fn run(self: &Arc<Self>) -> Result<Remains, String> {
         self.elapsed(); // the time begins
         let mut violation = self.violation.subscribe();
@@ -178,7 +179,7 @@ impl World {
         })
     }
 
-    /// Ends what is left of a run that was given up in the middle.
+    /// Aborts the remaining tasks of a run that was abandoned midway.
     pub fn give_up(&self) {
         // No other task holds this lock once the run is given up.
         if let Ok(mut tasks) = self.tasks.try_lock() {

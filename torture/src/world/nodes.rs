@@ -1,4 +1,5 @@
-//! Looks after the processes: one that ends by itself is started again, and has to have a reason.
+//! Supervises the node processes. A node that exits on its own is restarted, and its exit is a violation
+//! unless an injected fault explains it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::World;
 
 /// The time between two looks at the processes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A node that has ended by itself starts again after this time.
+/// The delay before restarting a node that exited on its own.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
 /// The exit code of a node whose disk has failed or is damaged.
 const UNHEALTHY: i32 = 5;
@@ -18,7 +19,7 @@ const UNHEALTHY: i32 = 5;
 const LINES_SHOWN: usize = 3;
 
 impl World {
-    /// Starts nodes again that have ended by themselves; runs until the run ends.
+    /// Restarts nodes that exit on their own, until the run ends.
     pub(super) async fn supervise(self: Arc<Self>) -> Result<(), String> {
         loop {
             sleep(LOOK_EVERY).await;

@@ -1,4 +1,4 @@
-//! Operators: they use the real commands, as people do.
+//! Simulated operators, which run the real `eraft` CLI commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const DEADLINE_S: u64 = 5;
 const AGAIN: Duration = Duration::from_millis(200);
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 1;
-/// The exit code of a command that makes no sense by itself.
+/// The exit code for a usage error.
 const USAGE: i32 = 2;
 /// The exit code of a command that may have taken effect.
 const UNKNOWN: i32 = 4;
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// Sets the number of shards and lets the first groups join, before clients and faults begin.
+    /// Sets the number of shards and joins the initial groups, before clients and faults start.
     pub async fn bootstrap(&self) -> Result<(), String> {
         let cluster = &self.plan.configuration.cluster;
         if cluster.ctrlers == 0 {

@@ -1,4 +1,4 @@
-//! Chooses the parties that a fault hits when it fires, by the simulator's rules.
+//! Selects a fault's targets when it fires, using the same rules as the simulator.
 
 use eraft::env::link::Party;
 use eraft::env::random::Draw;

@@ -1,5 +1,5 @@
-//! The moments that faults can wait for, as they show in real processes: in what a node logs, in its status, and in the
-//! counts of its disk. They show a few milliseconds late.
+//! Detects fault triggers in real processes, from a node's log, its status and the shim's fsync counters.
+//! Detection lags by a few milliseconds.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! One cell of the table: a scenario, or a planted bug, in one world.
+//! One cell of the parity table: a scenario or mutant, run either in the simulator or on real processes.
 
 use std::path::PathBuf;
 use std::time::Duration;

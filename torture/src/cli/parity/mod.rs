@@ -1,6 +1,7 @@
-//! `parity`: the same scenarios in the simulator and on real processes, side by side.
+//! The `parity` command, which runs the same scenarios in the simulator and on real processes and compares
+//! the verdicts.
 //!
-//! Each cell of the table is kept in a file once it was run, so an interrupted table goes on where it was.
+//! Each finished cell of the table is saved to a file, so an interrupted run can resume.
 
 mod cell;
 
@@ -132,7 +133,7 @@ fn header(names: &[&str], is_markdown: bool) {
     }
 }
 
-/// The cells of a table with two worlds.
+/// The table's cells: one simulated run and one real run for each row.
 fn in_both<'a>(rows: impl Iterator<Item = (&'a Source, Option<MutantId>)>) -> Vec<Cell<'a>> {
     let cells =
         |(source, mutant)| [World::Simulated, World::Real].map(|world| Cell { source, mutant, world });

@@ -1,4 +1,4 @@
-//! The clients of a script. What they do is part of the history that is judged at the end.
+//! The clients of a script. Their operations are part of the history that is checked at the end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

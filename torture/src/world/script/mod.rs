@@ -1,7 +1,7 @@
-//! Runs the steps of a scenario on real processes, one after the other, while the workload's clients work. Steps that look
-//! into nodes are left out, and named before the run.
+//! Runs a scenario's script steps in order against real processes, concurrently with the workload. Steps that
+//! inspect node internals are skipped, and are listed before the run.
 //!
-//! What has to happen within a time gets more of it here: another program may keep the machine busy.
+//! Time limits are more generous than in the simulator, because other programs may keep the machine busy.
 
 mod callers;
 mod nodes;

@@ -1,4 +1,4 @@
-//! What a script does to nodes and links, and what it claims about leaders.
+//! Script steps that act on nodes and links, and assertions about leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl Script {
         self.world.net.links.end(UNRELIABLE);
     }
 
-    /// The nodes that run and do not stand still.
+    /// The nodes that are running and not paused.
     fn running(&self) -> Vec<NodeId> {
         let cluster = &self.world.cluster;
         let runs = |id: &NodeId| cluster.is_up(*id) && !cluster.is_paused(*id);

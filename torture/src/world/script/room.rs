@@ -1,4 +1,5 @@
-//! Steps about a group that has reached its quota: it takes deletes, and everything again once there is room.
+//! Script steps for a group that has reached its quota. It accepts only deletes until enough space has been
+//! freed.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::{Held, LOOK_EVERY, Script};
 const FILLER: &str = "filler";
 /// The size of the values that it writes: small compared with any quota that a scenario would set.
 const FILLER_BYTES: usize = 200;
-/// Words in the refusal of a write for which the group has no room.
+/// The text that identifies a write rejected for lack of space.
 const FULL: &str = "takes only deletes";
 
 impl Script {
@@ -41,7 +42,7 @@ impl Script {
         Ok(())
     }
 
-    /// Writes a new key. Returns the reason if the group refuses it for want of room.
+    /// Writes a new key. Returns the error message if the group rejects it for lack of space.
     async fn put_filler(&mut self) -> Result<Option<String>, String> {
         let key = format!("filler {}", self.fillers.len());
         let put = Operation::Put { key: key.clone().into(), value: vec![b'x'; FILLER_BYTES].into() };
