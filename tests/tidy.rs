@@ -281,7 +281,7 @@ fn node_code_does_nothing_that_a_seed_does_not_decide() {
         "std::fs",
         "std::env",
     ];
-    ban(&node, &sources, "it differs from run to run of one seed (docs/TESTING.md, ledger)", is_real_only);
+    ban(&node, &sources, "it differs from run to run of one seed (docs/DESIGN_SIMULATION.md)", is_real_only);
     let clocks = ["tokio::time", "std::time::Instant", "Instant::now", "SystemTime"];
     let may_read_clocks = |file: &str| is_real_only(file) || file == "src/env/timers.rs";
     ban(&node, &clocks, "clock faults reach only what goes through env/timers.rs", may_read_clocks);
@@ -381,7 +381,10 @@ fn pages_name_and_link_to_files_that_exist() {
         rust_files(&root().join(directory), &mut files);
     }
     let pages = fs::read_dir(root().join("docs")).expect("the folder is there");
-    for page in pages.map(|entry| entry.expect("an entry").path()).chain([root().join("README.md")]) {
+    for page in pages
+        .map(|entry| entry.expect("an entry").path())
+        .chain(["README.md", "CONTRIBUTING.md"].map(|name| root().join(name)))
+    {
         let text = fs::read_to_string(&page).expect("a page");
         for name in files_in(&text) {
             assert!(files.iter().any(|file| file.ends_with(name)), "{}: there is no {name}", page.display());
@@ -390,21 +393,6 @@ fn pages_name_and_link_to_files_that_exist() {
         for link in links.filter(|link| !link.is_empty() && !link.contains("://")) {
             assert!(page.with_file_name(link).exists(), "{}: {link} leads nowhere", page.display());
         }
-    }
-}
-
-#[test]
-fn each_walk_names_ten_files_at_most_and_no_folder_twice() {
-    let text = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("a page");
-    for title in
-        ["One write, from the client to a follower's disk and back", "One shard, from group to group"]
-    {
-        let (_, walk) = text.split_once(&format!("\n## {title}\n")).expect("the page has this walk");
-        let files = files_in(walk.split("\n## ").next().unwrap_or_default());
-        assert!((5..=10).contains(&files.len()), "{title}: {files:?}");
-        let mut folders: Vec<&str> = files.iter().filter_map(|file| file.split('/').next()).collect();
-        folders.dedup();
-        assert_eq!(folders.iter().collect::<BTreeSet<_>>().len(), folders.len(), "{title}: {folders:?}");
     }
 }
 

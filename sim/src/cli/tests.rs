@@ -134,6 +134,7 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
     for file in [
         "Makefile",
         "deploy/fuzz/Dockerfile",
+        "CONTRIBUTING.md",
         "docs/TESTING.md",
         "docs/SCENARIOS.md",
         "docs/MODELS.md",
