@@ -1,5 +1,5 @@
-//! Operators change the members of the group: they add, promote, remove and replace, some of them two at once, and
-//! whatever else happens interrupts them.
+//! Random membership changes: adding, promoting, removing and replacing members, sometimes two in one change.
+//! Any other event may interrupt a change.
 
 use std::collections::BTreeSet;
 
@@ -81,8 +81,8 @@ fn wanted(members: &Membership, nodes: usize, dice: &mut Dice) -> Membership {
 }
 
 impl World {
-    /// Lets one or two operators ask for other members. The second one asks while the first one's change is under way,
-    /// or asks another leader.
+    /// Requests one or two membership changes. The second request arrives while the first change is in
+    /// progress, or goes to a different leader.
     pub(super) fn change_members(&mut self) -> Result<(), Violation> {
         for _ in 0..1 + self.dice.below(2) {
             let Some(leader) = self.a_leader() else { return Ok(()) };

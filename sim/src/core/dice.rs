@@ -1,16 +1,16 @@
-//! The scheduler's randomness: one fast sequence per run (SplitMix64), a function of the seed alone.
+//! The scheduler's random number generator: one SplitMix64 sequence per run, determined by the seed alone.
 
-/// A sequence of draws.
+/// A fast, seeded random number generator.
 #[derive(Clone, Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// The sequence of `seed`.
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0xD134_2543_DE82_EF95) ^ 0x6A09_E667_F3BC_C909)
     }
 
-    /// 64 uniform bits.
+    /// Returns 64 uniformly random bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -24,12 +24,12 @@ impl Dice {
         ((u128::from(self.bits()) * bound as u128) >> 64) as usize
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns true with a probability of `percent` in 100.
     pub fn percent(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
 
-    /// One of `items`, of which there is at least one.
+    /// Returns a random element of `items`, which must not be empty.
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.below(items.len())]
     }

@@ -1,8 +1,8 @@
-//! The end of each run: everything heals, and then the group has to work. A leader must be there and commit a new
-//! entry, and every member must come to hold and apply it, within a bounded number of rounds.
+//! The liveness check at the end of each run. After all faults heal, a leader must emerge and commit a new
+//! entry, and every member must replicate and apply it, within a bounded number of rounds.
 //!
-//! Timers behave as in a real shell: only what the core armed fires, a node whose election timer was armed in this
-//! round is not due, and one node is due before the others.
+//! Timers behave as in production: only armed timers fire, an election timer that was reset in the current
+//! round does not fire, and one node times out before the others.
 
 use eraft::raft::{Raft, Timer};
 use eraft::types::{Index, NodeId};
@@ -81,7 +81,7 @@ impl World {
         Ok((after > before).then_some(after))
     }
 
-    /// Delivers and completes everything until nothing is under way.
+    /// Delivers messages and completes writes until nothing is in flight.
     fn settle(&mut self) -> Result<(), Violation> {
         for _ in 0..ACTIONS_PER_ROUND_MAX {
             let mut quiet = true;

@@ -1,9 +1,10 @@
-//! The random scheduler over the pure core: no task, no clock, no codec, so millions of steps a second.
+//! A randomized scheduler for the pure Raft core. It uses no tasks, clocks or serialization, so it runs
+//! millions of steps per second.
 //!
-//! Each seed is one run: a small group whose shape, rates and bounds are drawn (swarm), a network that loses,
-//! repeats and reorders, disks whose writes complete some time, crashes between a write and its completion,
-//! compaction and snapshots. After every step all invariants are judged; at the end everything heals and the group
-//! has to make progress. A run is a function of its seed, so a seed is a reproduction.
+//! Each seed is one run of a small group with randomized size, event rates and limits (swarm testing). The
+//! network drops, duplicates and reorders messages, disk writes complete after arbitrary delays, and nodes
+//! crash with writes in flight, compact their logs and send snapshots. All invariants are checked after every
+//! step. At the end all faults heal, and the group must make progress. A run is fully determined by its seed.
 
 mod change;
 pub(crate) mod dice;
@@ -26,20 +27,20 @@ pub use crate::outcome::Verdict;
 use seeds::{Searched, Tally, note_step};
 use world::World;
 
-/// What to run.
+/// Options for a scheduler campaign.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The first seed.
     pub seed: u64,
-    /// At most this many seeds.
+    /// The maximum number of seeds to run.
     pub seeds_max: u64,
-    /// No new seed is begun after this time.
+    /// The time after which no new seed is started.
     pub time_max: Option<Duration>,
-    /// Threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// The planted bug, if any.
+    /// The enabled mutant, if any.
     pub mutants: Mutants,
-    /// Only these invariants judge; empty: all.
+    /// The invariants to check; empty means all.
     pub oracles: Vec<&'static str>,
 }
 
@@ -56,34 +57,35 @@ impl Default for Options {
     }
 }
 
-/// In a campaign of at least this many seeds, an invariant that never judged makes the verdict `Vacuous`.
+/// In a campaign of at least this many seeds, an invariant that was never exercised makes the verdict
+/// `Vacuous`.
 pub const VACUITY_SEEDS_MIN: u64 = 100;
 
-/// A violation and how to see it again.
+/// A violation, with the seed and step that reproduce it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoreViolation {
     /// The smallest seed that fails.
     pub seed: u64,
-    /// The step of that run.
+    /// The step at which the run failed.
     pub step: u64,
-    /// What failed.
+    /// The violated invariant.
     #[serde(flatten)]
     pub violation: Violation,
 }
 
-/// What was run and what came of it. Of a failing campaign only the seeds up to the failing one count, so the
-/// report (but for the rate) does not depend on timing.
+/// The results of a scheduler campaign. If a seed fails, only the seeds up to it are counted, so the report
+/// does not depend on timing, apart from the performance figures.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CoreReport {
-    /// Runs.
+    /// The number of runs.
     pub seeds: u64,
-    /// Steps of cores, each judged by all invariants.
+    /// The number of Raft steps, each followed by a check of all invariants.
     pub steps: u64,
     /// Steps per wall-clock second, over all threads.
     pub steps_per_second: u64,
-    /// Processor time of all threads, in seconds.
+    /// The CPU time of all threads, in seconds.
     pub core_seconds: f64,
-    /// Entries committed by counting.
+    /// Entries committed by leaders.
     pub commits: u64,
     /// Leaders elected.
     pub elections: u64,
@@ -91,15 +93,16 @@ pub struct CoreReport {
     pub snapshots: u64,
     /// Linearizable reads answered.
     pub reads: u64,
-    /// Transfers that ended with another leader.
+    /// Leadership transfers that ended with a different leader.
     pub transfers: u64,
-    /// Changes of members that began.
+    /// Membership changes that started.
     #[serde(default)]
     pub changes: u64,
-    /// Changes of members that were refused because another one was under way, or the leader could not know yet.
+    /// Membership changes rejected because another was in progress, or a new leader could not yet rule that
+    /// out.
     #[serde(default)]
     pub changes_refused: u64,
-    /// How often each invariant compared something.
+    /// How often each invariant was exercised.
     pub judged: BTreeMap<String, u64>,
     /// The smallest seed that failed.
     pub violation: Option<CoreViolation>,
@@ -153,7 +156,8 @@ fn run_seed(seed: u64, options: &Options) -> (Stats, Option<CoreViolation>) {
     })
 }
 
-/// Runs seeds until one fails or a bound is reached. Seeds are begun in order, so the one reported is the smallest.
+/// Runs seeds until one fails or a limit is reached. Seeds are started in order, so the smallest failing seed
+/// is reported.
 pub fn run(options: &Options) -> CoreReport {
     report(seeds::search(options, |seed| run_seed(seed, options)))
 }

@@ -1,4 +1,5 @@
-//! One node of a run or of a model: the core, its disk, the writes on their way there, and a state machine that is a hash.
+//! A node for the scheduler and the model checker: a Raft core, its disk, its in-flight writes, and a state
+//! machine that just hashes the applied entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::invariants::chain::hash_entry;
 
-/// A state of the state machine.
+/// The state of the hashing state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
-    /// The last entry in it.
+    /// The last applied entry.
     pub applied: Position,
-    /// The hash over all entries in it, in order.
+    /// The hash of all applied entries, in order.
     pub hash: u64,
-    /// The members of the group according to the last entry.
+    /// The membership as of the last applied entry.
     pub members: Arc<Membership>,
 }
 
@@ -35,13 +36,13 @@ impl State {
     }
 }
 
-/// What survives a crash.
+/// A node's durable state, which survives a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Disk {
     hard: HardState,
     base: Base,
     entries: VecDeque<Entry>,
-    /// The durable state.
+    /// The durable state of the state machine.
     pub state: State,
 }
 
@@ -55,12 +56,12 @@ impl Disk {
         }
     }
 
-    /// An empty disk with the place in the group that the node was given.
+    /// An empty disk, initialized with the membership and hard state from the bootstrap protocol.
     pub fn of_newcomer(place: Place) -> Self {
         Self { hard: place.hard, ..Self::new(&place.membership) }
     }
 
-    /// A disk that holds the hard state, and a log with entries of these terms.
+    /// A disk with the given term and vote, and a log of no-op entries with the terms in `log`.
     pub fn holding(membership: &Membership, term: u64, vote: Option<NodeId>, log: &[u64]) -> Self {
         let entries = log.iter().zip(1..).map(|(term, index)| Entry {
             index: Index(index),
@@ -101,8 +102,8 @@ impl Disk {
         self.entries.extend(write.append);
     }
 
-    /// Whether the state covers everything below the log. If it does not, it was lost, and a snapshot has to replace
-    /// it.
+    /// Whether the state machine covers all compacted entries. If not, it was lost and must be replaced by a
+    /// snapshot.
     pub fn has_state(&self) -> bool {
         self.state.applied.index >= self.base.position.index
     }
@@ -132,17 +133,17 @@ impl Disk {
 pub struct Node {
     /// The core; `None` while the node is down.
     pub raft: Option<Raft>,
-    /// How often the node was started.
+    /// The number of times the node has been started.
     pub incarnation: u64,
-    /// What survives a crash.
+    /// The durable state.
     pub disk: Disk,
-    /// The identity of its disk.
+    /// The store ID of the disk.
     pub store: StoreId,
-    /// Whether the disk is empty and the node still has to find its place in the group.
+    /// Whether the node has an empty disk and has not yet rejoined the group.
     pub is_outside: bool,
     /// The state in memory. It may be ahead of the one on disk.
     pub state: State,
-    /// Which timers run.
+    /// Whether the election timer and the heartbeat timer are armed.
     pub armed: [bool; 2],
     /// Whether the election timer was armed since the last round; only the liveness phase uses this.
     pub heard: bool,
@@ -168,7 +169,7 @@ impl Node {
         }
     }
 
-    /// A node with an empty disk of this identity.
+    /// A node with an empty disk that has the given store ID.
     pub fn with_disk(membership: &Membership, store: StoreId) -> Self {
         Self { store, ..Self::new(membership) }
     }
@@ -185,7 +186,7 @@ impl Node {
         self.raft = Some(raft);
     }
 
-    /// Crashes the node by a power loss: the first `kept` of the writes under way reach the disk.
+    /// Simulates a power failure in which only the first `kept` in-flight writes reach the disk.
     pub fn crash(&mut self, kept: usize) {
         for write in self.writes.drain(..).take(kept) {
             self.disk.write(write);
@@ -195,8 +196,8 @@ impl Node {
         self.armed = [false; 2];
     }
 
-    /// Does what `effect` asks of this node's disk, timers and messages. Returns the effect if it concerns other parts
-    /// of the run.
+    /// Executes `effect` if it concerns this node's disk, timers or messages. Otherwise returns it for the
+    /// caller to handle.
     pub fn perform(&mut self, effect: Effect, mut send: impl FnMut(NodeId, Message)) -> Option<Effect> {
         match effect {
             Effect::Persist(write) => self.writes.push_back(write),
@@ -213,7 +214,7 @@ impl Node {
         None
     }
 
-    /// How many writes are under way.
+    /// The number of in-flight writes.
     pub fn writes(&self) -> usize {
         self.writes.len()
     }
@@ -228,7 +229,7 @@ impl Node {
         last
     }
 
-    /// The next message that only waited for writes up to `durable`.
+    /// Releases the next held message that depends only on writes up to `durable`.
     pub fn release(&mut self, durable: WriteId) -> Option<(NodeId, Message)> {
         if self.held.front().is_some_and(|(after, _, _)| *after <= durable) {
             self.held.pop_front().map(|(_, to, message)| (to, message))
@@ -237,7 +238,7 @@ impl Node {
         }
     }
 
-    /// Whether `timer` runs.
+    /// The flag that indicates whether `timer` is armed.
     pub fn armed(&mut self, timer: Timer) -> &mut bool {
         match timer {
             Timer::Election => &mut self.armed[0],

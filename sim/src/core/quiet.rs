@@ -1,4 +1,4 @@
-//! Panics as findings: caught, and without the default hook's report on standard error.
+//! Catches panics so that they can be reported as violations, without the default hook's output on stderr.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};

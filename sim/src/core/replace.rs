@@ -1,7 +1,7 @@
-//! A node comes back with an empty disk, and finds its place in the group again.
+//! Disk replacement: a node restarts with an empty disk and rejoins its group.
 //!
-//! This plays the part of the shell in `eraft::replica`: the node asks the others, a leader has the new disk recorded
-//! in place of the old one, and once that is committed the node takes part.
+//! This module stands in for `eraft::replica`. The node polls its peers, the leader records the new store ID
+//! in place of the old one, and the node participates again once that entry is committed.
 
 use eraft::raft::founding::{Founding, Standing};
 use eraft::raft::{Input, MemberRecord, Raft};
@@ -58,7 +58,7 @@ impl World {
         self.start(node)
     }
 
-    /// Has `leader` record the new disk of `node`, unless a snapshot is on its way to the old one.
+    /// Asks `leader` to record the new disk of `node`, unless a snapshot is in flight to the old disk.
     fn record(&mut self, leader: usize, node: usize) -> Result<(), Violation> {
         let (id, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
         let is_stream = |packet: &Packet| match packet {

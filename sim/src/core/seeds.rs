@@ -1,5 +1,5 @@
-//! Runs seeds one after the other on several threads, until one fails or a bound is reached. It serves every scheduler
-//! in which a run is a function of its seed.
+//! Runs consecutive seeds on several threads until one fails or a limit is reached. Shared by all schedulers
+//! whose runs are determined by their seed.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,15 +21,16 @@ pub(crate) trait Tally: Default + Send {
 
 /// What came of a search.
 pub(crate) struct Searched<T> {
-    /// Runs.
+    /// The number of runs.
     pub seeds: u64,
-    /// What the runs did. If a seed failed, only the seeds up to it count, so the sum does not depend on timing.
+    /// The summed statistics. If a seed failed, only the seeds up to it are counted, so the sum does not
+    /// depend on timing.
     pub total: T,
     /// The smallest seed that failed.
     pub violation: Option<CoreViolation>,
     /// Wall-clock time.
     pub elapsed: Duration,
-    /// Processor time of all threads, in seconds.
+    /// The CPU time of all threads, in seconds.
     pub core_seconds: f64,
 }
 
@@ -73,7 +74,8 @@ fn without_numbers(text: &str) -> String {
     words
 }
 
-/// Results that a thread keeps apart from its total. There are far fewer seeds under way at once.
+/// The number of recent results that a thread keeps separate from its total. Far fewer seeds than this run
+/// concurrently.
 const UNSURE_MAX: usize = 4096;
 
 /// Runs seeds until one fails or a bound is reached. Seeds are begun in order, so the one reported is the smallest.

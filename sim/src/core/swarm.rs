@@ -1,5 +1,5 @@
-//! The shape of one run: its size, its rates and its bounds, all drawn from the seed. Some runs leave a kind of event
-//! out, because one that happens all the time hides bugs that only show without it (swarm testing).
+//! The randomized parameters of one run: group size, event rates and limits. Some runs disable a kind of
+//! event entirely, because a frequent event can mask bugs that appear only in its absence (swarm testing).
 
 use eraft::mutants::Mutants;
 use eraft::raft::{Config, MemberRecord, Membership, Window};
@@ -7,7 +7,7 @@ use eraft::types::{NodeId, StoreId};
 
 use super::dice::Dice;
 
-/// What the scheduler may do next.
+/// An action that the scheduler can choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A packet arrives.
@@ -18,51 +18,51 @@ pub enum Action {
     ElectionTimeout,
     /// A leader's heartbeat timer fires.
     HeartbeatTimeout,
-    /// Clients propose.
+    /// Clients propose commands.
     Propose,
     /// A client reads.
     Read,
-    /// An operator wants another leader.
+    /// An operator requests a leadership transfer.
     Transfer,
     /// A node makes its state durable.
     Flush,
-    /// A node drops old entries.
+    /// A node compacts its log.
     Compact,
     /// A node loses power.
     Crash,
-    /// A node loses power, finds its state damaged and wipes it.
+    /// A node loses power, finds its state machine corrupt and wipes it.
     LoseState,
     /// A node loses power and comes back with an empty disk.
     ReplaceDisk,
-    /// An operator wants other members.
+    /// An operator requests a membership change.
     Change,
-    /// A node comes back.
+    /// A crashed node restarts.
     Restart,
-    /// The network splits.
+    /// The network is partitioned.
     Partition,
-    /// It is whole again.
+    /// The partition heals.
     Heal,
 }
 
 /// Slots of the table from which actions are drawn.
 const SLOTS: usize = 512;
 
-/// One run's character.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Swarm {
-    /// How many nodes there are. Where members change, some may belong to no group at first.
+    /// The number of nodes. In runs with membership changes, some may start outside the group.
     pub nodes: usize,
-    /// The members of the group, and which of them vote.
+    /// The initial membership.
     pub membership: Membership,
-    /// How many actions are drawn.
+    /// The number of actions in the run.
     pub actions: usize,
-    /// Packets that are lost, in percent.
+    /// The percentage of packets that are dropped.
     pub drop_percent: usize,
-    /// Packets that arrive more than once, in percent.
+    /// The percentage of packets that are duplicated.
     pub duplicate_percent: usize,
-    /// Packets that overtake others, in percent.
+    /// The percentage of packets that are reordered.
     pub reorder_percent: usize,
-    /// Crashed nodes come back at once, in percent.
+    /// The percentage of crashes followed by an immediate restart.
     pub restart_at_once_percent: usize,
     table: Vec<Action>,
     append_entries_max: usize,
@@ -74,7 +74,7 @@ pub struct Swarm {
 }
 
 impl Swarm {
-    /// Draws a run.
+    /// Samples the parameters of a run.
     pub fn draw(dice: &mut Dice) -> Self {
         let nodes = dice.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5]);
         let weights = [
@@ -92,11 +92,12 @@ impl Swarm {
             (Action::Transfer, dice.pick(&[0, 0, 1, 4])),
             (Action::LoseState, dice.pick(&[0, 0, 0, 1, 2])),
         ];
-        // These weights are drawn from a copy, so that this fault does not change the draws of any run without it.
+        // Sample these weights from a copy of the RNG, so that runs without this fault keep their random
+        // sequence.
         let mut aside = dice.clone();
         let replacing = aside.pick(&[0, 0, 0, 0, 1, 3]);
-        // Members do not change in a run that also takes disks or states away: whether the group can do without one is
-        // judged by its first members.
+        // Membership does not change in runs that also destroy disks or states, because the check for whether
+        // the group can tolerate such a loss uses the initial membership.
         let loses = replacing > 0
             || weights.contains(&(Action::LoseState, 1))
             || weights.contains(&(Action::LoseState, 2));
@@ -128,7 +129,7 @@ impl Swarm {
         }
     }
 
-    /// Draws the next action.
+    /// Samples the next action.
     pub fn action(&self, dice: &mut Dice) -> Action {
         self.table[dice.below(SLOTS)]
     }

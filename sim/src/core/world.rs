@@ -1,4 +1,4 @@
-//! One run: its nodes, an unreliable network, and a scheduler that draws what happens next.
+//! One run: the nodes, an unreliable network, and the scheduler that picks each action at random.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::node::{Node, State};
 use super::swarm::{Action, Swarm, first_store};
 use crate::invariants::{Kind, Suite, Violation};
 
-/// Packets under way at most; beyond that, random ones are lost.
+/// The maximum number of packets in flight. Beyond it, random packets are dropped.
 const PACKETS_MAX: usize = 128;
 /// With this many entries in a log, nothing is proposed. A run without compaction reaches it.
 const LOG_ENTRIES_MAX: u64 = 64;
@@ -34,7 +34,7 @@ const fn commands() -> [u8; 256] {
     bytes
 }
 
-/// What is under way between nodes.
+/// A packet in flight between nodes.
 #[derive(Clone, Debug)]
 pub(super) enum Packet {
     Message {
@@ -358,7 +358,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs one step of one core, and has the invariants judge it.
+    /// Steps one Raft core and checks the invariants.
     pub(super) fn step(
         &mut self,
         node: usize,

@@ -1,12 +1,12 @@
-//! One node's device: what is durable on it, and a queue of operations on their way there.
+//! One node's simulated disk: its durable contents and a queue of pending operations.
 //!
-//! Operations are served one after the other in the order in which they were submitted. Each takes a drawn time, more
-//! on a slow device; a stalled device serves nothing, while the node's tasks run on. The queue is worked off lazily:
-//! every access to the device first brings it up to the present with [`Device::advance`], so that an operation
-//! completes at its time whether or not a task waits for it.
+//! Operations are served one at a time, in submission order. Each has a random latency, which is longer on a
+//! slow disk. A stalled disk serves nothing, while the node's tasks keep running. The queue is processed
+//! lazily: every access first calls [`Device::advance`] to catch up with the simulated time, so an operation
+//! completes on schedule whether or not a task is waiting for it.
 //!
-//! Invariants: the durable content changes only when an operation completes, fails or survives a death; every draw
-//! belongs to an operation's number, so no fault changes the draws of other operations.
+//! Invariants: the durable contents change only when an operation completes, fails or survives a crash.
+//! Random choices are keyed by operation number, so a fault never changes those of other operations.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -93,7 +93,7 @@ pub(super) struct Stored {
     limbo: Option<Batch>,
     /// The offset of a damage that the next open reports.
     pub(super) damage: Option<u64>,
-    /// Keys with a rotten value, each with the flipped bit. Writing a key anew ends its rot.
+    /// The keys affected by bit rot, each with its flipped bit. Overwriting a key repairs it.
     pub(super) rot: Arc<Rot>,
     /// The keys of the last batch. They do not rot: in a log, damage in the last record looks like a torn write.
     pub(super) newest: Vec<Vec<u8>>,
@@ -313,7 +313,8 @@ impl State {
         self.head_due = begins + head.service * self.head_factor;
     }
 
-    /// Keeps the effect of an operation that failed: a file changes at once, a batch appears at the next open.
+    /// Keeps the effect of a failed operation. A file changes immediately, and a batch appears when the store
+    /// is next opened.
     fn keep_in_limbo(&mut self, work: &Work) {
         match work {
             Work::Write { store, batch } => {

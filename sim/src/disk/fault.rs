@@ -1,18 +1,18 @@
-//! The faults that a disk has on request, and counters of their effects.
+//! Injectable disk faults, and counters of their effects.
 
 use std::collections::BTreeMap;
 
 use eraft::env::random::Draw;
 
-/// When operations fail.
+/// Determines which operations fail.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Failure {
-    /// Not at all.
+    /// No operation fails.
     #[default]
     Never,
-    /// The next operations, this many.
+    /// This many of the next operations fail.
     Next(u32),
-    /// Each with this probability.
+    /// Each operation fails with this probability.
     Chance(f64),
 }
 
@@ -43,34 +43,34 @@ pub(super) struct Wrong {
 /// The faults of a device by store or file; `None` is the whole device.
 pub(super) type Wrongs = BTreeMap<Option<String>, Wrong>;
 
-/// How many operations met each fault, and what deaths did to the operations in flight.
+/// Counts of the operations affected by each fault, and of the outcomes of writes in flight during a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCounters {
     /// Writes that completed.
     pub writes: u64,
     /// Operations that a slow device served.
     pub slow: u64,
-    /// Operations that a stalled device kept waiting.
+    /// Operations delayed by a stall.
     pub stalled: u64,
     /// Writes that failed with an I/O error.
     pub write_errors: u64,
-    /// Writes that found the device full.
+    /// Writes that failed because the disk was full.
     pub full: u64,
     /// Reads that failed.
     pub read_errors: u64,
-    /// Stores that were found damaged when they were opened.
+    /// Stores that were found corrupt when opened.
     pub damaged: u64,
-    /// Reads of values that had rotted.
+    /// Reads of values affected by bit rot.
     pub rotten: u64,
-    /// Unacknowledged writes that a death lost whole.
+    /// Unacknowledged writes lost entirely in a crash.
     pub lost: u64,
-    /// Unacknowledged writes that a power loss tore; the next open dropped them.
+    /// Unacknowledged writes torn by a power failure and discarded at the next open.
     pub torn: u64,
-    /// Unacknowledged writes that outlived a death.
+    /// Unacknowledged writes that survived a crash.
     pub survived: u64,
-    /// Deaths of the process.
+    /// Process crashes.
     pub process_deaths: u64,
-    /// Losses of power.
+    /// Power failures.
     pub power_losses: u64,
 }
 

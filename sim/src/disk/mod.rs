@@ -1,15 +1,19 @@
 //! The simulated disk: a madsim [`Simulator`] with one device per node.
 //!
-//! A write is durable when it completes, in the order of a device queue that takes drawn times. The scenario says how
-//! a node dies *before* it kills it: [`DiskSim::process_death`] (completed writes stay, each write in flight stays
-//! whole or is lost whole) or [`DiskSim::power_loss`] (the write in flight is lost or torn, what queued behind it is
-//! lost). A torn batch is found at the next open by its checksum and dropped whole, as LevelDB does, so that for the
-//! store's user torn and lost are one; they are counted apart. A completed write is never lost.
+//! Writes pass through a FIFO queue with random latencies. A write is durable when it completes, and a
+//! completed write is never lost. The scenario declares the kind of crash *before* it kills a node:
 //!
-//! Faults are set at run time and counted when an operation meets them: slow, stall, full, write and read errors,
-//! damage, rot. A stall stops the device, not the node's tasks.
+//! - [`DiskSim::process_death`]: each in-flight write either survives or is lost, as a whole.
+//! - [`DiskSim::power_loss`]: the write in progress may be lost or torn, and the writes queued behind it are
+//!   lost.
 //!
-//! All draws are functions of (seed, node, operation number).
+//! As in LevelDB, a torn batch is detected by its checksum at the next open and discarded entirely. Torn and
+//! lost writes therefore look the same to the store's user, but they are counted separately.
+//!
+//! Faults are injected at run time and counted when they affect an operation: slowness, stalls, a full disk,
+//! read and write errors, corruption and bit rot. A stall blocks the device, not the node's tasks.
+//!
+//! Every random choice is a function of the seed, the node and the operation number.
 
 mod device;
 mod fault;
@@ -35,24 +39,24 @@ use crate::timing::Spread;
 use device::{Device, Directory, State};
 use trouble::Death;
 
-/// The speed of a device, and the probabilities of what becomes of writes in flight.
+/// A device's performance, and the probabilities of the possible outcomes of interrupted writes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DiskConfig {
-    /// A synced write of a batch, a file or a removal.
+    /// The latency of an fsynced batch write, file replacement or removal.
     pub write: Spread,
-    /// Opening a store.
+    /// The latency of opening a store.
     pub open: Spread,
-    /// Throughput: the time for the bytes comes on top of the drawn time.
+    /// The throughput. Transfer time is added to the sampled latency.
     pub bytes_per_second: u64,
-    /// Probability that an unacknowledged write survives the death of its process.
+    /// The probability that an unacknowledged write survives a process crash.
     pub survives_process_death: f64,
-    /// Probability that the write which the device was working on at a power loss is complete.
+    /// The probability that the write in progress during a power failure is complete.
     pub survives_power_loss: f64,
-    /// Probability that this write is torn, and not missing, if it is not complete.
+    /// The probability that this write is torn rather than missing, if it is not complete.
     pub torn_by_power_loss: f64,
-    /// Probability that the next open finds a write that failed with an I/O error.
+    /// The probability that a write that failed with an I/O error is nevertheless present at the next open.
     pub kept_after_error: f64,
-    /// Checksums are not compared, so rotten values are returned as they are. A planted bug.
+    /// A mutant that skips checksum verification, so that reads return corrupt values.
     pub ignores_checksums: bool,
 }
 
@@ -71,7 +75,7 @@ impl Default for DiskConfig {
     }
 }
 
-/// The disks of all nodes, and what the scenario does to them.
+/// The disks of all nodes, with methods to inject faults.
 pub struct DiskSim {
     time: TimeHandle,
     settings: Mutex<Settings>,
@@ -112,14 +116,14 @@ impl DiskSim {
         plugin::simulator()
     }
 
-    /// Sets the seed of all draws and the properties of devices; call it before the first volume is opened.
+    /// Sets the random seed and the device properties. Call this before opening the first volume.
     pub fn configure(&self, seed: u64, config: DiskConfig) {
         assert!(self.devices().is_empty(), "the disks are configured before they are used");
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = Settings { seed, config };
     }
 
-    /// The volume of member `node`, for the madsim node that is running: call it inside that node's init future. The
-    /// volume ends with the death of that madsim node.
+    /// Returns the volume of member `node`. Call this inside the init future of its madsim node; the volume
+    /// becomes invalid when that node is killed.
     pub fn volume(&self, node: NodeId) -> SimVolume {
         let device = self.device(node);
         let mut state = device.lock();
@@ -130,17 +134,17 @@ impl DiskSim {
         SimVolume::new(device, incarnation)
     }
 
-    /// Announces that the next kill of `node` ends its process alone.
+    /// Declares that the next kill of `node` is a process crash.
     pub fn process_death(&self, node: NodeId) {
         self.announce(node, Death::Process);
     }
 
-    /// Announces that the next kill of `node` is a power loss.
+    /// Declares that the next kill of `node` is a power failure.
     pub fn power_loss(&self, node: NodeId) {
         self.announce(node, Death::Power);
     }
 
-    /// Announces that the next kill of `node` is a power loss that tears the write in progress.
+    /// Declares that the next kill of `node` is a power failure that tears the write in progress.
     pub fn torn_write(&self, node: NodeId) {
         self.announce(node, Death::Torn);
     }
@@ -165,13 +169,13 @@ impl DiskSim {
         self.with(node, |_, state| state.set_failures(target, None, Some(failure)));
     }
 
-    /// Sets whether writes to the store or file `target` (`None`: to anything) find the device full.
+    /// Sets whether writes to the store or file `target` (`None` for all) fail because the disk is full.
     pub fn fill(&self, node: NodeId, target: Option<&str>, full: bool) {
         self.with(node, |_, state| state.wrong(target).full = full);
     }
 
-    /// Damages the store `store` at `offset`: every open reports it until the store is removed. Returns false if there
-    /// is no such store.
+    /// Corrupts the store `store` at `offset`, so that opening it fails until it is removed. Returns false if
+    /// there is no such store.
     pub fn damage(&self, node: NodeId, store: &str, offset: u64) -> bool {
         self.with(node, |_, state| match state.stores.get_mut(store) {
             Some(stored) => {
@@ -182,19 +186,20 @@ impl DiskSim {
         })
     }
 
-    /// Flips a bit of a value in the store `store`. Reads of the value fail until it is written anew. The last batch is
-    /// never hit: in a log, damage there looks like a torn write. Returns false if there is no other value.
+    /// Injects bit rot into a random value in `store`. Reads of the value fail until it is overwritten. The
+    /// last batch is never affected, because corruption at the end of a log looks like a torn write. Returns
+    /// false if there is no other value.
     pub fn rot(&self, node: NodeId, store: &str, draw: &mut Draw) -> bool {
         self.with(node, |_, state| state.stores.get_mut(store).is_some_and(|stored| stored.rot(draw)))
     }
 
-    /// Turns a bit of the value of `key` in the store `store`, so that checksums match and reads return the other value.
-    /// Returns false if there is no such value.
+    /// Silently flips a bit in the value of `key` in `store`. The checksum still matches, so reads return the
+    /// wrong value. Returns false if there is no such value.
     pub fn turn_bit(&self, node: NodeId, store: &str, key: &[u8]) -> bool {
         self.with(node, |_, state| state.stores.get_mut(store).is_some_and(|stored| stored.turn_bit(key)))
     }
 
-    /// Replaces the disk of `node` by an empty one. The node's process must have ended.
+    /// Replaces the disk of `node` with an empty one. The node must not be running.
     pub fn replace(&self, node: NodeId) {
         self.with(node, |_, state| {
             state.stores.clear();
@@ -202,8 +207,8 @@ impl DiskSim {
         });
     }
 
-    /// Puts an empty directory in the place of that of `node`, which [`Self::mount`] brings back. The node's process must
-    /// have ended.
+    /// Hides the data directory of `node` behind an empty one, until [`Self::mount`] restores it. The node
+    /// must not be running.
     pub fn unmount(&self, node: NodeId) {
         self.with(node, |_, state| {
             let (stores, files) = (std::mem::take(&mut state.stores), std::mem::take(&mut state.files));
@@ -211,7 +216,8 @@ impl DiskSim {
         });
     }
 
-    /// Gives `node` its own directory again; what it has written elsewhere is gone. The node's process must have ended.
+    /// Restores the original data directory of `node`, discarding anything written in the meantime. The node
+    /// must not be running.
     pub fn mount(&self, node: NodeId) {
         self.with(node, |_, state| {
             if let Some(Directory { stores, files }) = state.unmounted.take() {
@@ -220,7 +226,7 @@ impl DiskSim {
         });
     }
 
-    /// Whether a value in `store` is rotten.
+    /// Whether any value in `store` is affected by bit rot.
     pub fn is_rotten(&self, node: NodeId, store: &str) -> bool {
         self.with(node, |_, state| state.stores.get(store).is_some_and(|stored| !stored.rot.is_empty()))
     }
@@ -230,12 +236,12 @@ impl DiskSim {
         self.with(node, |_, state| state.files.get(name).cloned())
     }
 
-    /// Ends every fault of `node`'s disk; damage stays.
+    /// Clears all faults on the disk of `node`. Existing corruption remains.
     pub fn heal(&self, node: NodeId) {
         self.with(node, |device, state| device.heal(state));
     }
 
-    /// The durable content of a store, read behind its node's back; `None` if there is no such store.
+    /// The durable contents of a store, read without involving its node; `None` if there is no such store.
     pub fn durable(&self, node: NodeId, store: &str) -> Option<Arc<BTreeMap<Bytes, Bytes>>> {
         self.with(node, |_, state| state.stores.get(store).map(|stored| stored.content.clone()))
     }
@@ -245,12 +251,12 @@ impl DiskSim {
         self.with(node, |_, state| state.counters)
     }
 
-    /// The counters of all disks together.
+    /// The counters summed over all disks.
     pub fn counters_total(&self) -> DiskCounters {
         self.counters_where(|_| true)
     }
 
-    /// The counters of the disks of these nodes together.
+    /// The counters summed over the disks of the nodes that `is_meant` selects.
     pub fn counters_where(&self, is_meant: impl Fn(NodeId) -> bool) -> DiskCounters {
         let mut total = DiskCounters::default();
         for (node, device) in self.devices().iter() {

@@ -1,4 +1,4 @@
-//! What the scenario does to a device: deaths, stalls, slowness, and the end of them.
+//! Applies crashes, stalls and slowness to a device, and heals it.
 
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;

@@ -1,7 +1,7 @@
-//! A node's handles on its device: the volume, its stores, their snapshots, and the writes under way.
+//! A node's handles to its device: the volume, stores, snapshots and pending writes.
 //!
-//! Every handle carries the incarnation in which it was made and is refused in any other: destructors and stray
-//! tasks of a killed node run after its reset, and must not reach what the next incarnation sees.
+//! Each handle is valid only in the node incarnation that created it. Destructors and leftover tasks of a
+//! killed node run after its reset, and must not affect the next incarnation.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -46,7 +46,7 @@ impl SimVolume {
         Ok(state)
     }
 
-    /// Submits `work` at once; the future only waits for it.
+    /// Submits `work` immediately. The returned future only waits for its completion.
     fn submit(&self, work: Work) -> Result<Pending, StorageError> {
         match &work {
             Work::Replace { file, .. } => check_file_name(file)?,

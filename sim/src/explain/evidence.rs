@@ -1,8 +1,8 @@
-//! Chooses the events that explain a violation: those about the terms, entries, shards and nodes that its message
-//! names, or about the key with operations that do not fit.
+//! Selects the events that explain a violation: those concerning the terms, entries, shards and nodes named
+//! in its message, or the key whose operations are not linearizable.
 //!
-//! Terms and indexes belong to one Raft group: an entry 7 of another group is no evidence. A message that names no
-//! group is about all of them.
+//! Terms and indexes are scoped to one Raft group, so the same index in another group is not evidence. A
+//! message that names no group applies to all groups.
 
 use std::collections::BTreeSet;
 
@@ -97,7 +97,7 @@ impl Named {
     }
 }
 
-/// The key of the operations that do not fit, and when they were under way.
+/// The key of the non-linearizable operations, and the time span that they cover.
 fn disputed(operations: &[Asked]) -> Option<(String, u64, u64)> {
     let guilty =
         || operations.iter().filter(|it| matches!(it.role, Some(Role::Unplaceable | Role::Conflict)));

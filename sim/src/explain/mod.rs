@@ -1,7 +1,7 @@
-//! `explain`: draws a failing run: the messages, the state of each node over time, and the violation.
+//! Renders a failing run as an HTML timeline of messages, node states and the violation (`explain`).
 //!
-//! The artifact is run again with a [`Scene`] that keeps what the digest only hashes. The scene adds nothing to the
-//! run's events, so the digest stays the same.
+//! The artifact is replayed with a [`Scene`], which records the events that are normally only hashed into the
+//! digest. Recording adds no events, so the digest is unchanged.
 
 mod evidence;
 pub mod operations;
@@ -15,21 +15,20 @@ use eraft_checker::Role;
 use crate::artifact::{Artifact, RunRequest};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 
-/// A run, drawn.
+/// A rendered timeline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drawing {
-    /// The page, one file of HTML.
+    /// The self-contained HTML page.
     pub page: String,
-    /// Messages in it.
+    /// The number of messages shown.
     pub messages: usize,
-    /// Operations in it.
+    /// The number of client operations shown.
     pub operations: usize,
-    /// Whether it is the run of the artifact, judging by its digest.
+    /// Whether the replay's digest matches the artifact's.
     pub is_same: bool,
 }
 
-/// Runs `request` of `artifact` again and draws it. What is shown is the run that was made now; `label` names the
-/// artifact.
+/// Replays `request` from `artifact` and renders the replayed run. `label` is the artifact's display name.
 pub fn draw(
     simulate: Simulate,
     artifact: &Artifact,
@@ -44,8 +43,9 @@ pub fn draw(
     let shown = Artifact { shrunk_from, original_seed, ..Artifact::new(request, &outcome) };
     let mut scene = stage.lock();
     let operations = operations::of(&mut scene, &outcome.history);
-    // A violation during the run is its last event, so the picture keeps the end. A history is judged after the run, so then
-    // the picture keeps the part round the operation that does not fit.
+    // A violation during the run is its last event, so the timeline keeps the end. The history is checked
+    // only after the run, so for that kind of violation the timeline keeps the part around the
+    // non-linearizable operation.
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
     scene.trim(unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin));
     Ok(Drawing {

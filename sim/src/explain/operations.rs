@@ -1,7 +1,7 @@
-//! The clients' operations as their history has them, on the scene's clock and in the lanes of their clients.
+//! Places the operations of the client history on the timeline, in their clients' lanes.
 //!
-//! Operations are not matched by their content, since many look alike: the recorder knows the client of each process of
-//! the history, its clock is the world's, and the checker keeps the order of the lines.
+//! Many operations look alike, so they are not matched by content. Instead, the recorder maps each history
+//! process to its client and uses the simulation's clock, and the checker preserves line order.
 
 use std::collections::BTreeMap;
 
@@ -15,27 +15,27 @@ use crate::scene::Scene;
 /// Steps of the search for the order of one key's operations, at most. If it finds none, they are shown without an order.
 const ORDER_STEPS_MAX: u64 = 5_000_000;
 
-/// A client's operation, and what the checker found out about it.
+/// A client operation with the checker's findings about it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Asked {
     /// The client's lane.
     pub lane: usize,
-    /// When.
+    /// The time of the invocation.
     pub begin: u64,
-    /// When the client knew or gave up; `None`: the run was over before.
+    /// The time at which the client got a result or gave up; `None` if the run ended first.
     pub end: Option<u64>,
-    /// What was asked and answered.
+    /// The request and result, formatted for display.
     pub text: String,
-    /// Whether the checker judges it; refused operations are not judged.
+    /// Whether the operation is part of the linearizability check. Rejected operations are not.
     pub is_judged: bool,
     /// The key.
     #[serde(skip)]
     pub partition: String,
-    /// Its place in the longest order of its key that explains the answers.
+    /// The operation's position in the longest valid linearization of its key.
     pub place: Option<usize>,
     /// The state after it, in that order.
     pub state: Option<String>,
-    /// Its part in the evidence of a violation.
+    /// The operation's role in the evidence for a violation.
     pub role: Option<Role>,
 }
 

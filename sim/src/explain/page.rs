@@ -1,4 +1,4 @@
-//! The page: everything in one file, which needs no network.
+//! Assembles the timeline into one self-contained HTML file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,7 +28,8 @@ const SCRIPT: [&str; 7] = [
     include_str!("assets/main.js"),
 ];
 
-/// The page of `artifact`; `scene` and `operations` are from its run, and `file` is the artifact's name.
+/// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
+/// name.
 pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]) -> String {
     let (style, script) = ([html::STYLE, STYLE].concat(), html::script(&SCRIPT));
     let violation = artifact.violation.as_ref();

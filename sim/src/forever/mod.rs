@@ -1,10 +1,9 @@
-//! Campaigns that people leave running: seeds without an end, in memory and on a disk that do not grow with their
-//! number.
+//! Open-ended fuzzing campaigns, whose memory and disk use do not grow with the number of seeds.
 //!
-//! Runs are made in rounds. What a round consists of follows from what was found up to then, so it does not depend on
-//! the number of threads. Most runs are those of the next seeds. A run that reaches a state of the protocol that none
-//! has reached before is *kept* by its seed, and now and then its plan is run again with the draws of a new seed,
-//! because other rare states are likely to be near.
+//! Runs execute in rounds. The contents of a round depend only on earlier results, not on the number of
+//! threads. Most runs use the next fresh seed. A run that reaches a previously uncovered protocol state is
+//! *kept* in a corpus, and its plan is occasionally rerun with a new random seed, because other rare states
+//! are likely to be nearby.
 
 mod page;
 mod state;
@@ -38,14 +37,14 @@ struct Choice {
     position: Option<u64>,
 }
 
-/// A run that did not pass in a way that is new.
+/// A failing run with a previously unseen fingerprint.
 #[derive(Clone, Debug)]
 pub struct News {
-    /// Its place among the findings.
+    /// Its index in the list of findings.
     pub place: usize,
-    /// What was run.
+    /// The run's request.
     pub request: RunRequest,
-    /// What it takes to run it again.
+    /// The artifact that reproduces the run.
     pub artifact: Box<Artifact>,
 }
 
@@ -56,20 +55,20 @@ struct Ran {
     artifact: Option<Box<Artifact>>,
 }
 
-/// Follows a campaign, and can end it. Called from several threads.
+/// Observes a campaign and can stop it. Its methods are called from several threads.
 pub trait Onlooker: Sync {
-    /// Whether no further run is to begin.
+    /// Whether the campaign should stop starting runs.
     fn is_over(&self) -> bool;
     /// Called when a run has ended.
     fn ran(&self);
-    /// Seconds that the campaign has taken; `None` if this onlooker keeps no time.
+    /// The campaign's elapsed time in seconds; `None` if this observer does not track time.
     fn seconds(&self) -> Option<f64> {
         None
     }
 }
 
-/// Makes the next runs of a campaign, takes them into `state`, and returns what is new. Runs that were not begun
-/// because the `onlooker` ended the campaign are the first ones of the next round.
+/// Executes the next round of runs, records them in `state` and returns the new findings. If `onlooker` stops
+/// the campaign, the skipped runs come first in the next round.
 pub fn round(
     simulate: Simulate,
     campaign: &Campaign,
@@ -81,7 +80,7 @@ pub fn round(
     make(simulate, campaign, state, &choices, onlooker)
 }
 
-/// Makes the runs of all kept seeds again. A campaign that goes on with a new build begins with these.
+/// Reruns all kept seeds. A campaign that resumes with a new build starts with this.
 pub fn again(
     simulate: Simulate,
     campaign: &Campaign,
@@ -126,7 +125,8 @@ fn make(
     let mut news = Vec::new();
     for (choice, result) in choices.iter().zip(results).map_while(|(choice, result)| Some((choice, result?)))
     {
-        // A run that breaks the simulator itself ends the campaign. Its seed is passed over when the campaign goes on.
+        // A run that breaks the simulator itself stops the campaign. Its seed is skipped when the campaign
+        // resumes.
         state.next = choice.position.map_or(state.next, |position| position + 1);
         let Ran { run, request, artifact } = result?;
         let place = state.take(&run, choice.kept);
@@ -152,8 +152,8 @@ fn run(simulate: Simulate, campaign: &Campaign, kept: Kept) -> Result<Ran, RunEr
 }
 
 impl News {
-    /// Writes the artifact and the picture of the run into `out`, and notes in `state` where they are. What cannot be
-    /// written is said there, too: the finding stays.
+    /// Writes the run's artifact and timeline to `out` and records their paths in `state`. A write error is
+    /// recorded there too, so the finding is not lost.
     pub fn keep(&self, simulate: Simulate, state: &mut State, out: &Path) -> Result<(), RunError> {
         let Some(finding) = state.findings.get_mut(self.place) else { return Ok(()) };
         // Two findings may have the same scenario, seed and oracle.
@@ -175,7 +175,7 @@ impl News {
     }
 }
 
-/// `3 h 12 min`, `4 min 2 s`, `7 s`.
+/// Formats a duration, for example as `3 h 12 min`, `4 min 2 s` or `7 s`.
 pub fn duration(seconds: f64) -> String {
     let seconds = Duration::from_secs_f64(seconds.max(0.0)).as_secs();
     match (seconds / 3_600, seconds / 60 % 60, seconds % 60) {

@@ -1,4 +1,4 @@
-//! The page of a campaign without an end: what it has found, with links to the pictures beside it.
+//! The HTML status page of an open-ended campaign, which lists its findings with links to their timelines.
 
 use std::path::Path;
 
@@ -13,13 +13,13 @@ const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/style.css");
 /// The page's name in the output directory.
 const FILE: &str = "index.html";
-/// An open page of a campaign that runs is loaded anew after so many seconds.
+/// The interval at which the page reloads itself while the campaign is running.
 const REFRESH_SECONDS: u64 = 30;
-/// Characters of a violation's message that are shown; the picture has all.
+/// The maximum number of characters shown of a violation's message. The timeline has the full text.
 const MESSAGE_MAX: usize = 600;
 
 impl State {
-    /// Writes the page into `out`, and returns where it is. `again` is the command with which the campaign goes on.
+    /// Writes the page to `out` and returns its path. `again` is the command that resumes the campaign.
     pub fn write_page(
         &self,
         out: &Path,
@@ -32,7 +32,7 @@ impl State {
     }
 }
 
-/// The page.
+/// Renders the status page.
 pub fn page(state: &State, again: &str, is_running: bool) -> String {
     let findings = count(state.findings.len() as u64, "finding");
     let time = duration(state.seconds);

@@ -1,5 +1,5 @@
-//! What a campaign without an end knows of its runs. It is bounded, and one file holds it, by which the campaign goes
-//! on.
+//! The persistent state of an open-ended campaign. It is bounded in size and stored in one file, from which
+//! the campaign resumes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,39 +14,40 @@ use crate::outcome::Verdict;
 const FORMAT: u32 = 1;
 /// The file's name in the output directory.
 const FILE: &str = "forever.json";
-/// Findings that are kept, each with an artifact and a picture of up to some megabytes. More are only counted.
+/// The maximum number of findings to keep, each with an artifact and a timeline of up to a few megabytes.
+/// Further findings are only counted.
 pub(super) const FINDINGS_MAX: usize = 200;
 /// Seeds that are kept.
 const KEPT_MAX: usize = 2_000;
 
-/// A run that reached a state which no earlier run had reached.
+/// A corpus entry: a run that reached a previously uncovered state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// The place of its scenario in the campaign.
+    /// The index of its scenario in the campaign.
     pub scenario: usize,
-    /// The seed that its plan is of.
+    /// The seed from which its plan was generated.
     pub plan: u64,
-    /// The seed that everything else is drawn from.
+    /// The seed for all other random choices.
     pub seed: u64,
 }
 
-/// All runs that did not pass with one fingerprint.
+/// The failing runs that share one fingerprint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The first of them.
+    /// The result of the first such run.
     pub line: Line,
-    /// The seeds of that one.
+    /// The seeds of the first such run.
     pub kept: Kept,
-    /// The file of its picture, in the output directory.
+    /// The name of its timeline file in the output directory.
     pub picture: Option<String>,
-    /// How many there were.
+    /// The number of such runs.
     pub times: u64,
-    /// When the first and the last one came, in seconds of the campaign.
+    /// The times of the first and last occurrence, in seconds since the campaign started.
     pub seen: (f64, f64),
 }
 
 impl Finding {
-    /// The seed that found it, and that of the draws if it is another one.
+    /// Describes the plan's seed, and the seed of the other random choices if it differs.
     pub fn seed_in_words(&self) -> String {
         let Kept { plan, seed, .. } = self.kept;
         if plan == seed {
@@ -57,36 +58,36 @@ impl Finding {
     }
 }
 
-/// Why a campaign cannot go on.
+/// An error that prevents a campaign from continuing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct StateError(pub String);
 
-/// What a campaign knows.
+/// The persistent state of a campaign.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct State {
     forever_format: u32,
     /// The scenarios, seeds and options that the campaign was begun with.
     head: Head,
-    /// The build that has run all kept seeds.
+    /// The build with which all kept seeds were last run.
     pub versions: Versions,
-    /// The place of the next run in the sequence of all seeds.
+    /// The position of the next run in the campaign's sequence of runs.
     pub next: u64,
-    /// Seconds that the campaign has taken.
+    /// The campaign's elapsed time, in seconds.
     pub seconds: f64,
-    /// When a run last reached a new state, in seconds of the campaign.
+    /// When a run last reached a new state, in seconds since the campaign started.
     pub news_seconds: f64,
-    /// Seeds that are kept.
+    /// The corpus of kept runs.
     pub kept: Vec<Kept>,
-    /// Ways in which runs did not pass.
+    /// The distinct failures found.
     pub findings: Vec<Finding>,
-    /// Runs that did not pass in further ways, which are not kept.
+    /// The number of failing runs whose fingerprints were not kept because the list of findings was full.
     pub further: u64,
     tally: Tally,
 }
 
 impl State {
-    /// Of a campaign that begins.
+    /// Creates the state of a new campaign.
     pub fn new(head: Head) -> Self {
         Self {
             forever_format: FORMAT,
@@ -102,12 +103,12 @@ impl State {
         }
     }
 
-    /// The file in `out`.
+    /// The path of the state file in `out`.
     pub fn path(out: &Path) -> PathBuf {
         out.join(FILE)
     }
 
-    /// Reads the state of the campaign `head` from `out`; `None` if none was begun there.
+    /// Reads the state of the campaign `head` from `out`. Returns `None` if there is no state file.
     pub fn read(out: &Path, head: &Head) -> Result<Option<Self>, StateError> {
         let path = Self::path(out);
         let wrong = |why: String| StateError(format!("{}: {why}", path.display()));
@@ -126,7 +127,7 @@ impl State {
         Ok(Some(state))
     }
 
-    /// Writes the state into `out`. The file is replaced in one step, so it is never half written.
+    /// Writes the state to `out`, replacing the file atomically.
     pub fn write(&self, out: &Path) -> Result<(), StateError> {
         let text = serde_json::to_string(self).map_err(|error| StateError(error.to_string()))?;
         write_whole(&Self::path(out), &text)
@@ -171,7 +172,7 @@ impl State {
         self.head.scenarios.iter().map(|(file, _)| file.as_str())
     }
 
-    /// What the campaign has come to.
+    /// The summary of the campaign so far.
     pub fn summary(&self) -> Summary {
         self.tally
             .clone()

@@ -1,4 +1,4 @@
-//! The result of one run, for programs.
+//! The machine-readable result of one run.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::schedule::is_zero;
 pub struct Line {
     /// The scenario's name.
     pub scenario: String,
-    /// Its file, as it was named.
+    /// The scenario's path, as given by the user.
     #[serde(default)]
     pub scenario_file: String,
     /// The seed.
@@ -23,58 +23,59 @@ pub struct Line {
     /// The digest of all events.
     #[serde(with = "hex")]
     pub digest: u64,
-    /// The judgement.
+    /// The verdict.
     pub verdict: Verdict,
     /// Simulated time.
     pub sim_seconds: f64,
-    /// Real time.
+    /// Wall-clock time.
     pub wall_seconds: f64,
     /// Client operations.
     pub operations: u64,
-    /// Faults delivered, by kind.
+    /// The number of faults that had an effect, by kind.
     pub faults: BTreeMap<String, u64>,
-    /// Points of the product's code that were forced, and how often.
+    /// The number of times each buggify point fired.
     #[serde(default)]
     pub buggify: BTreeMap<String, u64>,
-    /// Shards that arrived at another group.
+    /// The number of completed shard migrations.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub migrations: u64,
-    /// Why it did not pass.
+    /// The reason, if the run did not pass.
     pub violation: Option<Violation>,
-    /// What the scenario announces and this run did not show. Only of a single run: in a campaign that is a failure.
+    /// Behavior that the scenario declares but this run did not exhibit. Set only for a single run; in a
+    /// campaign, this is a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_shown: Option<String>,
-    /// Where the artifact is.
+    /// The path of the artifact.
     pub artifact: Option<PathBuf>,
-    /// Why it could not be written.
+    /// The error, if the artifact could not be written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_error: Option<String>,
-    /// The command that makes this run where there is no artifact, if it is one of a scenario and did not pass.
+    /// For a failing run of a scenario, the command that reproduces it without an artifact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again: Option<String>,
-    /// From the end of the faults to a leader.
+    /// The time from the end of the faults until there was a leader.
     pub leader_after_ms: Option<u64>,
 }
 
-/// The command that runs an artifact again, as a shell takes it.
+/// The shell command that replays an artifact.
 pub fn replay_command(artifact: &Path) -> String {
     format!("cargo sim replay {}", shell_word(&artifact.to_string_lossy()))
 }
 
-/// The command that makes an artifact small, as a shell takes it.
+/// The shell command that shrinks an artifact.
 pub fn shrink_command(artifact: &Path) -> String {
     format!("cargo sim shrink {}", shell_word(&artifact.to_string_lossy()))
 }
 
 impl Line {
-    /// The commands that show a failed run again, first the one that needs its artifact.
+    /// The commands that reproduce a failing run, starting with the one that uses its artifact.
     pub fn commands(&self) -> Vec<String> {
         let replay = self.artifact.as_deref().map(replay_command);
         replay.into_iter().chain(self.again.clone()).collect()
     }
 
-    /// The line of a scenario's run. If the run did not pass, its artifact is written into `out`; if that fails, the
-    /// line still has the result.
+    /// Builds the result of a scenario's run and, unless it passed, writes its artifact to `out`. The result
+    /// is returned even if the write fails.
     pub fn with_artifact(request: &RunRequest, outcome: &Outcome, out: &Path) -> Self {
         let line = Self::new(request, outcome);
         if outcome.verdict == Verdict::Pass {
@@ -87,7 +88,7 @@ impl Line {
         Self { artifact, artifact_error, again: Some(request.command()), ..line }
     }
 
-    /// The line of a run without an artifact.
+    /// Builds the result of a run without writing an artifact.
     pub fn new(request: &RunRequest, outcome: &Outcome) -> Self {
         Self {
             scenario: request.scenario.clone(),

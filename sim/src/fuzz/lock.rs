@@ -1,4 +1,5 @@
-//! A campaign keeps its files locked while it writes them, so that other processes see that it is running.
+//! File locks that let other processes detect a running campaign, which holds them while it writes its
+//! results.
 
 use std::fs::File;
 use std::io;
@@ -28,7 +29,7 @@ pub(super) fn lock(results: &File) -> io::Result<()> {
 #[cfg_attr(not(madsim), allow(dead_code, reason = "only the commands use it"))]
 /// Whether a campaign is writing these results.
 pub(crate) fn is_written(results: &Path) -> bool {
-    // A shared lock: several may look at once.
+    // Use a shared lock, so that several processes can probe concurrently.
     let is_free = |file: File| try_lock(&file, FlockOperation::NonBlockingLockShared).unwrap_or(true);
     File::open(results).is_ok_and(|file| !is_free(file))
 }

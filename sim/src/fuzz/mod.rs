@@ -1,6 +1,7 @@
-//! Many seeds in parallel: each run in its own thread, results in the order of the seeds.
+//! Fuzzing campaigns, which run many seeds in parallel, each on its own thread, and report results in seed
+//! order.
 //!
-//! The result of a seed does not depend on the number of jobs or on the job that runs it, and neither does the output.
+//! Neither the result of a seed nor the output depends on the number of jobs or on which job runs the seed.
 
 mod line;
 mod lock;
@@ -32,22 +33,23 @@ use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::{self, Scenario};
 use crate::schedule::Plan;
 
-/// A campaign of at least this many runs of one scenario has to deliver every kind of fault and use every oracle.
+/// A campaign with at least this many runs of a scenario is vacuous unless it exercises every enabled fault
+/// kind and oracle.
 pub const VACUITY_RUNS_MIN: u64 = 100;
 
-/// A scenario with its text, which goes into artifacts.
+/// A scenario together with its source text, which is embedded in artifacts.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// As it was named.
+    /// The path, as given by the user.
     pub file: String,
     /// The file's text.
     pub text: String,
-    /// What it says.
+    /// The parsed scenario.
     pub scenario: Scenario,
 }
 
 impl Source {
-    /// Reads a scenario file; the error names it.
+    /// Reads and parses a scenario file. Errors include the path.
     pub fn read(path: &Path) -> Result<Self, String> {
         let file = path.display().to_string();
         let text = scenario::read_text(path)?;
@@ -55,7 +57,7 @@ impl Source {
         Ok(Self { file, text, scenario })
     }
 
-    /// The run of `seed`.
+    /// Builds the request to run this scenario with `seed`.
     pub fn request(&self, seed: u64, mutant: Option<&str>) -> RunRequest {
         RunRequest {
             scenario_file: self.file.clone(),
@@ -69,32 +71,32 @@ impl Source {
     }
 }
 
-/// What a campaign does.
+/// The configuration of a campaign.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The scenarios; each seed is run in each.
     pub sources: Vec<Source>,
     /// The first seed.
     pub first_seed: u64,
-    /// Seeds below this; `None`: until the time is over.
+    /// The exclusive end of the seed range; `None` runs until the time limit.
     pub end_seed: Option<u64>,
-    /// Begin no run after this.
+    /// The time after which no new run is started.
     pub time: Option<Duration>,
-    /// Threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// This part (counted from 0) of so many parts of the seeds.
+    /// The slice of the seeds to run, as (zero-based index, number of slices).
     pub shard: (u64, u64),
-    /// The planted bug.
+    /// The enabled mutant, if any.
     pub mutant: Option<String>,
-    /// Run so many percent of the seeds twice and compare.
+    /// The percentage of seeds that are run twice to check determinism.
     pub check_determinism_percent: u64,
-    /// Go on after a failure.
+    /// Whether to continue after a failure.
     pub keep_going: bool,
-    /// Where artifacts go.
+    /// The directory for artifacts.
     pub out: PathBuf,
-    /// Runs of an earlier part of the same campaign: it goes on after them.
+    /// The runs already completed, when resuming an interrupted campaign.
     pub done: Vec<Run>,
-    /// Set from outside: begin no more runs.
+    /// A flag that another thread sets to stop new runs from starting.
     pub stop: Arc<AtomicBool>,
 }
 
@@ -104,47 +106,48 @@ fn by_word<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<&'stat
     Ok(counts.into_iter().map(|(verdict, count)| (verdict.word(), count)).collect())
 }
 
-/// What a campaign came to.
+/// The summary of a campaign.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    /// Runs that ended.
+    /// The number of finished runs.
     pub runs: u64,
-    /// Runs that were asked for, if the seeds have an end. Fewer may have run, because of the time, a failure or an
-    /// interruption.
+    /// The number of requested runs, if the seed range is bounded. Fewer may have run because of the time
+    /// limit, a failure or an interruption.
     pub planned: Option<u64>,
-    /// By [`Verdict::word`].
+    /// The number of runs with each verdict, keyed by [`Verdict::word`].
     #[serde(deserialize_with = "by_word")]
     pub verdicts: BTreeMap<&'static str, u64>,
     /// Simulated time.
     pub sim_seconds: f64,
-    /// Real time of the campaign.
+    /// The campaign's wall-clock time.
     pub wall_seconds: f64,
     /// Client operations.
     pub operations: u64,
-    /// Faults delivered, by kind.
+    /// The number of faults that had an effect, by kind.
     pub faults: BTreeMap<String, u64>,
-    /// Points of the product's code that were forced, and how often.
+    /// The number of times each buggify point fired.
     pub buggify: BTreeMap<String, u64>,
-    /// Seeds that were run twice, and differed.
+    /// The number of seeds that were run twice to check determinism.
     pub determinism_checked: u64,
     /// Seeds that had different digests in their two runs.
     pub nondeterministic: Vec<u64>,
-    /// `scenario: id` of enabled faults and points that were never delivered and oracles that never judged.
+    /// The enabled faults, buggify points and oracles that were never exercised, as `scenario: id`.
     pub vacuous: Vec<String>,
-    /// From the end of the faults to a leader: median, 99th percentile, maximum.
+    /// The time from the end of the faults until there was a leader, as (p50, p99, maximum).
     pub leader_after_ms: Option<(u64, u64, u64)>,
-    /// Shards that arrived at another group: in how many runs, of how many, and how many in the median run and in all.
+    /// Completed shard migrations, as (runs with a migration, runs counted, median per run, total).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migrations: Option<(u64, u64, u64, u64)>,
-    /// States of the protocol that were reached. The JSON has their counts and names those not reached; it is never read back.
+    /// The protocol states that were reached. The JSON form lists their counts and the names of unreached
+    /// states, and is never deserialized.
     #[serde(serialize_with = "coverage_in_words", skip_deserializing)]
     pub coverage: Coverage,
-    /// Whether it was interrupted before its end, by something other than its time or a failure.
+    /// Whether the campaign was stopped early by something other than its time limit or a failure.
     pub is_interrupted: bool,
 }
 
 impl Summary {
-    /// `14`, or `14 of 500` if more were asked for.
+    /// Formats the number of runs as `14`, or as `14 of 500` if more were requested.
     pub fn runs_of_planned(&self) -> String {
         match self.planned.filter(|planned| *planned > self.runs) {
             Some(planned) => format!("{} of {planned}", self.runs),
@@ -157,7 +160,7 @@ fn coverage_in_words<S: serde::Serializer>(coverage: &Coverage, serializer: S) -
     serde::Serialize::serialize(&coverage.report(), serializer)
 }
 
-/// What a scenario's runs delivered and judged together, for vacuity.
+/// The faults and oracles that a scenario's runs enabled and exercised, for the vacuity check.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Counts {
     runs: u64,
@@ -174,7 +177,7 @@ struct Finished {
     same_twice: Option<bool>,
 }
 
-/// Runs a campaign; `each` sees every result, in the order of the seeds.
+/// Runs a campaign and calls `each` with every result, in seed order.
 pub fn fuzz(
     simulate: Simulate,
     campaign: &Campaign,
@@ -320,7 +323,7 @@ impl Finished {
     }
 }
 
-/// The summary of a campaign from its results.
+/// Computes a campaign's summary from its results.
 pub fn summarise(head: &Head, runs: &[Run]) -> Summary {
     let mut tally = Tally::default();
     runs.iter().for_each(|run| tally.count(run));

@@ -1,6 +1,6 @@
-//! The results of a campaign as a file: a head, then a line for each run in the order of the seeds.
+//! A campaign's results file: a header, then one line per run in seed order.
 //!
-//! With this file a campaign can go on where it was ended, and the shards of a campaign can be merged.
+//! The file allows an interrupted campaign to resume, and the shards of a campaign to be merged.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,10 +20,10 @@ const FORMAT: u32 = 1;
 /// The last line of a campaign that was not interrupted.
 const OVER: &str = "{\"campaign\":\"over\"}";
 
-/// What was asked for: results of different campaigns are never mixed.
+/// The header, which identifies the campaign so that results of different campaigns are never mixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// Version of the form.
+    /// The version of the file format.
     pub results_format: u32,
     /// The scenarios' files, and a hash of each one's text.
     pub scenarios: Vec<(String, u64)>,
@@ -31,14 +31,14 @@ pub struct Head {
     pub first_seed: u64,
     /// The end of the seeds, if there is one.
     pub end_seed: Option<u64>,
-    /// The planted bug.
+    /// The enabled mutant, if any.
     pub mutant: Option<String>,
-    /// This part (counted from 0) of so many.
+    /// The slice of the seeds, as (zero-based index, number of slices).
     pub shard: (u64, u64),
 }
 
 impl Head {
-    /// Of `campaign`.
+    /// Builds the header for `campaign`.
     pub fn of(campaign: &Campaign) -> Self {
         let hash = |text: &str| xxhash_rust::xxh3::xxh3_64(text.as_bytes());
         Self {
@@ -55,7 +55,7 @@ impl Head {
         }
     }
 
-    /// Says what another campaign was asked for that this one is not; `None` if both are one campaign.
+    /// Describes how the campaign `other` differs from this one. Returns `None` if they are the same.
     pub fn difference(&self, other: &Self) -> Option<String> {
         let seeds = |head: &Self| match head.end_seed {
             Some(end) => format!("--seeds {}..{end}", head.first_seed),
@@ -83,7 +83,7 @@ impl Head {
         Self { shard: (0, 1), ..self.clone() }
     }
 
-    /// Runs that were asked for, if the seeds have an end.
+    /// The number of requested runs, if the seed range is bounded.
     pub fn planned(&self) -> Option<u64> {
         let (part, parts) = self.shard;
         let seeds = self.end_seed?.saturating_sub(self.first_seed).saturating_sub(part);
@@ -103,24 +103,24 @@ impl Head {
     }
 }
 
-/// One run, with what a campaign counts.
+/// The result of one run, with the statistics that a campaign aggregates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// What `fuzz -o json` shows of it.
+    /// The fields that `fuzz -o json` prints.
     #[serde(flatten)]
     pub line: Line,
-    /// Kinds of faults that existed in it.
+    /// The enabled fault kinds.
     pub kinds: Vec<String>,
-    /// Points of the product's code that were on.
+    /// The enabled buggify points.
     #[serde(default)]
     pub points: Vec<String>,
-    /// Oracles that judged it.
+    /// The enabled oracles.
     pub checks: Vec<String>,
-    /// How often each judged something.
+    /// How often each oracle was exercised.
     pub judged: BTreeMap<String, u64>,
-    /// Run twice: were the digests the same?
+    /// Whether the digests matched, if the seed was run twice.
     pub same_twice: Option<bool>,
-    /// States of the protocol that it reached.
+    /// The protocol states that the run reached.
     pub coverage: Coverage,
 }
 
@@ -138,7 +138,7 @@ impl Run {
         }
     }
 
-    /// The part of the run that a report needs: a campaign may have a hundred thousand runs.
+    /// Returns only the fields that a report needs, because a campaign may have a hundred thousand runs.
     pub fn line_alone(&self) -> Self {
         let line = Line { faults: BTreeMap::new(), buggify: BTreeMap::new(), ..self.line.clone() };
         Self { same_twice: self.same_twice, ..Self::from(line) }
@@ -159,7 +159,7 @@ impl From<Line> for Run {
     }
 }
 
-/// Why results cannot be used.
+/// An error from reading, writing or merging results.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ResultsError(pub String);
@@ -169,8 +169,8 @@ pub fn file_name((part, parts): (u64, u64)) -> String {
     if parts == 1 { "results.jsonl".to_owned() } else { format!("results-{}-of-{parts}.jsonl", part + 1) }
 }
 
-/// Reads a file: what was asked for, the runs, and whether the campaign came to its own end. A last line that a sudden
-/// end cut off is left out.
+/// Reads a results file, and returns its header, its runs and whether the campaign finished. A last line that
+/// was truncated by a crash is ignored.
 pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
     let wrong = |line: usize, why: String| ResultsError(format!("{}:{line}: {why}", path.display()));
     let file = File::open(path).map_err(|error| ResultsError(format!("{}: {error}", path.display())))?;
@@ -192,8 +192,9 @@ pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
     Ok((head, runs, lines.last().is_some_and(|line| line == OVER)))
 }
 
-/// Moves the results of a campaign that was interrupted, or is running, out of the way of a new one, and returns their
-/// new place, if there are any. Results of a finished campaign may be overwritten, for example by a nightly job.
+/// Renames the results file of an interrupted or running campaign so that a new one does not overwrite it.
+/// Returns the new path, if a file was renamed. Results of a finished campaign may be overwritten, for
+/// example by a nightly job.
 pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<PathBuf>, ResultsError> {
     let path = directory.join(file_name(shard));
     let Ok(file) = File::open(&path) else { return Ok(None) };
@@ -202,7 +203,7 @@ pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<Pa
     for line in BufReader::new(file).lines().map_while(Result::ok) {
         (count, last) = (count + 1, line);
     }
-    // One line is the head alone. A campaign that is running goes on with its file, whatever that is called.
+    // A single line is just the header. A running campaign keeps writing to its file after the rename.
     if !is_written(&path) && (count <= 1 || last == OVER) {
         return Ok(None);
     }
@@ -218,8 +219,7 @@ pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<Pa
     }
 }
 
-/// Merges the shards of one campaign. Also returns, in words, what is missing: shards that are absent or were not
-/// finished.
+/// Merges the shards of one campaign. Also returns a description of each missing or unfinished shard.
 pub fn merge(directories: &[PathBuf]) -> Result<(Head, Vec<Run>, Vec<String>), ResultsError> {
     let mut all: Option<Head> = None;
     let mut parts: BTreeMap<(u64, u64), (PathBuf, Vec<Run>)> = BTreeMap::new();
@@ -294,7 +294,7 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, ResultsError> {
     Ok(files)
 }
 
-/// Writes a file as the campaign goes on.
+/// Appends to a results file while the campaign runs.
 #[derive(Debug)]
 pub struct Writer {
     path: PathBuf,
@@ -302,8 +302,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A new file with `runs` in it, which takes the place of one that is there once it is whole: on a full disk the old
-    /// results stay.
+    /// Creates a results file that contains `runs`. It replaces any existing file only once it is fully
+    /// written, so a full disk does not destroy the old results.
     pub fn create(directory: &Path, head: &Head, runs: &[Run]) -> Result<Self, ResultsError> {
         let path = directory.join(file_name(head.shard));
         let named = |error: std::io::Error| ResultsError(format!("{}: {error}", path.display()));
@@ -330,7 +330,7 @@ impl Writer {
         self.text(OVER)
     }
 
-    /// Writes a line at once, because the process may end at any time.
+    /// Writes a line without buffering, because the process may be killed at any time.
     pub fn line(&mut self, value: &impl Serialize) -> Result<(), ResultsError> {
         let text = serde_json::to_string(value)
             .map_err(|error| ResultsError(format!("{}: {error}", self.path.display())))?;

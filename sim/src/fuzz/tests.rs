@@ -146,7 +146,8 @@ fn a_campaign_goes_on_where_it_was_ended_and_its_shards_make_a_whole() {
     let mut runs = Vec::new();
     let at_once = fuzz(fake, &whole, |run| runs.push(run.clone())).unwrap();
 
-    // Ended from outside in the middle, written down, read and gone on with. Of two threads one could run to the end meanwhile.
+    // Stop the campaign midway, save it, read it back and resume. Use one thread, since a second could finish
+    // the campaign in the meantime.
     let first = Campaign { stop: Arc::default(), jobs: 1, ..whole.clone() };
     let head = Head::of(&first);
     let mut writer = Writer::create(out.path(), &head, &[]).unwrap();

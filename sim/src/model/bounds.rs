@@ -1,11 +1,11 @@
-//! How far the models of a Raft group go.
+//! The exploration bounds of the Raft group models.
 
-/// How often each event may happen in one behaviour.
+/// The maximum number of times each event may occur in one execution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, serde::Serialize)]
 pub struct Bounds {
     /// The highest term.
     pub term_max: u64,
-    /// Losses of power.
+    /// Power failures.
     pub crashes: u8,
     /// Proposals.
     pub proposals: u8,
@@ -13,11 +13,11 @@ pub struct Bounds {
     pub heartbeats: u8,
     /// Linearizable reads.
     pub reads: u8,
-    /// Transfers of leadership.
+    /// Leadership transfers.
     pub transfers: u8,
-    /// Changes of members.
+    /// Membership changes.
     pub changes: u8,
-    /// Steps of one behaviour; 0 is no limit.
+    /// The maximum number of steps in one execution; 0 means unlimited.
     pub depth: u8,
 }
 

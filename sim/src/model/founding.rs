@@ -1,12 +1,12 @@
-//! A model of how a group begins, over the shipped decision ([`eraft::raft::founding`]).
+//! A model of group bootstrap that runs the production code in [`eraft::raft::founding`].
 //!
-//! Nodes with empty data directories ask each other which group they belong to. Answers are late or lost; at any moment
-//! a node may restart, or come back with another disk. A node has one question at a time under way to each other node,
-//! as in the product. An answer *to* a process that has ended is lost; an answer *of* a process that has ended still
+//! Nodes with empty data directories poll each other for their group. Replies may be delayed or lost, and at
+//! any moment a node may restart, possibly with a new disk. As in production, a node has at most one request
+//! in flight per peer. A reply *to* a process that has exited is lost, whereas a reply *from* one still
 //! arrives.
 //!
-//! The model looks for two groups that both worked: each has had a majority of the data directories in its record, and
-//! neither has lost all of them.
+//! The model searches for split brain: two groups that have each had a majority of their recorded data
+//! directories, and have not lost all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,42 +18,43 @@ use stateright::{Model, Property};
 
 use super::{Brake, Spec};
 
-/// The oracle: one list of nodes founds at most one group.
+/// The oracle that checks that one initial member list bootstraps at most one group.
 pub const ONE_GROUP: &str = "raft.founding";
 
-/// How a model begins.
+/// The initial state of a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// Every disk is empty.
     Anew,
-    /// The last node has the data of a group; the disks of all others are new.
+    /// The last node holds a group's data, and all other disks are empty.
     Beside,
-    /// The first node has founded a group and lost its disk; an answer with that group is on its way to the last node.
+    /// The first node has bootstrapped a group and then lost its disk. A reply that describes that group is
+    /// in flight to the last node.
     Late,
 }
 
-/// A model: how many nodes, and how much happens to them.
+/// A bootstrap model, with its size and fault bounds.
 #[derive(Clone, Debug)]
 pub struct Beginning {
     /// Its name.
     pub name: &'static str,
-    /// What it is about.
+    /// A short description.
     pub about: &'static str,
-    /// What has happened before.
+    /// The initial state.
     pub start: Start,
-    /// Nodes, all in one list.
+    /// The number of nodes, which all share one initial member list.
     pub nodes: u64,
-    /// Starts after the first.
+    /// The maximum number of restarts.
     pub restarts: u8,
-    /// Disks that are replaced by empty ones.
+    /// The maximum number of disk replacements.
     pub replaced: u8,
-    /// Whether answers get lost. The node that asked then begins again, as after a restart.
+    /// Whether replies can be lost. The polling node then starts over, as after a restart.
     pub loses: bool,
-    /// Steps of one behaviour.
+    /// The maximum number of steps in one execution.
     pub depth: usize,
-    /// States that the model has to reach, so that it is not empty.
+    /// The states that must be reachable for the model not to be vacuous.
     pub reaches: &'static [&'static str],
-    /// The planted bug, if any.
+    /// The enabled mutant, if any.
     pub mutants: Mutants,
     /// Ends the search early.
     pub brake: Brake,
@@ -73,7 +74,7 @@ struct Node {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     nodes: BTreeMap<NodeId, Node>,
-    /// Answers under way, by the node that asked and the node that answered.
+    /// The in-flight replies, keyed by requester and responder.
     answers: BTreeMap<(NodeId, NodeId), Standing>,
     restarts: u8,
     replaced: u8,
@@ -84,16 +85,16 @@ pub struct State {
     has_outsider: bool,
 }
 
-/// What may happen next.
+/// A transition of the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The first node asks the second one, which answers at once; the answer is under way.
+    /// The first node polls the second, which replies immediately. The reply is then in flight.
     Ask(NodeId, NodeId),
     /// The first node receives the answer of the second one.
     Hear(NodeId, NodeId),
     /// The answer is lost.
     Lose(NodeId, NodeId),
-    /// The node founds a group, durably.
+    /// The node bootstraps a group and persists it.
     Found(NodeId),
     /// The node starts again.
     Restart(NodeId),

@@ -1,21 +1,24 @@
-//! A model of one Raft group: the shipped core, its disks, and a network that forgets nothing.
+//! A model of one Raft group, consisting of the production core, its disks, and a network that retains every
+//! message.
 //!
-//! From each state the model tries everything that may come next: a message arrives (a message that never arrives is
-//! lost; it may arrive after any other, and again), a timer fires, a client asks, a node loses power with any first
-//! part of its writes on disk and starts again. To the others, a node that is down looks like one to which nothing
-//! happens, so a crash and the start after it are one step.
+//! From each state, the model explores every possible next step: delivering a message, firing a timer, a
+//! client request, or a power failure that keeps any prefix of a node's pending writes. Messages can be
+//! delivered in any order, repeatedly or never, which covers reordering, duplication and loss. To its peers a
+//! crashed node looks like an idle one, so a crash and the following restart are a single step.
 //!
-//! **Grain.** A *fine* model tries every order of everything, including pre-votes and the completions of writes; it
-//! does not get far. In a *coarse* model a step ends when its writes are complete, or with a crash before some of them
-//! are. A pre-vote changes nothing at the voter, so it is asked and answered within the candidate's timeout. A coarse
-//! model therefore misses inputs that reach a node while it waits for its disk, and late answers to pre-votes.
+//! **Granularity.** A *fine* model explores every interleaving, including pre-votes and write completions,
+//! and so reaches only a small depth. In a *coarse* model, a step includes the completion of its writes, or a
+//! crash before some of them complete. A pre-vote does not change the voter, so its request and reply are
+//! folded into the candidate's timeout. A coarse model therefore misses inputs that arrive while a node is
+//! waiting for its disk, and delayed PreVote replies.
 //!
-//! **Symmetry.** Where all nodes of a model begin alike except for their names, what node 3 may do first is what node 2
-//! may do first with the names exchanged; so nodes act for the first time in the order of their names. That is exact as
-//! long as no message has told the nodes apart, and none has: a node that has not acted has received nothing.
+//! **Symmetry reduction.** Nodes that start in the same state differ only by ID, so they are required to take
+//! their first step in ID order. This loses nothing, because a node that has not yet acted has received no
+//! message that could distinguish it.
 //!
-//! **Members** may change: from those that the group has at first to those that an operator wants. Such a model begins with a
-//! leader whose log every node holds, because what is of interest comes after that.
+//! **Membership changes.** A model may change the initial membership to a target one. Such a model starts
+//! with an established leader whose log is fully replicated, because the interesting behavior comes after
+//! that point.
 
 use std::collections::BTreeSet;
 
@@ -34,36 +37,37 @@ use super::state::{Answering, Event};
 use crate::core::node::{Disk, Node};
 use crate::core::quiet;
 
-/// A model: where it begins and how far it goes.
+/// A Raft group model, with its initial state and bounds.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// Its name.
     pub name: &'static str,
-    /// What it is about.
+    /// A short description.
     pub about: &'static str,
-    /// Where each node begins: its term, its vote, the terms of the entries in its log.
+    /// Each node's initial term, vote and log, given as the terms of its entries.
     pub disks: Vec<(u64, Option<u64>, Vec<u64>)>,
-    /// So many of the first nodes are told apart from the beginning. The others begin alike except for their names.
+    /// The number of leading nodes that are exempt from symmetry reduction. The rest start in identical
+    /// states.
     pub apart: usize,
-    /// So many of the last nodes are learners at first.
+    /// The number of trailing nodes that start as learners.
     pub learners: usize,
-    /// The voters that an operator wants instead of the first ones. The others are no members then.
+    /// The target voters of the membership change. All other nodes are removed.
     pub wanted: &'static [u64],
-    /// Whether node 1 leads from the beginning, and every node holds what it has committed.
+    /// Whether node 1 starts as the leader, with its committed entries replicated on every node.
     pub is_led: bool,
-    /// How much may happen.
+    /// The exploration bounds.
     pub bounds: Bounds,
-    /// What counts as one step.
+    /// The granularity of a step.
     pub grain: Grain,
-    /// Whether appends and heartbeats never arrive: such a model is about elections alone.
+    /// Whether AppendEntries and heartbeats are never delivered, which restricts the model to elections.
     pub mute: bool,
-    /// Entries in one append.
+    /// The maximum number of entries in one AppendEntries message.
     pub append_entries_max: usize,
-    /// States that the model has to reach, so that it is not empty.
+    /// The states that must be reachable for the model not to be vacuous.
     pub reaches: &'static [Reached],
-    /// The planted bug, if any.
+    /// The enabled mutant, if any.
     pub mutants: Mutants,
-    /// Only these oracles judge; empty: all.
+    /// The oracles to check; empty means all.
     pub oracles: Vec<&'static str>,
     /// Ends the search early.
     pub brake: Brake,
@@ -72,12 +76,12 @@ pub struct Group {
 /// A number that is larger than the writes of any step.
 const WRITES_MAX: usize = 4;
 
-/// What counts as one step.
+/// The granularity of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grain {
-    /// Every single input of a node.
+    /// Each input to a node is a separate step.
     Fine,
-    /// An input together with its writes, or a pre-vote together with its answer.
+    /// A step is an input together with its writes, or a pre-vote together with its reply.
     Coarse,
 }
 
@@ -102,7 +106,7 @@ impl Group {
         Config { append_entries_max: self.append_entries_max, mutants: self.mutants, ..Config::new(id) }
     }
 
-    /// Gives `input` to a node, executes the effects and judges the new state.
+    /// Passes `input` to a node, executes the effects and checks the resulting state.
     fn step(&self, state: &mut State, id: NodeId, input: Input) {
         let at = id.0 as usize - 1;
         state.acted = state.acted.max(at + 1);
@@ -201,7 +205,7 @@ impl Group {
         state.network.clear();
     }
 
-    /// Reports to `may` what `node` may do by itself.
+    /// Calls `may` with each event at `node` that does not involve delivering a message.
     fn own_actions(&self, state: &State, id: NodeId, node: &Node, mut may: impl FnMut(NodeId, Event)) {
         let (spent, bounds) = (state.spent, self.bounds);
         let Some(raft) = &node.raft else { return };

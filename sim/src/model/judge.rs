@@ -1,8 +1,8 @@
-//! Judges every state of a group by the properties of figure 3 of the Raft paper.
+//! Checks every state of a group against the safety properties in figure 3 of the Raft paper.
 //!
-//! The invariants of the scheduler watch *how* the protocol works. Here the disks and logs are compared after each
-//! step. What a single state does not show is remembered: the leader of each term, what was committed in which term,
-//! and what a read must not miss.
+//! The scheduler's invariants observe the protocol's individual actions, whereas this module compares disks
+//! and logs after each step. Ghost state tracks what a single state does not show: the leader of each term,
+//! the term in which each entry was committed, and the commit index that each read must observe.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ type Holds = fn(&Group, &State) -> bool;
 
 macro_rules! oracles {
     ($($id:literal)*) => {
-        /// The properties that are judged in every state.
+        /// The properties checked in every state.
         pub const ORACLES: &[(&str, Holds)] =
             &[$(($id, |_, state| state.broken().is_none_or(|(oracle, _)| oracle != $id))),*];
     };
@@ -50,21 +50,22 @@ struct Committed {
     members: Shared<Membership>,
 }
 
-/// What is remembered beside the state.
+/// Ghost state: history that is tracked only for checking properties.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Ghost {
-    /// Only these oracles judge; empty: all.
+    /// The oracles to check; empty means all.
     oracles: Vec<&'static str>,
     leaders: BTreeMap<Term, NodeId>,
     committed: Vec<Committed>,
-    /// Reads under way, each with what was committed when it came in.
+    /// The pending reads, each with the commit index at its arrival.
     reads: BTreeMap<RequestId, Index>,
     reads_answered: u8,
     broken: Option<(&'static str, String)>,
 }
 
 impl Ghost {
-    /// The memory of a new group, which is judged by these oracles, or by all if there are none.
+    /// Creates the ghost state of a new group. Only `oracles` are checked, or all oracles if the list is
+    /// empty.
     pub fn new(oracles: Vec<&'static str>) -> Self {
         Self { oracles, ..Self::default() }
     }
@@ -95,12 +96,12 @@ impl Ghost {
         self.break_with("sim.panic", message);
     }
 
-    /// Notes that a read came in.
+    /// Records the arrival of a read.
     pub fn read_asked(&mut self, request: RequestId) {
         self.reads.insert(request, Index(self.committed.len() as u64));
     }
 
-    /// Judges the answer to a read, which may be served from `index` on.
+    /// Checks that the read index `index` covers everything committed before the read arrived.
     pub fn read_answered(&mut self, request: RequestId, index: Index) {
         self.reads_answered += 1;
         if let Some(committed) = self.reads.remove(&request)
@@ -117,8 +118,8 @@ impl Ghost {
         }
     }
 
-    /// Judges the state after a step of node `at`, which was `before` until then. `has_vote` says which nodes have voted
-    /// for it in a term.
+    /// Checks the state after a step of node `at`, whose previous state is `before`. `has_vote` tells whether
+    /// a node voted for it in a given term.
     pub fn judge(
         &mut self,
         nodes: &[Shared<Node>],
@@ -152,7 +153,7 @@ impl Ghost {
         self.completeness(raft);
     }
 
-    /// Judges the members that a leader has just named.
+    /// Checks a membership that a leader has just appended.
     fn members(&mut self, raft: &Raft, before: &Raft) {
         let is_new = raft.log().membership_index() != before.log().membership_index();
         if raft.is_leader()

@@ -1,11 +1,13 @@
-//! The model checker over the shipped code: every behaviour within bounds, where the scheduler takes samples.
+//! Bounded model checking of the production code. Where the scheduler samples executions at random, this
+//! explores all of them within bounds.
 //!
-//! Each [`spec`](specs) is a small world with bounds on what may happen in it; stateright visits every state that can
-//! be reached and looks at its properties. What must never be is an `always`, with the oracle's id as its name; what
-//! must happen somewhere, lest the model be empty, is a `sometimes`. The worlds are [`founding`] (how a group begins),
-//! [`group`] (Raft: cores, disks, messages) and [`sessions`] (the key-value machine: clients, retries, eviction).
+//! Each [`spec`](specs) is a small system with bounds on its events. Stateright visits every reachable state
+//! and checks its properties. Safety properties are `always` properties named after their oracle, and
+//! `sometimes` properties guard against vacuous models. The models include [`founding`] (group bootstrap),
+//! [`group`] (Raft cores, disks and messages) and [`sessions`] (the key-value machine with clients, retries
+//! and eviction).
 //!
-//! No task, no clock and no runtime: the checker's own threads are all there is.
+//! The models use no tasks, clocks or async runtime, only the model checker's own threads.
 
 pub mod bounds;
 pub mod founding;
@@ -31,22 +33,22 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use crate::outcome::Verdict;
 
-/// What to check.
+/// Options for a model checking run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Only the models of these names; empty: all.
+    /// The names of the models to check; empty means all.
     pub only: Vec<String>,
-    /// Threads: as many models at a time.
+    /// The number of models to check in parallel.
     pub jobs: usize,
-    /// A model that takes longer is left unfinished.
+    /// The time limit per model, after which it is left incomplete.
     pub time_max: Option<Duration>,
-    /// Other bounds for the models of a group, by name.
+    /// Overrides for the bounds of the group models, by name.
     pub bounds: Vec<(String, u8)>,
-    /// The planted bug, if any.
+    /// The enabled mutant, if any.
     pub mutants: Mutants,
 }
 
-/// Ends models early: when time is up, or something was found elsewhere.
+/// Stops a model early when its time is up or another model has found a violation.
 #[derive(Clone, Debug, Default)]
 pub struct Brake {
     until: Option<Instant>,
@@ -57,7 +59,7 @@ pub struct Brake {
 }
 
 impl Brake {
-    /// Whether the model has to end. Its states then have no further steps.
+    /// Whether the model must stop. Its states then have no successors.
     pub fn is_on(&self) -> bool {
         let is_late = self.until.is_some_and(|until| Instant::now() >= until);
         let is_on = is_late || self.is_pulled.load(Ordering::Relaxed);
@@ -71,14 +73,14 @@ impl Brake {
     }
 }
 
-/// A violation, and the steps that lead to it.
+/// A violation, with its counterexample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ModelViolation {
     /// The property that does not hold.
     pub oracle: String,
-    /// A sentence with the numbers.
+    /// A description of the violation, with the values involved.
     pub message: String,
-    /// What happened, step by step.
+    /// The steps of the counterexample.
     pub steps: Vec<String>,
 }
 
@@ -87,15 +89,15 @@ pub struct ModelViolation {
 pub struct ModelReport {
     /// Its name.
     pub model: String,
-    /// What it is about.
+    /// A short description.
     pub about: String,
-    /// How far it goes.
+    /// The bounds that were used.
     pub bounds: BTreeMap<String, u64>,
-    /// Steps that were tried.
+    /// The number of transitions explored.
     pub steps: u64,
     /// Distinct states.
     pub distinct: u64,
-    /// The length of the longest behaviour.
+    /// The length of the longest execution.
     pub depth: u64,
     /// Wall-clock time.
     pub seconds: f64,
@@ -112,8 +114,8 @@ pub struct ModelReport {
 /// The result of all models.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The results of the models. Once one has found a violation, models under way are left undecided and no other is
-    /// begun.
+    /// The result of each model. After one finds a violation, running models are left undecided and no more
+    /// are started.
     pub models: Vec<ModelReport>,
     /// Distinct states, over all models.
     pub distinct: u64,
@@ -124,7 +126,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// What was found, if anything was.
+    /// The first violation found, if any.
     pub fn violation(&self) -> Option<&ModelViolation> {
         self.models.iter().find_map(|model| model.violation.as_ref())
     }
@@ -136,14 +138,14 @@ pub(crate) struct Spec<M: Model> {
     pub name: &'static str,
     pub about: &'static str,
     pub bounds: BTreeMap<String, u64>,
-    /// Steps of one behaviour; 0 is no limit.
+    /// The maximum number of steps in one execution; 0 means unlimited.
     pub depth_max: usize,
     /// Describes a state that violates a property.
     pub explain: fn(&M, &<M as Model>::State) -> String,
 }
 
-/// Checks the models, several at a time, each in one thread, so that the states of a model and its first violation are
-/// the same at every run. With a planted bug, no further model is begun once one has found it.
+/// Checks the models in parallel. Each model is single-threaded, so its states and first violation are the
+/// same on every run. Once a model finds a violation, such as a mutant, no further model is started.
 pub fn run(options: &Options) -> Report {
     let started = Instant::now();
     let is_pulled = Arc::new(AtomicBool::new(false));
@@ -198,7 +200,7 @@ where
     brake.is_over.store(true, Ordering::Relaxed);
     let is_left = brake.is_noticed.load(Ordering::Relaxed);
     let discoveries = checker.discoveries();
-    // A model that is ended early has unfinished behaviours, so it cannot judge what must happen eventually.
+    // A model that was stopped early has incomplete executions, so `eventually` properties cannot be checked.
     let judges = |expectation: &Expectation| match expectation {
         Expectation::Always => true,
         Expectation::Eventually => !is_left,

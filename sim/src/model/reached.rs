@@ -1,18 +1,18 @@
-//! What has to happen somewhere in a model of a group, lest the model be empty.
+//! Reachability conditions that keep a Raft group model from being vacuous.
 
 use eraft::raft::{Body, Raft};
 
 use super::group::Group;
 use super::state::State;
 
-/// Something that has to happen somewhere in a model.
+/// A condition that must hold in at least one reachable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reached {
-    /// A node leads.
+    /// A node is the leader.
     Leader,
-    /// Two nodes lead, in different terms.
+    /// Two nodes are leaders, in different terms.
     TwoLeaders,
-    /// A node leads after a crash.
+    /// A node is the leader after a crash.
     LeaderAfterCrash,
     /// A proposal is committed.
     ProposalCommitted,
@@ -24,11 +24,11 @@ pub enum Reached {
     OldEntryCommitted,
     /// A read was answered.
     ReadAnswered,
-    /// A node leads because the leader before it told it to take over.
+    /// A node became leader through a leadership transfer.
     Transferred,
-    /// A change of members has come to its end.
+    /// A membership change has completed.
     MembersChanged,
-    /// A node leads that had no vote at first.
+    /// A node that was not initially a voter is the leader.
     NewVoterLeads,
 }
 

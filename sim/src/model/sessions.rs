@@ -1,8 +1,9 @@
-//! A model of client sessions over the shipped key-value machine: requests are repeated, reordered and lost, replies
-//! are lost too, and sessions are evicted while their clients still write.
+//! A model of client sessions that runs the production key-value machine. Requests are duplicated, reordered
+//! and lost, replies are lost, and sessions are evicted while their clients are still writing.
 //!
-//! The log is a sequence of commands in the order in which requests arrive at it; the other models check that it is one
-//! sequence. A request that never arrives is lost; one that stays under way arrives again.
+//! The log is modeled as a single sequence of commands in arrival order; the Raft models verify that
+//! assumption. A request that is never delivered is lost, and one that stays in flight after delivery is
+//! duplicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,26 +26,26 @@ const APPENDED: &[u8] = b"a";
 /// The key that the first mutation of each client tries to create.
 const TAKEN: &[u8] = b"c";
 
-/// A model: its clients and how far they go.
+/// A session model, with its clients and bounds.
 #[derive(Clone, Debug)]
 pub struct Sessions {
     /// Its name.
     pub name: &'static str,
-    /// What it is about.
+    /// A short description.
     pub about: &'static str,
-    /// Clients, each with a session of its own.
+    /// The number of clients, each with its own session.
     pub clients: u64,
-    /// Mutations of each client.
+    /// The number of mutations per client.
     pub sequences: u64,
-    /// Requests that stay under way after they have arrived, so that they can arrive again.
+    /// The maximum number of duplicated requests.
     pub duplicates: u8,
-    /// The latest time of the proposers' clocks.
+    /// The maximum value of the proposers' clock.
     pub time_max: u64,
-    /// Bounds of the machine.
+    /// The state machine's limits.
     pub limits: KvLimits,
     /// States that the model has to reach.
     pub reaches: &'static [&'static str],
-    /// The planted bug, if any.
+    /// The enabled mutant, if any.
     pub mutants: Mutants,
     /// Ends the search early.
     pub brake: Brake,
@@ -67,7 +68,7 @@ impl Client {
     }
 }
 
-/// A request under way; number 0 opens the session.
+/// An in-flight request. Sequence number 0 opens the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Request {
     client: u64,
@@ -84,7 +85,7 @@ enum Says {
     Refused(i32),
 }
 
-/// A reply under way.
+/// An in-flight reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Reply {
     client: u64,
@@ -109,7 +110,7 @@ pub struct State {
     broken: Option<(&'static str, String)>,
 }
 
-/// What may happen next.
+/// A transition of the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A client opens its session.
@@ -122,19 +123,19 @@ pub enum Action {
     Apply {
         /// The request.
         request: Request,
-        /// Whether it stays under way.
+        /// Whether the request stays in flight, to be delivered again.
         stays: bool,
     },
     /// A reply arrives.
     Receive(Reply),
-    /// The proposers' clocks go on.
+    /// The proposers' clock advances.
     Tick,
 }
 
 /// Whether a property holds in a state.
 type Holds = fn(&Sessions, &State) -> bool;
 
-/// The properties that are judged in every state.
+/// The properties checked in every state.
 const ORACLES: [(&str, Holds); 2] = [
     ("kv.exactly_once", |_, state| {
         state.broken.as_ref().is_none_or(|(oracle, _)| *oracle != "kv.exactly_once")

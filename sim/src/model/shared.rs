@@ -1,7 +1,8 @@
-//! Parts of a model's state that many states share, each hashed once.
+//! Structural sharing between model states, with cached hashes.
 //!
-//! A step touches one node of several, and one packet of many. What it does not touch is shared with the state
-//! before it, and contributes its hash of 64 bits, so a step costs what it changes and not the size of the state.
+//! A step touches one node and a few packets. Everything else is shared with the previous state and
+//! contributes its cached 64-bit hash, so the cost of a step depends on what it changes and not on the size
+//! of the state.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ pub struct Shared<T> {
 }
 
 impl<T: Hash> Shared<T> {
-    /// `value`, hashed.
+    /// Wraps `value` and computes its hash.
     pub fn new(value: T) -> Self {
         let mut hasher = Xxh3Default::new();
         value.hash(&mut hasher);
@@ -25,7 +26,7 @@ impl<T: Hash> Shared<T> {
 }
 
 impl<T> Shared<T> {
-    /// The order of shared values: by hash, so that a collection of them has one order.
+    /// A sort key based on the hash, which gives collections of shared values a canonical order.
     pub fn rank(&self) -> u64 {
         self.hash
     }

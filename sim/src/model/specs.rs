@@ -1,4 +1,4 @@
-//! The models, the cheapest first, with the bounds that `make test` can afford.
+//! The list of models, cheapest first, with bounds small enough for `make test`.
 
 use eraft::mutants::Mutants;
 
@@ -52,8 +52,8 @@ pub fn all() -> Vec<Check> {
     sessions.chain(foundings).chain(shards).chain(groups).collect()
 }
 
-/// The model of a group with this name, judged by `oracles` alone. It shows what a bug leads to if the oracle that catches
-/// it first is left out.
+/// Returns the named group model, checked only by `oracles`. This shows the consequences of a bug when the
+/// oracle that would catch it first is disabled.
 pub fn judged_by(name: &str, oracles: &[&'static str]) -> Option<Check> {
     let group = groups().into_iter().find(|group| group.name == name)?;
     Some(group_check(Group { oracles: oracles.to_vec(), ..group }))

@@ -1,4 +1,4 @@
-//! The states of the model of a Raft group, and what may happen in them.
+//! The states and transitions of the Raft group model.
 
 use eraft::raft::{Body, Message, Raft};
 use eraft::types::{NodeId, Term};
@@ -11,13 +11,13 @@ use crate::core::node::Node;
 /// How a step ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// The node goes on.
+    /// The node keeps running.
     Lives,
-    /// The node loses power with this many of its writes on disk, and starts again.
+    /// The node loses power after this many of its pending writes have completed, and restarts.
     Dies(usize),
 }
 
-/// A message under way.
+/// An in-flight message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Packet {
     pub(super) from: NodeId,
@@ -49,7 +49,7 @@ pub struct State {
     pub(super) ghost: Shared<Ghost>,
 }
 
-/// What may happen next: to which node, and how the step ends.
+/// A transition: an event at one node, optionally followed by a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     pub(super) node: NodeId,
@@ -57,14 +57,15 @@ pub struct Action {
     pub(super) fate: Fate,
 }
 
-/// What happens to a node.
+/// An event at a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A message arrives.
     Deliver(Shared<Packet>),
     /// Its next write completes.
     Persist,
-    /// Its election timer fires; in a coarse model, these peers answer its question for their pre-votes.
+    /// The node's election timer fires. In a coarse model, the given peers reply to its PreVote request in
+    /// the same step.
     Election(Answering),
     /// Its heartbeat timer fires.
     Heartbeat,
@@ -72,11 +73,11 @@ pub enum Event {
     Propose,
     /// A client reads.
     Read,
-    /// An operator wants this node to lead.
+    /// An operator requests a leadership transfer to this node.
     Transfer(NodeId),
-    /// An operator wants other members.
+    /// An operator requests the membership change.
     Change,
-    /// Nothing happens, except for how the step ends.
+    /// No event; the step consists only of its `Fate`.
     Nothing,
 }
 
@@ -85,9 +86,9 @@ pub enum Event {
 pub enum Answering {
     /// No peer answers within this step; answers may still arrive in steps of their own.
     Nobody,
-    /// That of one peer.
+    /// One peer replies.
     One(NodeId),
-    /// Those of all peers: while members change, one may not be enough.
+    /// All peers reply. During a membership change, one reply may not be enough.
     All,
 }
 

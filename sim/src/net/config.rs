@@ -1,19 +1,19 @@
-//! How links behave when nothing is cut: latency, and the rates of loss, duplication, delay and reordering.
+//! Link behavior in the absence of partitions: latency, and rates of loss, duplication, delay and reordering.
 
 use crate::timing::Spread;
 
 /// One direction of a link. Rates are probabilities per message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LinkConfig {
-    /// How long a message travels.
+    /// The one-way latency.
     pub latency: Spread,
-    /// Messages that never arrive.
+    /// The rate of lost messages.
     pub loss: f64,
-    /// Messages that arrive twice.
+    /// The rate of duplicated messages.
     pub duplicate: f64,
-    /// Messages that take `extra` longer and delay the messages behind them.
+    /// The rate of messages that take `extra` longer and hold up the messages behind them.
     pub delay: f64,
-    /// Messages that take `extra` longer while later messages overtake them.
+    /// The rate of messages that take `extra` longer and are overtaken by later ones.
     pub reorder: f64,
     /// The additional time of delayed, reordered and duplicate messages.
     pub extra: Spread,
@@ -39,24 +39,24 @@ impl Default for LinkConfig {
     }
 }
 
-/// The network.
+/// The configuration of the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct NetConfig {
-    /// Every link that has no setting of its own.
+    /// The default for links without their own configuration.
     pub link: LinkConfig,
-    /// How long the end of a connection goes unnoticed.
+    /// How long it takes to detect a dead connection.
     pub notice: NoticeConfig,
 }
 
-/// How long the end of a connection goes unnoticed, by its cause.
+/// How long it takes to detect a dead connection, by cause.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct NoticeConfig {
-    /// The peer's process died: its operating system is alive and resets the connections.
+    /// The peer process crashed, and its operating system resets the connections.
     pub process_death: Spread,
-    /// The peer is silent, after a power loss, behind a cut, or behind a firewall that has forgotten the connection. A
-    /// kernel takes up to a quarter of an hour to give up, so most runs end before.
+    /// The peer is silent because of a power failure, a partition, or a firewall that dropped the
+    /// connection's state. A kernel can take up to 15 minutes to time out, so most runs end first.
     pub silence: Spread,
-    /// An attempt to connect gets no answer.
+    /// A connection attempt gets no response.
     pub connect_timeout: Spread,
 }
 
@@ -70,8 +70,8 @@ impl Default for NoticeConfig {
     }
 }
 
-/// The settings for madsim itself under this network: no loss, and the least latency that it can have, because every
-/// fault and every delay is ours.
+/// The madsim configuration to use with this network. It has no loss and minimal latency, because this module
+/// injects all faults and delays itself.
 pub fn madsim_config() -> madsim::Config {
     use std::time::Duration;
     let mut config = madsim::Config::default();

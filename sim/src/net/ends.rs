@@ -1,9 +1,10 @@
-//! The two ends of a stream, wrapped round the caller's own.
+//! The sending and receiving ends of a simulated stream, which wrap the caller's streams.
 //!
-//! The messages themselves do not travel inside madsim's connection, which would cost a sleep and a timer each and
-//! would lose them with their sender. The sender's end puts them on the [wire](super::wire) and hands madsim a single
-//! *token*, which names the wire; the receiver's end reads the token and takes the messages from there. The real
-//! connection is thus opened, accepted and closed as ever, and everything in between is ours.
+//! Messages do not travel through madsim's connection, which would cost a sleep and a timer per message and
+//! would lose them when their sender dies. The sending end puts them on a [wire](super::wire), and sends only
+//! a *token* that identifies the wire through madsim. The receiving end reads the token and then takes
+//! messages from that wire. Connections are therefore opened, accepted and closed by madsim as usual, while
+//! this module controls all traffic on them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -69,9 +70,9 @@ impl Outbound {
         }
     }
 
-    /// Whether it is time to send the token again. A madsim connection only notices that it was closed when it sends,
-    /// and a server may refuse a call without looking at its stream. The token is not repeated across a cut or to a
-    /// dead party, because madsim would report that at once.
+    /// Whether the token is due to be resent. A madsim connection detects that it was closed only when it
+    /// sends, and a server may reject a call without reading its stream. The token is not resent across a
+    /// partition or to a dead party, because madsim would report the failure immediately.
     fn reminds(&mut self, context: &Context<'_>) -> bool {
         if self.taken_up {
             return false;

@@ -1,4 +1,4 @@
-//! The fates of messages: counters, and a record of each message for the trace.
+//! Message outcomes, as counters and as per-message records for the trace.
 
 use std::time::Duration;
 
@@ -7,22 +7,22 @@ use eraft::env::link::{Party, Route};
 
 use crate::scenario::places;
 
-/// What became of a message.
+/// The outcome of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// It arrived.
+    /// The message was delivered.
     Delivered,
-    /// A second copy of it is on its way.
+    /// A duplicate of the message is in flight.
     Duplicated,
-    /// It was lost on the way.
+    /// The message was lost in transit.
     Lost,
-    /// It was dropped by a cut.
+    /// The message was dropped by a partition.
     Cut,
-    /// Its stream had broken, or the other side was dead or had closed it.
+    /// The message's stream was broken, or its receiver was dead or had closed the stream.
     Broken,
 }
 
-/// One message's fate.
+/// The record of one message's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageEvent {
     /// Simulated time since the start of the run.
@@ -31,18 +31,18 @@ pub struct MessageEvent {
     pub sent_at: Duration,
     /// Its sender, receiver and channel.
     pub route: Route,
-    /// Its number on this route, from 1, over all streams.
+    /// The message's 1-based sequence number on this route, across all streams.
     pub ordinal: u64,
     /// xxh3-64 of its bytes.
     pub hash: u64,
     /// Its length in bytes.
     pub bytes: usize,
-    /// What became of it.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
 impl Outcome {
-    /// The word for it.
+    /// The outcome's display name.
     pub fn word(self) -> &'static str {
         match self {
             Outcome::Delivered => "delivered",
@@ -54,26 +54,27 @@ impl Outcome {
     }
 }
 
-/// Takes the record of every message, with its bytes. It is called inside the network and must not call it.
+/// A callback that receives every message's record and bytes. It runs inside the network and must not call
+/// back into it.
 pub type Sink = Box<dyn FnMut(&MessageEvent, &Bytes) + Send>;
 
-/// Messages, and how often each fault was *met*. At any time
-/// `sent + duplicated == delivered + lost + cut + broken + in flight`.
+/// Message counts, and how often each fault actually affected traffic. At all times, `sent + duplicated ==
+/// delivered + lost + cut + broken + in flight`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetCounters {
     /// Messages that entered a stream.
     pub sent: u64,
-    /// Bytes of those between nodes.
+    /// Bytes sent between nodes.
     pub peer_bytes: u64,
-    /// Messages that were taken out, copies included.
+    /// Messages delivered, including duplicates.
     pub delivered: u64,
-    /// Messages lost on the way (net.loss).
+    /// Messages lost in transit (net.loss).
     pub lost: u64,
-    /// Messages dropped by a cut (net.partition).
+    /// Messages dropped by a partition (net.partition).
     pub cut: u64,
-    /// Messages on streams that broke: resets, deaths, closed streams.
+    /// Messages dropped because their stream was reset or closed, or an endpoint crashed.
     pub broken: u64,
-    /// Second copies made (net.duplicate).
+    /// Duplicates created (net.duplicate).
     pub duplicated: u64,
     /// Messages that were delayed and held up those behind them (net.delay).
     pub delayed: u64,
@@ -83,19 +84,19 @@ pub struct NetCounters {
     pub slowed: u64,
     /// Open streams that were reset (net.reset).
     pub resets: u64,
-    /// Open streams that a firewall forgot (net.forgotten).
+    /// Open streams silently dropped by a firewall (net.forgotten).
     pub forgotten: u64,
-    /// Snapshot streams that a cut held up.
+    /// Snapshot streams held up by a partition.
     pub held: u64,
-    /// Attempts to connect that met a cut.
+    /// Connection attempts blocked by a partition.
     pub connects_cut: u64,
     /// Attempts to connect to a dead party.
     pub connects_dead: u64,
-    /// Pauses that kept something waiting (node.pause).
+    /// Node pauses that delayed something (node.pause).
     pub pauses: u64,
-    /// Pauses of clients that kept something waiting (client.pause).
+    /// Client pauses that delayed something (client.pause).
     pub client_pauses: u64,
-    /// Streams that a death broke.
+    /// Streams broken by a crash.
     pub deaths: u64,
 }
 

@@ -1,25 +1,31 @@
-//! The simulated network: the [`Hook`] on every stream, where all network faults are ours.
+//! The simulated network, a [`Hook`] on every stream that injects all network faults.
 //!
-//! madsim's own network only opens connections, without loss and at the least latency ([`madsim_config`]). What
-//! travels on a stream goes over a wire of ours, which delays, loses, duplicates, reorders, cuts, resets and limits
-//! each message, or holds it while a party is paused. A full wire is back-pressure: the sender's stream is not polled.
+//! madsim's own network only opens connections, with no loss and minimal latency ([`madsim_config`]).
+//! Messages travel over this module's *wires*, which can delay, lose, duplicate, reorder, partition, reset
+//! and throttle them, or hold them while a party is paused. A full wire applies backpressure by not polling
+//! the sender's stream.
 //!
-//! - [`Channel::Peer`] and [`Channel::Client`] streams lose what meets a cut, also what was in flight when it came,
-//!   and go on when it heals. Their first message is a handshake: it is not lost, doubled or overtaken, and if a cut
-//!   takes it the stream breaks. A client's stream of one message is a unary call: it may be lost, and that is silence.
-//!   Client messages are never doubled: no connection doubles a request, and a service answers each copy.
-//! - [`Channel::Snapshot`] streams are sequences: never lost, doubled or reordered. A cut holds them, and breaks them
-//!   if it lasts.
-//! - The death of a process is told to its peers by its operating system after a moment, if no cut is between; a power
-//!   loss is silence, until each peer gives up after a drawn time. What a node sent before its end still arrives.
-//! - A party that is paused neither sends nor receives; what is sent to it waits.
+//! - On [`Channel::Peer`] and [`Channel::Client`] streams, a partition drops messages, including those
+//!   already in flight, and the stream resumes when it heals. The first message is a handshake and is never
+//!   lost, duplicated or reordered; if a partition drops it, the stream breaks. A client stream with a single
+//!   message is a unary call, which may be lost silently. Client messages are never duplicated, because real
+//!   connections do not duplicate requests and a service would answer each copy.
+//! - [`Channel::Snapshot`] streams are reliable and ordered. A partition holds their messages back, and
+//!   breaks the stream if it lasts too long.
+//! - After a process crash, the operating system notifies the peers shortly afterwards, unless they are
+//!   partitioned from it. A power failure is silent until each peer times out after a random interval.
+//!   Messages sent before a crash still arrive.
+//! - A paused party neither sends nor receives, and messages to it are queued.
 //!
-//! Call the network *before* madsim's `kill`. At the end of a run kill every node and let a moment pass: what waits in
-//! a run that just stops is never dropped, here as in madsim itself.
+//! Report a crash to the network *before* calling madsim's `kill`. At the end of a run, kill every node and
+//! let some simulated time pass; as in madsim itself, anything still waiting when a run stops is never
+//! dropped.
 //!
-//! Limits: madsim lets a peer notice the end of a connection at once while a
-//! call is still being opened (the few milliseconds before the token passes), and drops a killed client's reply stream
-//! on the server at once; neither is a stream that passes this hook yet or still.
+//! # Limitations
+//!
+//! While a call is still being opened (the few milliseconds before its token arrives), madsim lets the peer
+//! detect a closed connection immediately. It also drops a killed client's reply stream on the server
+//! immediately. In both cases the stream is not passing through this hook at the time.
 //!
 //! [`Channel::Peer`]: eraft::env::link::Channel::Peer
 //! [`Channel::Client`]: eraft::env::link::Channel::Client
@@ -54,7 +60,7 @@ use event::name;
 use state::{Death, State};
 use traffic::Reach;
 
-/// The network of one run. Clones are handles on the same one.
+/// The network of one run. Clones share it.
 #[derive(Clone)]
 pub struct SimNet {
     shared: Arc<Shared>,
@@ -82,43 +88,43 @@ impl SimNet {
         Link(Arc::new(self.clone()))
     }
 
-    /// Sets how all links behave that have no setting of their own.
+    /// Sets the default configuration for links that have none of their own.
     pub fn set_links(&self, config: LinkConfig) {
         self.shared.lock().set_links(config);
     }
 
-    /// Sets how one direction of a link behaves, on every channel; `None`: as all links.
+    /// Configures one direction of a link, for all channels. `None` restores the default.
     pub fn set_link(&self, from: Party, to: Party, config: Option<LinkConfig>) {
         self.shared.lock().set_link(from, to, config);
     }
 
-    /// Cuts links, under a name to heal it by; an older partition of that name is replaced.
+    /// Starts a partition that can be healed by `name`, replacing any existing partition of that name.
     pub fn partition(&self, name: &str, partition: Partition) {
         self.shared.lock().set_partition(name, Some(partition));
     }
 
-    /// Ends the partition of that name; others stay.
+    /// Heals the partition called `name`, leaving the others in place.
     pub fn heal(&self, name: &str) {
         self.shared.lock().set_partition(name, None);
     }
 
-    /// Ends every partition.
+    /// Heals all partitions.
     pub fn heal_all(&self) {
         self.shared.lock().heal_partitions();
     }
 
-    /// Whether a cut stops messages from `from` to `to`.
+    /// Whether a partition blocks messages from `from` to `to`.
     pub fn is_cut(&self, from: Party, to: Party) -> bool {
         self.shared.lock().is_cut(from, to)
     }
 
-    /// Breaks all open streams between two parties at once.
+    /// Immediately resets all open streams between two parties.
     pub fn reset(&self, one: Party, other: Party) {
         self.shared.lock().reset(one, other);
     }
 
-    /// Lets a firewall between two parties forget all open streams between them. No message passes on them any more,
-    /// and each end only notices when its kernel gives up.
+    /// Simulates a firewall that drops the state of all open streams between two parties. No more messages
+    /// pass on them, and each end notices only when its kernel times out.
     pub fn forget(&self, one: Party, other: Party) {
         self.shared.lock().forget(one, other);
     }
@@ -133,17 +139,17 @@ impl SimNet {
         self.shared.lock().resume(party);
     }
 
-    /// Ends the process of `party`; its operating system resets its connections.
+    /// Simulates a process crash of `party`, whose operating system resets its connections.
     pub fn process_death(&self, party: Party) {
         self.shared.lock().die(party, Death::Process);
     }
 
-    /// Cuts the power of `party`'s machine; its peers hear nothing of it.
+    /// Simulates a power failure of `party`. Its peers are not notified.
     pub fn power_loss(&self, party: Party) {
         self.shared.lock().die(party, Death::Power);
     }
 
-    /// Brings `party` back. Streams from before its death stay broken.
+    /// Marks `party` as running again. Streams from before its crash stay broken.
     pub fn revive(&self, party: Party) {
         self.shared.lock().revive(party);
     }
@@ -163,7 +169,7 @@ impl SimNet {
         self.shared.lock().streams_of(party)
     }
 
-    /// Reports the fate of every message to `sink`.
+    /// Reports the outcome of every message to `sink`.
     pub fn set_sink(&self, sink: Option<Sink>) {
         self.shared.lock().ledger.sink = sink;
     }

@@ -1,8 +1,8 @@
-//! The network under its lock: parties, links, partitions, and what the scenario does to them.
+//! The network's shared state (parties, links and partitions) and the fault operations on it.
 //!
-//! [`super::traffic`] passes the messages of streams; the functions here change the network round them. Every change
-//! visits the open streams in the order of their numbers, drops the messages that must not arrive any more, and wakes
-//! the waiting ends.
+//! [`super::traffic`] moves messages, while the functions here change the network's conditions. Each change
+//! visits the open streams in order of their numbers, drops messages that can no longer arrive, and wakes the
+//! waiting ends.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -125,7 +125,7 @@ pub(super) struct State {
     pub(super) ledger: Ledger,
     pub(super) links: Vec<Link>,
     pub(super) wires: Wires,
-    /// When a slow link has room again.
+    /// The time at which each throttled link finishes transmitting its backlog.
     pub(super) busy_until: BTreeMap<(Party, Party), Duration>,
     link_places: BTreeMap<Route, usize>,
     link_configs: BTreeMap<(Party, Party), LinkConfig>,
@@ -227,7 +227,7 @@ impl State {
         }
     }
 
-    /// Wakes `waker` when `party` goes on.
+    /// Wakes `waker` when `party` resumes.
     pub(super) fn wait_at_gate(&mut self, party: Party, waker: &Waker) {
         let gates = &mut self.conditions.entry(party).or_default().gates;
         if !gates.iter().any(|other| other.will_wake(waker)) {
@@ -248,8 +248,8 @@ impl State {
         self.configure_links(None);
     }
 
-    /// Applies new settings to the links of one direction, or of all (`None`). What waits for a slow link goes on at
-    /// the new speed.
+    /// Applies new settings to one direction of a link, or to all links for `None`. Messages queued on a
+    /// throttled link continue at the new speed.
     fn configure_links(&mut self, only: Option<(Party, Party)>) {
         let now = self.time.elapsed();
         // The links of all channels between two parties share one way, and so how long it is busy.
@@ -308,7 +308,7 @@ impl State {
         }
     }
 
-    /// Breaks the open streams between two parties, both ways, at once.
+    /// Immediately resets the open streams between two parties, in both directions.
     pub(super) fn reset(&mut self, one: Party, other: Party) {
         let now = self.time.elapsed();
         for wire in between(&mut self.wires, one, other) {
@@ -349,7 +349,7 @@ impl State {
         }
     }
 
-    /// Ends `party`. Messages that it has sent still arrive; messages on their way to it do not.
+    /// Crashes `party`. Messages that it has sent still arrive, but messages in flight to it are dropped.
     pub(super) fn die(&mut self, party: Party, death: Death) {
         self.resume(party);
         self.conditions.entry(party).or_default().dead = Some(death);

@@ -1,8 +1,9 @@
-//! How a message passes: into its stream, through the link, and out.
+//! The path of a message from its sender, through the link, to its receiver.
 //!
-//! The delay comes after the sender: a message that a node has handed over arrives even if the node dies the next
-//! moment, as on a real wire. Each message's fate is drawn by (link, number of the message on that link), always from
-//! the same values in the same order, so that no setting changes another message's draws.
+//! Latency is applied after the send, so, as on a real network, a message arrives even if its sender crashes
+//! right after sending it. Each message's random choices are keyed by its link and its sequence number on
+//! that link. The same values are always sampled in the same order, so no setting changes the choices for
+//! another message.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -137,8 +138,8 @@ impl State {
             return;
         }
         let fate = Fate::draw(&link.config, self.draws.draw(link.site(), link.number, ordinal));
-        // A first message is never lost or reordered here: a stream without it is a failed connection, which is judged
-        // when the stream is opened.
+        // A first message is never lost or reordered here. Losing it amounts to a failed connection, which is
+        // decided when the stream is opened.
         let exempt = first || sequence;
         wire.spared = fate.lost && first && route.channel == Channel::Client;
         if fate.lost && !exempt {

@@ -1,7 +1,8 @@
-//! One stream's way from its sender to its receiver: the messages in flight, and how the stream ends.
+//! A *wire* carries one stream from its sender to its receiver, and holds its in-flight messages and its
+//! termination state.
 //!
-//! Invariants: messages lie in the order of arrival; `bytes` is their sum; a message is in flight or has exactly one
-//! final outcome; each end learns of a break at most once.
+//! Invariants: messages are sorted by arrival time; `bytes` is their total size; a message is either in
+//! flight or has exactly one final outcome; and each end is notified of a break at most once.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -14,11 +15,11 @@ use madsim::time::TimeHandle;
 use super::event::name;
 use crate::timing::Alarm;
 
-/// Messages of a stream that may be in flight. Beyond that the sender's stream is not polled, as if the socket were
-/// full.
+/// The maximum number of in-flight messages per stream. At the limit the sender's stream is not polled, as if
+/// the socket buffer were full.
 pub const IN_FLIGHT_FRAMES_MAX: usize = 64;
 
-/// A message under way.
+/// An in-flight message.
 #[derive(Debug)]
 pub(super) struct Flying {
     pub(super) due: Duration,
@@ -51,9 +52,9 @@ pub(super) struct Break {
 pub(super) enum BreakKind {
     /// The notice travels over the link, which may be cut.
     Told,
-    /// Each end finds out by itself.
+    /// Neither end is notified; each has to time out.
     Silent,
-    /// Each end finds out by itself, unless the cut heals before.
+    /// Each end times out, unless the partition heals first.
     UnlessHealed,
 }
 
@@ -164,7 +165,7 @@ impl Wire {
         }
     }
 
-    /// Whether there is no room in a socket buffer of `buffer_bytes`. A message larger than that passes alone.
+    /// Whether a socket buffer of `buffer_bytes` is full. A message larger than the buffer is sent alone.
     pub(super) fn is_full(&self, buffer_bytes: usize) -> bool {
         self.flying.len() >= IN_FLIGHT_FRAMES_MAX || self.bytes >= buffer_bytes
     }
@@ -224,7 +225,7 @@ impl Wire {
         self.broken.as_ref().is_some_and(|broken| broken.kind != BreakKind::UnlessHealed)
     }
 
-    /// Breaks the stream without a notice: each end learns of it by itself at `at`.
+    /// Breaks the stream without a notification between its ends. Each end detects the break at time `at`.
     pub(super) fn break_at(&mut self, at: Duration, why: &str) {
         let reason = format!("{} -> {}: {why}", name(self.route.from), name(self.route.to));
         self.broken = Some(Break { at, reason, kind: BreakKind::Silent });

@@ -1,6 +1,7 @@
-//! The streams that at least one side holds. Each end keeps the place of its stream, so that no message has to search.
+//! The table of streams that at least one end still holds. Each end stores its stream's slot, so sending a
+//! message needs no search.
 //!
-//! Invariant: a stream's number is never used again; its place is, and a lookup by the old id finds no stream.
+//! Invariant: slots are reused but stream numbers are not, so a lookup with a stale ID finds no stream.
 
 use super::wire::Wire;
 

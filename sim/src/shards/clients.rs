@@ -1,8 +1,9 @@
-//! Clients with a session for each shard, and the values that they may expect: a map that each append changes once.
+//! Simulated clients with one session per shard, and a reference map to which each append is applied exactly
+//! once.
 //!
-//! Every entry is applied in one step, so the order of the steps is the order of the operations, and the right answer
-//! is known at once: a key's value is the tokens of all accepted appends, in their order, each once, whichever group
-//! serves it.
+//! Every entry is applied in a single step, so step order is operation order and the correct reply is always
+//! known. A key's value must be the tokens of all accepted appends, in order and without duplicates,
+//! whichever group serves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,16 +29,16 @@ pub struct Request {
 /// The operation of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Wants {
-    /// A session.
+    /// Opens a session.
     Open,
-    /// An append of the number's token.
+    /// Appends the token for a sequence number.
     Append {
-        /// The number in the session.
+        /// The sequence number within the session.
         sequence: u64,
         /// All numbers below this are acknowledged.
         acknowledged_below: u64,
     },
-    /// The value of the shard's key.
+    /// Reads the shard's key.
     Read,
 }
 
@@ -138,7 +139,7 @@ impl Clients {
         Request { client, shard, wants }
     }
 
-    /// Notes that the client learns that its request was executed.
+    /// Records that the client received the acknowledgement of `request`.
     pub fn acknowledge(&mut self, request: &Request) {
         let session = self.sessions.entry((request.client, request.shard)).or_default();
         match request.wants {
@@ -153,8 +154,8 @@ impl Clients {
         self.opened.insert((request.client, request.shard));
     }
 
-    /// Judges a group's answer that it does not know the session: that is wrong if the session was opened, because none
-    /// is idle for long enough to be evicted.
+    /// Checks a reply that the session is unknown. This is a violation if the session was opened, because no
+    /// session is idle long enough to be evicted.
     pub fn forgotten(&self, request: &Request) -> Result<(), Wrong> {
         match self.opened.contains(&(request.client, request.shard)) {
             true => Err(("kv.exactly_once", format!("the session of {request:?} is forgotten"))),
@@ -162,7 +163,7 @@ impl Clients {
         }
     }
 
-    /// Judges an accepted append. Returns whether it is new, and not a repetition.
+    /// Checks an accepted append. Returns true if it is new rather than a retry.
     pub fn appended(&mut self, request: &Request, result: &MutationResult) -> Result<bool, Wrong> {
         let Wants::Append { sequence, .. } = request.wants else { return Ok(false) };
         let name = (request.client, request.shard, sequence);
@@ -180,7 +181,7 @@ impl Clients {
         }
     }
 
-    /// Judges the value that a group serves for the key of `shard`.
+    /// Checks the value that a group serves for the key of `shard`.
     pub fn check(&self, shard: ShardId, value: Option<&[u8]>) -> Result<(), Wrong> {
         let (value, expected) = (value.unwrap_or_default(), &self.values[shard.0 as usize]);
         if value == expected {

@@ -1,5 +1,6 @@
-//! Controllers, groups and clients, and the judgement after each of their steps. The user of a cluster decides what
-//! happens when, and keeps the messages under way: the scheduler ([`super`]) or a model ([`crate::model::shards`]).
+//! A cluster of controllers, groups and clients that checks invariants after every step. The caller chooses
+//! the steps and holds the in-flight messages; it is either the scheduler ([`super`]) or a model
+//! ([`crate::model::shards`]).
 
 use eraft::machine::ctrler::{CtrlerAnswer, CtrlerQuery};
 use eraft::machine::kv::KvReply;
@@ -29,22 +30,22 @@ pub struct Cluster {
     ledger: Ledger,
 }
 
-/// What an entry of a group did.
+/// The result of applying an entry in a group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entered {
     /// The reply to its proposer.
     pub reply: ShardReply,
     /// Whether anything was written.
     pub wrote: bool,
-    /// Whether a config was adopted that is not the next one, so that others were skipped.
+    /// Whether the group skipped configurations to adopt a later one.
     pub left_out: bool,
-    /// The number of shards that are now here with all their data.
+    /// The number of shards whose data finished arriving.
     pub arrived: u64,
-    /// The number of those that had been here before.
+    /// The number of those shards that the group had owned before.
     pub returned: u64,
 }
 
-/// What a client's request did.
+/// The outcome of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Served {
     /// It was executed for the first time.
@@ -57,13 +58,14 @@ pub enum Served {
     Refused,
 }
 
-/// The place of a group in [`Cluster::seen`].
+/// The index of a group in [`Cluster::seen`].
 pub fn place_of(group: GroupId) -> usize {
     group.0 as usize - 1
 }
 
 impl Cluster {
-    /// Groups 1 to `groups`, which have nothing, and controllers that have made no config.
+    /// Creates a cluster of empty groups numbered 1 to `groups`, and controllers with only the initial
+    /// configuration.
     pub fn new(groups: u64, shards: u64, history_configs: u64, mutants: Mutants) -> Self {
         Self {
             seen: (1..=groups).map(|id| Seen::new(Group::new(GroupId(id), mutants))).collect(),
@@ -73,7 +75,7 @@ impl Cluster {
         }
     }
 
-    /// Applies an entry of the group at `place`, and judges the cluster after it.
+    /// Applies an entry in the group at index `place`, then checks the cluster's invariants.
     pub fn enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Wrong> {
         let touched = match &operation {
             Operation::Adopt(_) => None,
@@ -119,7 +121,7 @@ impl Cluster {
         Ok(entered)
     }
 
-    /// Executes a client's request at the group at `place`.
+    /// Executes a client request in the group at index `place`.
     pub fn serve(&mut self, place: usize, request: &Request) -> Result<Served, Wrong> {
         let shard = request.shard;
         let key = self.clients.keys[shard.0 as usize].clone();
@@ -148,9 +150,9 @@ impl Cluster {
         Ok(if is_new { Served::Done } else { Served::Again })
     }
 
-    /// The answer of the group at `source` to another one, and whether it had to write anything for that. A pull is answered
-    /// from the older state `behind`, if there is one. If the shard is still served in that state, the leader freezes it and
-    /// answers.
+    /// Handles a request from another group in the group at index `source`, and returns the reply and whether
+    /// anything was written. A pull is answered from the stale state `behind`, if given. If the shard is
+    /// still being served in that state, the leader freezes it and then replies.
     pub fn answer(
         &mut self,
         source: usize,
@@ -181,14 +183,14 @@ impl Cluster {
         }
     }
 
-    /// The answer of the controllers' leader, or with `behind` of the replica that lags.
+    /// Queries the controller leader or, if `behind`, the lagging replica.
     pub fn ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, Wrong> {
         self.controllers.ask(query, behind).map_err(|what| ("ctrler.deterministic", what))
     }
 
-    /// The command with which the group at `place` follows the configs, by the answer of the controllers' leader or,
-    /// with `behind`, of the replica that lags. No group has lost anything and all have the right controllers, so none may
-    /// refuse to go on.
+    /// Returns the command with which the group at index `place` adopts its next configuration, according to
+    /// the controller leader or, if `behind`, the lagging replica. No group has lost data and all use the
+    /// right controllers, so a refusal to advance is a violation.
     pub fn next_config(&self, place: usize, behind: bool) -> Result<Option<Operation>, Wrong> {
         let group = &self.seen[place].group;
         let follower = group.follower();
@@ -212,14 +214,14 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Reports the config of the group at `place` to the controllers.
+    /// Reports the configuration of the group at index `place` to the controllers.
     pub fn report(&mut self, place: usize) {
         let group = &self.seen[place].group;
         let (reached, holds) = group.standing();
         self.controllers.report(pb::Report { group: group.id.0, reached: reached.0, holds });
     }
 
-    /// Gives an operator's command. Returns the number of the config that it made.
+    /// Executes an operator command. Returns the number of the resulting configuration, if any.
     pub fn change(&mut self, change: &Of) -> Result<Option<ConfigNum>, Wrong> {
         let before = self.controllers.latest().clone();
         let must_not = placement::must_be_refused(&before, change);

@@ -1,4 +1,5 @@
-//! The controllers as one atomic log, with a second replica that lags; either one can answer queries.
+//! The controller group, abstracted as an atomic log with a leader and one lagging replica. Either can answer
+//! queries.
 
 use std::collections::VecDeque;
 
@@ -47,7 +48,7 @@ impl Replica {
     }
 }
 
-/// The controllers, and every config that they ever made.
+/// The controllers, with a record of every configuration they have created.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Controllers {
     leader: Replica,
@@ -96,7 +97,8 @@ impl Controllers {
         reply
     }
 
-    /// Gives an operator's command. Returns the number of the config that it made, or why it made none.
+    /// Executes an operator command. Returns the number of the resulting configuration, or the reason it was
+    /// rejected.
     pub fn change(&mut self, change: Of) -> Result<ConfigNum, String> {
         self.sequence += 1;
         let operation = mutation::Operation::Change(pb::Change { change: Some(change) });
@@ -116,7 +118,7 @@ impl Controllers {
         }
     }
 
-    /// Enters a group's report.
+    /// Commits a group's progress report.
     pub fn report(&mut self, report: pb::Report) {
         self.enter(command::Operation::Report(report));
     }

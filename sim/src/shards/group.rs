@@ -1,5 +1,5 @@
-//! One group as one atomic log: an entry is committed and applied in one step. Other tests judge Raft; here a group is
-//! only what other groups and clients can see of it.
+//! A shard group, abstracted as an atomic log that commits and applies an entry in one step. Raft is tested
+//! elsewhere; this models only what other groups and clients can observe.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use prost::Message as _;
 /// A state store in memory.
 pub type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Numbers of a session that may be in use at the same time.
+/// The number of sequence numbers that a session may have in flight.
 pub const SESSION_WINDOW: u64 = 4;
 
 /// A group.
@@ -32,13 +32,13 @@ pub struct Group {
     pub map: Map,
     /// The index of the last entry.
     pub index: u64,
-    /// Whether its members know shards that are served until they are pulled.
+    /// Whether all members support serving a shard until its new owner pulls it.
     pub until_pulled: bool,
     machine: ShardMachine,
 }
 
 impl Group {
-    /// A group that has nothing yet.
+    /// Creates a group with no shards.
     pub fn new(id: GroupId, mutants: Mutants) -> Self {
         let sessions = SessionLimits { session_window: SESSION_WINDOW, ..SessionLimits::default() };
         let limits = KvLimits { sessions, ..KvLimits::default() };
@@ -75,7 +75,7 @@ impl Group {
         self.read_at(&self.map, query)
     }
 
-    /// The shards that the group has data of.
+    /// The shards for which the group stores data.
     pub fn held(&self) -> Vec<Held> {
         match self.read(&ShardQuery::Held) {
             ShardAnswer::Held(held) => held,
@@ -83,7 +83,7 @@ impl Group {
         }
     }
 
-    /// The tasks that the group has to do.
+    /// The group's pending migration tasks.
     pub fn tasks(&self) -> Tasks {
         match self.read(&ShardQuery::Chores) {
             ShardAnswer::Chores(tasks) => tasks,
@@ -97,7 +97,7 @@ impl Group {
         self.tasks()
     }
 
-    /// The adopted config, and whether the group holds anything that a config may concern.
+    /// The adopted configuration, and whether the group holds any data that a configuration could affect.
     pub fn standing(&self) -> (ConfigNum, bool) {
         match self.read(&ShardQuery::Standing) {
             ShardAnswer::Standing { config, holds } => (config, holds),
@@ -105,7 +105,7 @@ impl Group {
         }
     }
 
-    /// The group as it follows the configs.
+    /// The state from which the group decides how to adopt the next configuration.
     pub fn follower(&self) -> Follower {
         match self.read(&ShardQuery::Following) {
             ShardAnswer::Following { config, holds } => {
@@ -124,7 +124,7 @@ impl Group {
         }
     }
 
-    /// The sums of all data in the store, computed without the group's records.
+    /// Digests of all shard data in the store, computed independently of the group's own records.
     pub fn stored(&self) -> BTreeMap<(ShardId, ConfigNum), Content> {
         let mut sums: BTreeMap<_, Content> = BTreeMap::new();
         for (key, value) in &self.map {
@@ -137,7 +137,7 @@ impl Group {
     }
 }
 
-/// Whether all of a shard's data is there.
+/// Whether a shard in this state has all of its data.
 pub fn is_whole(state: ShardState) -> bool {
     is_served(state) || state == ShardState::BePulling
 }

@@ -1,12 +1,13 @@
-//! Judges the groups after every entry, and once everything has settled.
+//! The sharding invariants, checked after every entry and again once the cluster has settled.
 //!
-//! - `shard.single_owner`: a shard is served by one group at most, the one that its adopted config names or the last one
-//!   that a config named, and by none of an earlier epoch once a later one was served;
-//! - `shard.no_loss`: a copy of all of a shard is somewhere, from its first owner on; what records say of the data is
-//!   what is in the store;
-//! - `shard.config_order`: configs are adopted one by one, and one is left out only if it never concerned the group;
-//! - `shard.position`: the positions that clients are told of a shard only grow, wherever it goes;
-//! - `shard.gc`: once everything has settled, nothing is left of a shard but at its owner, to the byte.
+//! - `shard.single_owner`: at most one group serves a shard, namely the owner in its adopted configuration or
+//!   the most recently assigned owner. Once a later epoch has been served, no group serves an earlier one.
+//! - `shard.no_loss`: from its first assignment on, a complete copy of each shard exists, and the groups'
+//!   records match the data in their stores.
+//! - `shard.config_order`: a group adopts configurations one at a time, and skips one only if it never
+//!   involved that group.
+//! - `shard.position`: the shard positions reported to clients only increase, including across migrations.
+//! - `shard.gc`: once the cluster has settled, no byte of a shard remains anywhere but at its owner.
 
 use std::collections::BTreeSet;
 
@@ -18,24 +19,24 @@ use eraft::types::{ConfigNum, GroupId, ShardId};
 use super::clients::Wrong;
 use super::group::{Group, is_served, is_whole};
 
-/// A group, with what was last read of it.
+/// A group, with its most recently observed state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Seen {
     /// The group.
     pub group: Group,
     /// The config that it has adopted.
     pub adopted: ConfigNum,
-    /// The shards that it has data of.
+    /// The shards for which it stores data.
     pub held: Vec<Held>,
 }
 
 impl Seen {
-    /// A group that has nothing.
+    /// Wraps a group that has no shards yet.
     pub fn new(group: Group) -> Self {
         Self { group, adopted: ConfigNum(0), held: Vec::new() }
     }
 
-    /// Its data of `shard`, the oldest tenure first.
+    /// The group's copies of `shard`, starting with the oldest ownership period.
     pub fn of(&self, shard: ShardId) -> impl Iterator<Item = &Held> {
         self.held.iter().filter(move |held| held.shard == shard)
     }
@@ -51,12 +52,12 @@ struct Past {
     owners: BTreeSet<GroupId>,
 }
 
-/// What is remembered of all shards.
+/// The ownership and position history of all shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ledger(Vec<Past>);
 
 impl Ledger {
-    /// A ledger of this many shards, with no past.
+    /// Creates an empty history for `shards` shards.
     pub fn new(shards: usize) -> Self {
         Self(vec![Past::default(); shards])
     }
@@ -65,7 +66,7 @@ impl Ledger {
         &mut self.0[shard.0 as usize]
     }
 
-    /// Judges an answer of `seen` to a client of `shard`; `position` is the shard's position in it.
+    /// Checks a reply from `seen` to a client of `shard`. `position` is the shard position in that reply.
     pub fn served(
         &mut self,
         seen: &Seen,
@@ -105,9 +106,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Judges a write of the group at `place` about `shard`; `before` is what the group had. If the write completed the
-    /// shard's data there, returns whether the group had it in an earlier tenure. The shard's first owner does not
-    /// count.
+    /// Checks a write to `shard` by the group at index `place`, which previously held `before`. If the write
+    /// completed the shard's arrival, returns whether the group had owned the shard before. The shard's first
+    /// assignment does not count as an arrival.
     pub fn changed(
         &mut self,
         all: &[Seen],
@@ -137,7 +138,7 @@ impl Ledger {
     }
 }
 
-/// Checks whether a group that had adopted `from` and had `before` may adopt `to`.
+/// Checks that a group at configuration `from`, holding the shards `before`, may adopt `to`.
 pub fn order(
     me: GroupId,
     from: ConfigNum,

@@ -1,14 +1,17 @@
-//! The random scheduler over the pure machines of the sharded store: controllers, groups, clients and everything
-//! between them, without a task, a clock or Raft, so hundreds of thousands of entries a second.
+//! A randomized scheduler for the sharded store's pure state machines: controllers, groups, clients and the
+//! messages between them. It uses no tasks, clocks or Raft, so it applies hundreds of thousands of entries
+//! per second.
 //!
-//! Each seed is one run: its size and rates are drawn, what is under way is lost, repeated, late and out of order,
-//! workers lose their memory, groups stop and come back, replicas that are asked are behind, operators change the
-//! config and make mistakes. What a leader does is the shipped pure code ([`eraft::machine::shardkv::due`], `Task::question`,
-//! `Task::command`, [`eraft::machine::shardkv::Follower`]). After every entry the invariants are judged (`judge.rs`,
-//! `placement.rs`, `clients.rs`); at the end everything heals, once with a group dead, and must be where it belongs.
+//! Each seed is one run with randomized size and event rates. Messages are lost, duplicated, delayed and
+//! reordered; migration workers lose their in-memory state; groups stop and restart; queries hit stale
+//! replicas; and operators make both valid and invalid configuration changes. Leaders run the production code
+//! ([`eraft::machine::shardkv::due`], `Task::question`, `Task::command`,
+//! [`eraft::machine::shardkv::Follower`]). Invariants are checked after every entry (`judge.rs`,
+//! `placement.rs`, `clients.rs`). At the end the faults heal, once with one group still down, and every shard
+//! must reach its owner.
 //!
-//! An entry is a step, so the order of the steps is the only order that has to explain the answers. Why a comparison
-//! with a map is as good as a linearizability tester is explained in [`crate::model::shards`].
+//! Each entry is one step, so step order is the only order that needs to explain the replies.
+//! [`crate::model::shards`] explains why comparing with a map is equivalent to a linearizability check.
 
 pub mod clients;
 pub mod cluster;
@@ -31,22 +34,22 @@ use crate::core::{CoreViolation, Options, Verdict, verdict};
 use crate::invariants::Violation;
 use world::World;
 
-/// What was run and what came of it.
+/// The results of a shard scheduler campaign.
 #[derive(Clone, Debug, Serialize)]
 pub struct ShardsReport {
-    /// Runs.
+    /// The number of runs.
     pub seeds: u64,
-    /// Entries and reads, each judged by all invariants.
+    /// The number of entries and reads, each followed by a check of all invariants.
     pub steps: u64,
     /// Steps per wall-clock second, over all threads.
     pub steps_per_second: u64,
-    /// Processor time of all threads, in seconds.
+    /// The CPU time of all threads, in seconds.
     pub core_seconds: f64,
     /// The number of other events, by name.
     pub counts: BTreeMap<&'static str, u64>,
     /// The smallest seed that failed.
     pub violation: Option<CoreViolation>,
-    /// The outcome. It is vacuous if an event that has to happen never did.
+    /// The verdict, which is vacuous if a required event never occurred.
     pub verdict: Verdict,
 }
 

@@ -1,4 +1,5 @@
-//! Judges two successive configs by rules that are written without regard to how the product rebalances.
+//! Checks consecutive shard configurations against rules that are independent of the production rebalancing
+//! algorithm.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use eraft::types::{GroupId, ShardId};
 /// A violation: the oracle and its message.
 pub type Wrong = (&'static str, String);
 
-/// Why a change must be refused, if it certainly must. Not every bad change is recognised.
+/// Returns a reason if `change` definitely must be rejected. Not every invalid change is detected.
 pub fn must_be_refused(config: &Config, change: &Of) -> Option<&'static str> {
     let joined = |group: &u64| config.groups.contains_key(&GroupId(*group));
     let names = |groups: &pb::Groups| groups.groups.iter().map(|group| group.group).collect::<Vec<_>>();
@@ -32,7 +33,7 @@ pub fn must_be_refused(config: &Config, change: &Of) -> Option<&'static str> {
     }
 }
 
-/// Judges the config `after`, which an accepted `change` made of `before`.
+/// Checks the configuration `after`, which resulted from applying `change` to `before`.
 pub fn judge(before: &Config, after: &Config, change: &Of) -> Result<(), Wrong> {
     after.check().map_err(|what| ("ctrler.balanced", format!("config {}: {what}", after.num)))?;
     for ((shard, was), (_, is)) in before.placements().zip(after.placements()) {

@@ -1,4 +1,4 @@
-//! Counts of what happened in runs.
+//! Event counters for the shard scheduler.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ macro_rules! stats {
         }
 
         impl Stats {
-            /// By name.
+            /// The counters, keyed by name.
             pub fn named(&self) -> BTreeMap<&'static str, u64> {
                 BTreeMap::from([$((stringify!($name), self.$name)),*])
             }
@@ -32,7 +32,7 @@ macro_rules! stats {
 }
 
 stats! {
-    /// Entries of groups and reads, each judged.
+    /// Group entries and reads, each followed by an invariant check.
     steps
     /// Configs that operators made.
     configs

@@ -1,4 +1,4 @@
-//! The shape of one run: its size, its rates and its bounds, all drawn from the seed.
+//! The randomized parameters of one run: cluster size, event rates and limits.
 
 use crate::core::dice::Dice;
 
@@ -17,7 +17,7 @@ pub(super) enum Action {
     Change,
     /// A client sends something.
     Client,
-    /// A group gets another leader, which knows nothing of what is under way.
+    /// A group fails over to a leader that knows nothing about in-flight tasks.
     Lead,
     /// A group stops, or comes back.
     Stop,
@@ -36,31 +36,32 @@ pub(super) struct Swarm {
     pub groups: u64,
     pub shards: u64,
     pub clients: u64,
-    /// How many actions are drawn.
+    /// The number of actions in the run.
     pub actions: usize,
-    /// Messages that are lost, in percent.
+    /// The percentage of messages that are dropped.
     pub drop_percent: usize,
-    /// Messages that arrive more than once, in percent.
+    /// The percentage of messages that are duplicated.
     pub duplicate_percent: usize,
-    /// Messages that overtake others, in percent.
+    /// The percentage of messages that are reordered.
     pub reorder_percent: usize,
-    /// Changes that are typing errors, in percent.
+    /// The percentage of operator commands that contain a mistake.
     pub error_percent: usize,
-    /// Requests that clients send to any group, in percent.
+    /// The percentage of client requests sent to a random group.
     pub astray_percent: usize,
-    /// Pairs in one chunk.
+    /// The maximum number of key-value pairs per migration chunk.
     pub pairs_max: usize,
-    /// Tasks that a worker has under way for one source.
+    /// The maximum number of concurrent tasks that a worker runs per source group.
     pub per_source_max: usize,
-    /// Configs that are kept for operators.
+    /// The number of past configurations retained for operators.
     pub history_configs: u64,
-    /// Configs that are adopted when all members of the group know shards that are served until they are pulled, in percent.
+    /// The percentage of configurations adopted while all members of the group support serving a shard until
+    /// it is pulled.
     pub until_pulled_percent: usize,
     table: Vec<Action>,
 }
 
 impl Swarm {
-    /// Draws a run.
+    /// Samples the parameters of a run.
     pub fn draw(dice: &mut Dice) -> Self {
         let weights = [
             (Action::Work, dice.pick(&[20, 40, 60])),
@@ -94,7 +95,7 @@ impl Swarm {
         }
     }
 
-    /// Draws the next action.
+    /// Samples the next action.
     pub fn action(&self, dice: &mut Dice) -> Action {
         self.table[dice.below(SLOTS)]
     }

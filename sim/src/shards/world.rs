@@ -1,4 +1,5 @@
-//! One run: draws what happens next, and keeps the messages under way, which are lost, repeated, late and out of order.
+//! One run, which picks actions at random and holds the in-flight messages so that it can lose, duplicate,
+//! delay and reorder them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +19,7 @@ use super::swarm::{Action, Swarm};
 use crate::core::dice::Dice;
 use crate::core::seeds::note_step;
 
-/// Messages under way at most; further ones are lost.
+/// The maximum number of messages in flight. Further messages are dropped.
 const MAIL_MAX: usize = 64;
 
 /// A group's worker.
@@ -30,7 +31,7 @@ struct Worker {
     is_up: bool,
 }
 
-/// A message under way.
+/// An in-flight message.
 #[derive(Clone, Debug)]
 enum Mail {
     /// A question of the worker at `from` to another group.
@@ -68,7 +69,7 @@ impl World {
         }
     }
 
-    /// Runs all actions that the seed draws.
+    /// Executes the run's random actions.
     pub fn run(&mut self) -> Result<(), Wrong> {
         for _ in 0..self.swarm.actions {
             let place = self.dice.below(self.cluster.seen.len());
@@ -440,8 +441,8 @@ impl World {
         }
     }
 
-    /// Judges the cluster while one group is dead: the others must have every config, and every shard that was never at
-    /// the dead group.
+    /// Checks the cluster while one group is down. The other groups must have adopted the latest
+    /// configuration, and must hold every shard that the dead group never owned.
     fn judge_without(&mut self, dead: usize) -> Result<(), Wrong> {
         let config = self.cluster.controllers.latest();
         let gone = GroupId(dead as u64 + 1);

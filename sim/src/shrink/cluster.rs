@@ -1,4 +1,4 @@
-//! Makes the cluster smaller: fewer nodes in a group, groups, controllers and shards.
+//! Shrinks the cluster by reducing the number of nodes per group, groups, controllers and shards.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,10 @@
-//! Shrinking: the smallest plan that still ends in the same violation.
+//! Shrinks a failing plan to the smallest one that produces the same violation.
 //!
-//! A plan is data and every draw is counter-based, so whatever is removed from it, the rest stays the same. Faults,
-//! operations, clients, nodes, groups, settings and time are removed or made simpler, as long as a run of what is left
-//! fails with the same fingerprint. Candidates are tried in parallel and in a fixed order, and the first that fails is
-//! taken: the result is a function of the artifact and the budget of runs, never of the number of threads or of the
-//! machine, unless the user or the time limit ends the search before.
+//! A plan is plain data and all randomness is counter-based, so removing one part leaves the rest unchanged.
+//! Faults, operations, clients, nodes, groups, settings and time are removed or simplified as long as the run
+//! still fails with the same fingerprint. Candidates run in parallel, but the first failing one in a fixed
+//! order is chosen. The result therefore depends only on the artifact and the run budget, not on the thread
+//! count or the machine, unless the user or the time limit stops the search early.
 
 mod cluster;
 mod passes;
@@ -37,18 +37,19 @@ const OTHER_SEEDS: u64 = 4;
 /// of a judgement takes some seconds, and shrinking needs hundreds of runs.
 const CHECK_STEPS_MAX: u64 = 1 << 20;
 
-/// Candidates that are run at most, by default.
+/// The default maximum number of candidates to run.
 pub const RUNS_MAX: u64 = 2_000;
 
-/// Seconds that a search takes at most, by default.
+/// The default time limit for shrinking, in seconds.
 pub const SECONDS_MAX: u64 = 120;
 
-/// The effort of a search.
+/// The resources available for shrinking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effort {
-    /// Threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// Candidates that are run at most. This is not a time, because the result must not depend on the machine.
+    /// The maximum number of candidates to run. The budget is a count rather than a duration, so that the
+    /// result does not depend on the machine.
     pub runs_max: u64,
 }
 
@@ -68,9 +69,9 @@ impl Size {
 /// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The smallest run.
+    /// The smallest failing run.
     pub request: RunRequest,
-    /// Its outcome, from a run to its own end.
+    /// The outcome of that run, executed without an early cutoff.
     pub outcome: Outcome,
     /// The size before shrinking.
     pub before: Size,
@@ -84,7 +85,7 @@ pub struct Shrunk {
     pub is_ended: bool,
 }
 
-/// Why there is nothing to shrink.
+/// An error that prevents shrinking.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShrinkError {
     /// The run passes, or fails in another way.
@@ -92,7 +93,7 @@ pub enum ShrinkError {
     Another {
         /// The artifact's fingerprint.
         wanted: String,
-        /// The fingerprint or verdict now.
+        /// The fingerprint or verdict of the replayed run.
         found: String,
     },
     /// The simulator failed.

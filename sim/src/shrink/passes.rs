@@ -1,4 +1,4 @@
-//! The passes that remove parts: time, operations, faults, clients, operators, and settings other than the defaults.
+//! The shrinking passes that remove time, operations, faults, clients, operators and non-default settings.
 
 use serde_json::Value;
 
@@ -182,7 +182,7 @@ impl Shrinker<'_> {
         )
     }
 
-    /// Replaces drawn settings by the defaults: all at once, then by section, then one by one.
+    /// Resets randomized settings to their defaults: first all together, then by section, then individually.
     pub(super) fn quiet_settings(&mut self) -> Result<(), RunError> {
         let defaults = match Scenario::parse("defaults", "") {
             Ok(scenario) => Plan::new(&scenario, 0).configuration,

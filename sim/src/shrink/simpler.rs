@@ -1,4 +1,4 @@
-//! Makes faults simpler: what they hit, how long they last, when they come, how much they do.
+//! The shrinking passes that simplify the targets, duration, timing and intensity of faults.
 
 use super::Shrinker;
 use super::passes::hit_of;

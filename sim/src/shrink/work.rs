@@ -1,5 +1,5 @@
-//! The work of clients and operators in a plan: lists of steps with pauses between them, which are all shortened in the
-//! same way.
+//! A uniform view of a plan's client operations and operator commands as lists of steps with pauses, so that
+//! all can be shrunk in the same way.
 
 use std::ops::Range;
 
@@ -19,7 +19,7 @@ pub(super) enum Work {
     LivenessCommands,
 }
 
-/// The number of operations and commands in a plan, and of the keys that are read at the end.
+/// The total number of client operations, operator commands and final reads in a plan.
 pub fn operations_of(plan: &Plan) -> usize {
     let workload = &plan.configuration.workload;
     let last_reads = if workload.clients > 0 { workload.keys } else { 0 };

@@ -1,4 +1,4 @@
-//! The models of migration that are checked: which configs there are, and what each model has to reach.
+//! The list of shard migration models, with the configurations and reachability conditions of each.
 
 use eraft::mutants::Mutants;
 use eraft::proto::ctrler::{self as pb, change::Change as Of};

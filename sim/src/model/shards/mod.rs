@@ -1,20 +1,21 @@
-//! Models of migration over the shipped machines: controllers, groups as one atomic log each, and a client.
+//! Models of shard migration that run the production state machines, with a controller, groups and one
+//! client. Each group is abstracted as an atomic log.
 //!
-//! Leaders ask each other, and put into their logs, what the shipped pure code says (`Task::question`,
-//! `Task::command`, `follow`). Whatever a leader ever had to do may be done at any later time and any number of times,
-//! and questions and proposals are never forgotten. So every message is lost, late, repeated and out of order, and at
-//! every point a leader is replaced by one that knows nothing. A group that does nothing stands for one that is down.
-//! The client's requests may arrive at every group, at every time and repeatedly.
+//! Leaders send the requests and propose the commands that the production code prescribes (`Task::question`,
+//! `Task::command`, `follow`). Any task that a leader ever had may run at any later time and any number of
+//! times, and requests and proposals are never discarded. This covers the loss, delay, duplication and
+//! reordering of every message, and a failover at any point to a leader with no in-memory state. An idle
+//! group models one that is down. Client requests may arrive at any group, at any time, repeatedly.
 //!
-//! An entry's index counts only new appends, and of a repeated append only the answer is judged. So a state stays the
-//! same however often its groups are told what they know. The scheduler ([`crate::shards`]) checks that positions grow
-//! and that sessions are kept alive.
+//! Only new appends advance the entry index, and for a duplicate append only the reply is checked. Redundant
+//! messages therefore leave the state unchanged. The scheduler ([`crate::shards`]) checks that positions
+//! increase and that sessions are kept alive.
 //!
-//! `kv.linearizable` compares each answer with a map on which the steps are done in their order. That finds what a
-//! linearizability tester would find. An operation takes effect in one step between its request and its answer, so if
-//! every answer is the map's, the order of the steps explains the history. If an answer is not the map's, no other
-//! order explains the history either: one of the behaviours has each answer back before the next step, so no two
-//! operations overlap and their order is given.
+//! `kv.linearizable` compares each reply with a map to which the steps are applied in order. This is
+//! equivalent to a linearizability check. Each operation takes effect in one step between its request and
+//! reply, so if all replies match the map, the step order is a linearization. If a reply does not match,
+//! there is an execution in which every reply arrives before the next step. No operations overlap in that
+//! execution, so no other order can explain it.
 
 mod list;
 
@@ -42,34 +43,35 @@ const MOVING: ShardId = ShardId(0);
 /// The pairs in a chunk: a shard with a value, a session and their table takes two chunks.
 const PAIRS_MAX: usize = 2;
 
-/// A model.
+/// A shard migration model.
 #[derive(Clone, Debug)]
 pub struct Shards {
     /// Its name.
     pub name: &'static str,
-    /// What it is about.
+    /// A short description.
     pub about: &'static str,
-    /// Groups.
+    /// The number of groups.
     pub groups: u64,
-    /// Shards.
+    /// The number of shards.
     pub shards: u64,
-    /// Commands of operators.
+    /// The operator commands, in order.
     pub changes: fn() -> Vec<Of>,
-    /// The number of commands that have been given at the beginning, with configs that all groups have adopted; the
-    /// other commands follow.
+    /// The number of commands that are already executed in the initial state, with their configurations
+    /// adopted by all groups.
     pub begins_with: usize,
-    /// Commands are given one by one, groups report, and configs are dropped as soon as no group needs them. Otherwise
-    /// all configs are there from the start.
+    /// If true, commands are issued one at a time, groups report their progress, and configurations are
+    /// discarded once no group needs them. Otherwise all configurations exist from the start.
     pub drops: bool,
-    /// Whether the groups serve a shard until it is pulled. Those with a member of the first release do not.
+    /// Whether groups keep serving a shard until its new owner pulls it. Groups with a member that runs the
+    /// first release do not.
     pub until_pulled: bool,
-    /// Appends of the client.
+    /// The number of appends by the client.
     pub appends: u64,
-    /// Steps of one behaviour; 0 is no limit.
+    /// The maximum number of steps in one execution; 0 means unlimited.
     pub depth: u8,
     /// States that the model has to reach.
     pub reaches: &'static [&'static str],
-    /// The planted bug, if any.
+    /// The enabled mutant, if any.
     pub mutants: Mutants,
     /// Ends the search early.
     pub brake: Brake,
@@ -78,9 +80,9 @@ pub struct Shards {
 /// A message that may arrive at any time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mail {
-    /// The group at this place asks another one, to carry out a task.
+    /// The group at this index sends another group the request for a migration task.
     Ask(usize, ShardId, Task),
-    /// The encoded command enters the log of the group at this place.
+    /// The encoded command is committed in the group at this index.
     Enter(usize, Vec<u8>),
 }
 
@@ -96,14 +98,14 @@ pub struct State {
     broken: Option<(&'static str, String)>,
 }
 
-/// What may happen next.
+/// A transition of the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A message arrives.
     Arrive(Mail),
-    /// A group adopts the config that follows its own, as the controllers have it.
+    /// A group adopts its next configuration from the controller.
     Follow(usize),
-    /// A config that is not due enters a group's log.
+    /// An out-of-order configuration is committed in a group's log.
     Stray(usize, ConfigNum),
     /// A group reports its config to the controllers.
     Report(usize),
@@ -118,7 +120,7 @@ type Holds = fn(&Shards, &State) -> bool;
 
 macro_rules! oracles {
     ($($id:literal)*) => {
-        /// The properties that are judged in every state.
+        /// The properties checked in every state.
         const ORACLES: &[(&str, Holds)] =
             &[$(($id, |_, state| state.broken.as_ref().is_none_or(|(oracle, _)| *oracle != $id))),*];
     };
