@@ -159,7 +159,7 @@ function makePainter(history, canvas, overview) {
     const { members, starts, open } = scene.rows[number];
     const y = top + (rowHeight - boxHeight) / 2;
     const before = (x) => lastAt(starts, x);
-    // What never returned goes on under everything that its process does later.
+    // An operation that never returned extends beneath all later operations of its process.
     for (const i of open) {
       const from = view.x(scene.x0[i]);
       if (from > edges.right) break;

@@ -234,7 +234,7 @@ async function start() {
   history.keys.forEach((name, key) => keys.append(new Option(`${name} (${sizes[key].toLocaleString('en')})`, key)));
   recall();
   window.addEventListener('hashchange', recall);
-  // At once, or the old picture would be shown stretched.
+  // Redraw immediately, or the previous frame would be shown stretched.
   new ResizeObserver(paint).observe(canvas);
   matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => { painter.colours = palette(); redraw(); });
   paint();

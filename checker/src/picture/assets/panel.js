@@ -51,7 +51,7 @@ function describeNote(note) {
   return [element('p', 'code', note.text), element('small', '', `${note.lane}${note.line > 0 ? `, line ${note.line.toLocaleString('en')}` : ''}`)];
 }
 
-// Some cores are a contradiction by themselves; others are what the search had tried.
+// A core is either a self-contained contradiction or a record of what the search tried.
 function aboutCore(core) {
   if (core.length === 1) return 'The answer that nothing explains';
   const isTried = core.some(({ role }) => role === 'before' || role === 'concurrent');

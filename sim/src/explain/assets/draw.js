@@ -286,7 +286,7 @@ function makePainter(data, canvas) {
     const edge = (place, leaves) => lineOf(place, view) + (place.isNode ? (leaves === isDown ? 1 : -1) * BAND / 2 : 0);
     const line = [x(thing.begin), edge(from, true), x(thing.end), edge(to, false)];
     const hasArrived = thing.fate === 'delivered';
-    // What did not arrive ends on the way.
+    // The line of an undelivered message stops short of its receiver.
     if (!hasArrived) [line[2], line[3]] = [Math.max(line[2], line[0] + 6), line[1] + (line[3] - line[1]) * 0.55];
     context.strokeStyle = colourOf(thing);
     context.fillStyle = context.strokeStyle;

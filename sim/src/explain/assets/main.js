@@ -102,8 +102,8 @@ async function start() {
     return Math.min(half, Math.max(NEAR_MIN, times[FIRST_MESSAGES] ?? half));
   }
 
-  // What is violated on the way is the last thing that happens. A history is judged later: then it is the operation that
-  // cannot be placed, with those that contradict it if they are near.
+  // A violation found during the run is its last event. The history is checked after the run, so for that
+  // kind this is the non-linearizable operation, with any nearby operations that contradict it.
   function violation() {
     const last = things.find((thing) => thing.kind === 'violation');
     const guilty = last ?? things.find((thing) => thing.role === 'unplaceable');

@@ -1,6 +1,6 @@
 // Where things lie beside each other: rows without overlap, and what is near a point.
 
-// The first row of labels or numbers in `rows` that has room from `left` to `right`.
+// The first row of labels or numbers in `rows` that is free from `left` to `right`.
 function rowFor(rows, lane, left, right, count) {
   const taken = rows.get(lane) ?? [];
   rows.set(lane, taken);
