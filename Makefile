@@ -101,7 +101,7 @@ bench-operations: setup ## what metrics, logs and health checks cost, and a rest
 bench-backup: setup ## a cluster saved, destroyed and restored: SIZE_MB=10000 NODES=1 make bench-backup
 	@scripts/bench-backup
 
-bench-porcupine: ## the checker beside porcupine: GO=/path/to/go PORCUPINE=/path/to/its/source make bench-porcupine
+bench-porcupine: ## measure the checker; PORCUPINE_TIMINGS=/path/to/timings.jsonl adds a comparison with Porcupine
 	@cargo bench -p eraft-checker --bench porcupine
 
 release: setup ## the release binary, without planted bugs: target/release/eraft

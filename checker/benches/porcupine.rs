@@ -1,18 +1,21 @@
-//! Porcupine beside this checker, on the same histories in the same run: verdicts, times, memory and ratios.
+//! Measures this checker's time and memory on a set of histories, and compares them with Porcupine timings from a file.
 //!
-//! `GO` names a Go toolchain (1.21 or later), `PORCUPINE` the folder with porcupine's source; without them this is skipped,
-//! which is said. `ERAFT_HISTORY_DATA` adds the real histories, `PORCUPINE_SECONDS` is the time for each (30). An argument
-//! leaves only the histories whose group and name contain it.
+//! - `PORCUPINE_TIMINGS` names a JSON Lines file with one [`Timing`] per history. Without it, only this checker's results are
+//!   printed.
+//! - `ERAFT_HISTORY_EXPORT` names a directory that receives each history as `ID.jsonl`, so that Porcupine can be measured on
+//!   the same input.
+//! - `ERAFT_HISTORY_DATA` adds the recorded histories of Porcupine's test corpus to the generated ones.
+//! - An argument selects the histories whose `group: name` contains it.
 //!
-//! Each checker has a process of its own for each history, one right after the other, so that a machine that becomes busy
-//! slows both. Two times are printed: that of a check of a history that has been read, in the fastest of many batches, and the
-//! mean of what all took of the processors. The first is what a user waits for; a check that is long enough to be interrupted looks
-//! slower than it is if others use the machine, and then the second tells more, though it also counts what porcupine's
-//! collector of garbage does beside the check.
+//! Each history is checked in a separate process. Two times are reported, both without parsing: the wall-clock time per check
+//! in the fastest batch, and the mean CPU time per check, which is less sensitive to other load on the machine.
+//! `docs/PERFORMANCE.md` describes the method.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use eraft_checker::generate::{Shape, generate};
@@ -20,114 +23,154 @@ use eraft_checker::models::whole::Whole;
 use eraft_checker::{AnyHistory, Format, Options, Verdict, check, read_history};
 use serde::{Deserialize, Serialize};
 
-/// Before the file, if the process is to check it and to say what that cost.
+/// Runs the benchmark as a child process that measures the history file given as the last argument.
 const ONE: &str = "--one-history";
 
-/// Before the file: without partitions.
+/// Makes the child process check the history without partitioning it by key.
 const WHOLE: &str = "--whole";
 
-/// A history is checked again and again for so long. The same on both sides.
+/// How long the check of one history is repeated.
 const REPEATED_FOR: Duration = Duration::from_secs(1);
 
-/// So many checks are timed together that they take so long: porcupine's time depends on the order in which it happens to look
-/// at the partitions, so the luckiest single check would say little about any other.
+/// The duration of a batch of checks that are timed together. Porcupine visits partitions in random order, so its fastest single
+/// check would not be representative. Both checkers are measured in the same way.
 const BATCH_FOR: Duration = Duration::from_millis(10);
 
-/// What a checker says about a history.
+/// This checker's result for one history.
 #[derive(Serialize, Deserialize)]
 struct Measured {
     verdict: String,
-    /// The time of a check in the fastest batch.
+    /// Wall-clock time per check in the fastest batch.
     micros: f64,
-    /// The time on processors of all threads, for each check: of all repetitions, because the clock is coarse. It is what
-    /// remains of a time if others use the machine too.
+    /// CPU time of all threads per check, averaged over all repetitions because the clock is coarse.
     processor_micros: f64,
-    /// The most memory that was resident, with the history.
+    /// Peak resident memory during the first check, including the history.
     peak_kib: u64,
 }
 
-/// A history to check, and whether to take it apart.
+/// Porcupine's result for one history: a line of the timings file. The numbers are defined as in [`Measured`].
+#[derive(Deserialize)]
+struct Timing {
+    /// The [`Case::id`] of the history.
+    history: String,
+    verdict: PorcupineVerdict,
+    micros: f64,
+    processor_micros: f64,
+    peak_kib: u64,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+enum PorcupineVerdict {
+    Ok,
+    Illegal,
+    /// The check timed out.
+    Unknown,
+}
+
+/// A history to check.
 struct Case {
-    name: String,
+    /// Identifies the history in the timings file, and names its exported file.
+    id: String,
     history: AnyHistory,
+    /// Whether to check it without partitioning by key.
     whole: bool,
 }
 
-fn main() {
+fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if let Some(at) = arguments.iter().position(|argument| argument == ONE) {
         let whole = arguments[at + 1] == WHOLE;
         let measured = measure(Path::new(&arguments[at + 1 + usize::from(whole)]), whole);
         println!("{}", serde_json::to_string(&measured).expect("it can be written"));
-        return;
+        return ExitCode::SUCCESS;
     }
-    let variable = |name: &str| std::env::var_os(name).map(PathBuf::from);
-    let (Some(go), Some(source)) = (variable("GO"), variable("PORCUPINE")) else {
-        println!("skipped: porcupine (set GO to a Go toolchain and PORCUPINE to the folder with its source)");
-        return;
-    };
-    let folder = tempfile::tempdir().expect("a folder for the histories");
-    let program = build(&go, &source, folder.path());
-    let seconds = std::env::var("PORCUPINE_SECONDS").unwrap_or_else(|_| "30".to_owned());
     let only = arguments.into_iter().find(|argument| !argument.starts_with('-')).unwrap_or_default();
-    for (group, cases) in groups(variable("ERAFT_HISTORY_DATA")) {
+    match benchmark(&only) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Reads a path from the environment. Cargo runs benchmarks in `checker/`, so errors show the absolute path.
+fn path_variable(name: &str) -> Option<PathBuf> {
+    std::path::absolute(std::env::var_os(name)?).ok()
+}
+
+fn benchmark(only: &str) -> Result<(), String> {
+    let timings = path_variable("PORCUPINE_TIMINGS").map(|file| read_timings(&file)).transpose()?;
+    if timings.is_none() {
+        println!("skipped: comparison with Porcupine (set PORCUPINE_TIMINGS to a file with its timings)");
+    }
+    let temporary = tempfile::tempdir().expect("a folder for the histories");
+    let export = path_variable("ERAFT_HISTORY_EXPORT");
+    for (group, sources) in groups(path_variable("ERAFT_HISTORY_DATA")) {
         let mut summary = Summary::default();
-        for make in cases {
-            let Some(case) = make.named(group, &only) else { continue };
-            let file = folder.path().join("history.jsonl");
-            let mut out = fs::File::create(&file).map(std::io::BufWriter::new).expect("a history file");
-            case.history.write(&mut out).expect("the history can be written");
-            std::io::Write::flush(&mut out).expect("the history can be written");
-            let mut theirs = Command::new(&program);
-            theirs.arg(&seconds);
-            let mut ours = Command::new(std::env::current_exe().expect("this program has a name"));
-            ours.arg(ONE);
-            for command in [&mut theirs, &mut ours] {
-                command.args(case.whole.then_some(WHOLE)).arg(&file);
+        for (at, case) in sources.iter().filter_map(|source| source.named(group, only)).enumerate() {
+            let file = match &export {
+                Some(folder) => folder.join(format!("{}.jsonl", case.id)),
+                None => temporary.path().join("history.jsonl"),
+            };
+            write_history(&case.history, &file)
+                .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+            if at == 0 {
+                println!("\n{group}");
             }
-            if summary.ratios.is_empty() {
-                println!(
-                    "\n{group}: history, operations, verdict; least time of porcupine, ours, ratio; mean time on \
-                     processors, ratio; memory, ratio"
-                );
+            let ours = measure_in_child(&file, case.whole);
+            println!(
+                "{}: {} operations, {}; {:.1} µs, CPU {:.1} µs, {:.1} MiB",
+                case.id,
+                operations(&case.history),
+                ours.verdict,
+                ours.micros,
+                ours.processor_micros,
+                ours.peak_kib as f64 / 1024.0,
+            );
+            match timings.as_ref().map(|timings| timings.get(&case.id)) {
+                Some(Some(theirs)) => summary.compare(theirs, &ours)?,
+                Some(None) => println!("  Porcupine: not in the timings file"),
+                None => {}
             }
-            summary.add(&case, &run(&mut theirs), &run(&mut ours));
         }
         summary.print();
     }
+    Ok(())
 }
 
-/// Builds the Go program against the given source.
-fn build(go: &Path, source: &Path, folder: &Path) -> PathBuf {
-    let program = folder.join("program");
-    fs::create_dir_all(&program).expect("a folder for the program");
-    fs::write(program.join("main.go"), include_str!("porcupine/main.go"))
-        .expect("the program can be written");
-    let source = source.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", source.display()));
-    let module = format!(
-        "module bench\n\ngo 1.21\n\nrequire github.com/anishathalye/porcupine v0.0.0\n\nreplace \
-         github.com/anishathalye/porcupine => {}\n",
-        source.display()
-    );
-    fs::write(program.join("go.mod"), module).expect("the module can be written");
-    let binary = folder.join("porcupine-bench");
-    let built = Command::new(go)
-        .args(["build", "-o"])
-        .arg(&binary)
-        .current_dir(&program)
-        .env("GOFLAGS", "-mod=mod")
-        .env("GOTOOLCHAIN", "local")
-        .status();
-    assert!(
-        built.is_ok_and(|status| status.success()),
-        "the Go program does not build with {}",
-        go.display()
-    );
-    binary
+/// Reads the timings file into a map by history ID.
+fn read_timings(file: &Path) -> Result<BTreeMap<String, Timing>, String> {
+    let text = fs::read_to_string(file)
+        .map_err(|error| format!("cannot read PORCUPINE_TIMINGS file {}: {error}", file.display()))?;
+    let mut timings = BTreeMap::new();
+    let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
+    for (at, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
+        let place = format!("{}:{}", file.display(), at + 1);
+        let timing: Timing = serde_json::from_str(line).map_err(|error| {
+            format!("{place}: invalid timing: {error}; see docs/PERFORMANCE.md for the format")
+        })?;
+        if timing.micros <= 0.0 || timing.processor_micros <= 0.0 {
+            return Err(format!("{place}: `micros` and `processor_micros` must be greater than 0"));
+        }
+        if let Some(first) = timings.insert(timing.history.clone(), timing) {
+            return Err(format!("{place}: history {:?} is listed twice; remove one line", first.history));
+        }
+    }
+    Ok(timings)
 }
 
-fn run(command: &mut Command) -> Measured {
-    let output = command.output().expect("the program runs");
+fn write_history(history: &AnyHistory, file: &Path) -> std::io::Result<()> {
+    file.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let mut out = BufWriter::new(fs::File::create(file)?);
+    history.write(&mut out)?;
+    out.flush()
+}
+
+/// Measures one history in a new process, so that its peak memory does not include earlier histories.
+fn measure_in_child(file: &Path, whole: bool) -> Measured {
+    let mut command = Command::new(std::env::current_exe().expect("this program has a name"));
+    let output = command.arg(ONE).args(whole.then_some(WHOLE)).arg(file).output().expect("the program runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("a line of JSON")
 }
@@ -158,7 +201,7 @@ fn measure(file: &Path, whole: bool) -> Measured {
         repetitions += batch;
         if repetitions == 1 {
             peak_kib = peak();
-            // The first is a batch by itself, and slower than any.
+            // The first check is timed alone and is the slowest. Size the later batches from it.
             batch = (BATCH_FOR.as_nanos() / each.as_nanos().max(1)).max(1) as u32;
         }
     }
@@ -212,32 +255,32 @@ struct Summary {
 }
 
 impl Summary {
-    fn add(&mut self, case: &Case, theirs: &Measured, ours: &Measured) {
-        let same = match (theirs.verdict.as_str(), ours.verdict.as_str()) {
-            ("Ok", "linearizable") | ("Illegal", "violation") => "",
-            ("Unknown", _) => " (porcupine: unknown)",
-            _ => panic!("{}: porcupine says {}, ours {}", case.name, theirs.verdict, ours.verdict),
+    /// Prints and records the ratios for one history. Fails if the verdicts differ.
+    fn compare(&mut self, theirs: &Timing, ours: &Measured) -> Result<(), String> {
+        let timed_out = match (theirs.verdict, ours.verdict.as_str()) {
+            (PorcupineVerdict::Ok, "linearizable") | (PorcupineVerdict::Illegal, "violation") => "",
+            (PorcupineVerdict::Unknown, _) => " (timed out)",
+            (verdict, ours) => {
+                let history = &theirs.history;
+                return Err(format!(
+                    "{history}: verdicts differ: Porcupine {verdict:?}, this checker {ours}"
+                ));
+            }
         };
         let ratio = theirs.micros / ours.micros;
         let on_processors = theirs.processor_micros / ours.processor_micros;
         println!(
-            "{}, {}, {}{same}; {:.0} µs, {:.1} µs, {ratio:.1}x; {:.0} µs, {:.1} µs, {on_processors:.1}x; {:.1} MiB, \
-             {:.1} MiB, {:.1}x",
-            case.name,
-            operations(&case.history),
-            ours.verdict,
+            "  Porcupine{timed_out}: {:.1} µs ({ratio:.1}x), CPU {:.1} µs ({on_processors:.1}x), {:.1} MiB ({:.1}x)",
             theirs.micros,
-            ours.micros,
             theirs.processor_micros,
-            ours.processor_micros,
             theirs.peak_kib as f64 / 1024.0,
-            ours.peak_kib as f64 / 1024.0,
             theirs.peak_kib as f64 / ours.peak_kib as f64,
         );
         self.theirs_micros += theirs.micros;
         self.ours_micros += ours.micros;
         self.ratios.push(ratio);
         self.ratios_on_processors.push(on_processors);
+        Ok(())
     }
 
     fn print(&self) {
@@ -245,8 +288,9 @@ impl Summary {
             return;
         }
         println!(
-            "total: {:.1} ms, {:.2} ms, {:.0}x; geometric mean {:.1}x, on processors {:.1}x; least {:.2}x, on \
-             processors {:.2}x",
+            "compared {}: Porcupine {:.1} ms, this checker {:.2} ms ({:.0}x); geometric mean {:.1}x, CPU {:.1}x; \
+             lowest ratio {:.2}x, CPU {:.2}x",
+            self.ratios.len(),
             self.theirs_micros / 1e3,
             self.ours_micros / 1e3,
             self.theirs_micros / self.ours_micros,
@@ -287,16 +331,18 @@ impl Source {
         match self {
             Source::File(file) => file.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
             Source::Generated(name, ..) => name.clone(),
-            Source::Whole(source) => format!("{}, one partition", source.name()),
+            Source::Whole(source) => source.name(),
         }
     }
 
     /// The case, if its name contains `only`, and unless it is an empty file.
     fn named(&self, group: &str, only: &str) -> Option<Case> {
-        let name = self.name();
-        let wanted = format!("{group}: {name}").contains(only);
-        let history = wanted.then(|| self.history()).flatten()?;
-        Some(Case { name, history, whole: matches!(self, Source::Whole(_)) })
+        let name = format!("{group}: {}", self.name());
+        let history = name.contains(only).then(|| self.history()).flatten()?;
+        let without_commas = name.replace(',', "");
+        let words = without_commas.split([' ', ':']).filter(|word| !word.is_empty());
+        let id = words.collect::<Vec<_>>().join("-");
+        Some(Case { id, history, whole: matches!(self, Source::Whole(_)) })
     }
 
     fn history(&self) -> Option<AnyHistory> {
