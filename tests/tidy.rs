@@ -252,7 +252,7 @@ fn product_checker_and_simulator_know_each_other_one_way() {
 
 /// Whether a file is compiled for real builds only. Such code may use threads, files, processes and clocks.
 fn is_real_only(file: &str) -> bool {
-    ["src/storage/leveldb", "src/process/", "src/cli/", "src/bin/"]
+    ["src/env/resolver.rs", "src/storage/leveldb", "src/process/", "src/cli/", "src/bin/"]
         .iter()
         .any(|prefix| file.starts_with(prefix))
 }

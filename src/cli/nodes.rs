@@ -117,6 +117,7 @@ pub(super) async fn ask_each<T>(
 ) -> Vec<Answer<T>> {
     let ask = &ask;
     join_all(addresses.into_iter().map(|address| async move {
+        crate::env::names::await_first_lookup(address).await;
         let asking = async { ask(AdminClient::new(dial(address, around).await?)).await };
         // The future is polled here, so it need not be `Send`.
         let answer = match tokio::time::timeout(within, asking).await {

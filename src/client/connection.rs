@@ -1,11 +1,11 @@
-//! One client stream to one node. Requests go out, and replies are matched by id.
+//! A client's stream to one node. Replies are matched to requests by ID.
 //!
-//! A task owns the stream, and shares its sending side with the callers (`line.rs`). It opens with the first request and, after
-//! a failure, with the next one. When the stream breaks, every request on it ends with the error that it was sent and has no
-//! answer. A stream may be dead if a request was not answered in time and nothing has arrived since. Then the next request opens
-//! another.
+//! A background task owns the stream and shares its sending side with the callers (`line.rs`). The first request opens
+//! the stream, and the next request after a failure reopens it. When the stream breaks, every in-flight request fails
+//! with an unknown outcome. If a request timed out and nothing has been received since, the stream is presumed dead
+//! and the next request opens a new one.
 //!
-//! The task lives in the runtime in which it was started, and ends with that. Then the next request needs another
+//! The task runs on the runtime that created the connection and stops with that runtime. The client then needs a new
 //! [`Connection`].
 
 mod line;
@@ -38,9 +38,9 @@ use crate::replica::FORMAT_VERSION;
 use crate::types::NodeId;
 use line::{Line, Order, Outlet};
 
-/// The most requests that wait for the connection's task. The callers of further ones wait for a place.
+/// The capacity of the task's request queue. Callers wait while the queue is full.
 const QUEUE_CAPACITY: usize = 256;
-/// The most frames that wait for the stream.
+/// The maximum number of frames queued for a gRPC stream.
 const FRAMES_PER_STREAM_MAX: usize = 64;
 
 /// The reason why a request has no reply.
@@ -48,13 +48,13 @@ const FRAMES_PER_STREAM_MAX: usize = 64;
 pub(super) enum Lost {
     /// The request was never sent.
     NotSent(String),
-    /// The same, because too many others wait for the connection. That says nothing of the node.
+    /// The request was never sent because the queue stayed full. This does not indicate a problem with the node.
     Crowded,
     /// The request was sent. It may have been executed.
     Sent(String),
-    /// The node refuses this client, and has taken nothing on this stream. Or no node takes such a request.
+    /// The node rejected this client and executed nothing on this stream, or no node would accept the request.
     TurnedAway(String),
-    /// The node and this client do not trust each other. Another node may have better certificates.
+    /// Authentication or authorization failed. Another node may have valid certificates.
     Barred(String),
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Connection {
     address: SocketAddr,
     requests: mpsc::Sender<Order>,
     line: Line,
-    /// Whether its task is waiting for the node to answer an attempt to connect.
+    /// Whether the task is in the middle of a connection attempt.
     is_opening: Arc<AtomicBool>,
     surroundings: Surroundings,
     mutants: Mutants,
@@ -108,7 +108,7 @@ impl Connection {
             line: line.clone(),
             is_opening: is_opening.clone(),
         };
-        // Without a runtime there is no task, as if it had ended.
+        // Without a runtime no task is started, and the connection behaves as if its task had stopped.
         #[cfg(not(madsim))]
         let can_begin = tokio::runtime::Handle::try_current().is_ok();
         #[cfg(madsim)]
@@ -119,17 +119,17 @@ impl Connection {
         Self { node, address, requests, line, is_opening, surroundings, mutants }
     }
 
-    /// The node, as the link hook knows it.
+    /// The ID by which the link hook identifies the node.
     pub(super) fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Whether the task has ended, with the runtime in which it was started.
+    /// Whether the task has stopped because its runtime was shut down.
     pub(super) fn has_ended(&self) -> bool {
         self.requests.is_closed()
     }
 
-    /// Whether the node has yet to answer an attempt to connect. There may be no node at the address.
+    /// Whether a connection attempt is in progress. In that case there may be no node at the address.
     pub(super) fn is_opening(&self) -> bool {
         self.is_opening.load(Ordering::Relaxed)
     }
@@ -139,7 +139,7 @@ impl Connection {
         self.address
     }
 
-    /// Sends `request` and waits for its reply, at most for `left`.
+    /// Sends `request` and waits up to `left` for its reply.
     pub(super) async fn call(&self, request: Traced, mut left: Duration) -> Result<pb::Reply, Lost> {
         let (waiter, reply) = oneshot::channel();
         let clock = &self.surroundings.clock;
@@ -151,7 +151,8 @@ impl Connection {
             None => Ok(()),
         };
         match queued {
-            // `None`: the request was sent already. A task whose queue is full is awake, and flushes the rest anyway.
+            // `None` only asks for a flush of a request that is already buffered. If the queue is full, the task is
+            // running and flushes anyway.
             Ok(()) | Err(TrySendError::Full(None) | TrySendError::Closed(None)) => {}
             Err(TrySendError::Closed(_)) => return Err(ended()),
             Err(TrySendError::Full(order)) => {
@@ -168,12 +169,12 @@ impl Connection {
         match answered {
             Some(Ok(reply)) => reply,
             Some(Err(_)) => Err(Lost::Sent("the connection's task ended".to_owned())),
-            None => Err(Lost::Sent(format!("no answer within {left:?}"))),
+            None => Err(Lost::Sent(timed_out(self.address, format!("no answer within {left:?}")))),
         }
     }
 }
 
-/// What the status of a stream that was not opened means.
+/// Classifies the status with which a node rejected a stream.
 fn refused(status: &Status) -> Lost {
     match status.code() {
         Code::Unauthenticated | Code::PermissionDenied => Lost::Barred(status.message().to_owned()),
@@ -181,11 +182,21 @@ fn refused(status: &Status) -> Lost {
     }
 }
 
+/// Returns the reason for a timeout at `address`: an unfinished DNS lookup if there is one, and `otherwise` if not.
+#[cfg_attr(madsim, allow(unused_variables, reason = "the simulated network has no host names"))]
+fn timed_out(address: SocketAddr, otherwise: String) -> String {
+    #[cfg(not(madsim))]
+    if crate::env::names::is_lookup_pending(address) {
+        return "cannot connect: the DNS lookup has not finished".to_owned();
+    }
+    otherwise
+}
+
 /// An open stream.
 struct Stream {
     frames: Outlet,
     replies: Frames,
-    /// The reason why the node refuses this client, if it has said so.
+    /// The reason for rejecting this client, if the node sent one.
     turned_away: Arc<OnceLock<String>>,
 }
 
@@ -209,7 +220,7 @@ impl Task {
                 Some(first) => first,
                 None => match self.queue.recv().await {
                     Some(Some(asked)) => asked,
-                    Some(None) => continue, // the stream on which it was sent has ended
+                    Some(None) => continue, // a flush for a stream that has since closed
                     None => return,
                 },
             };
@@ -252,28 +263,34 @@ impl Task {
             KvClient::new(channel).session(outbound).await.map_err(|status| refused(&status))
         };
         let opened = self.surroundings.clock.timeout(self.connect_timeout, opening).await;
-        let late = || Lost::NotSent("no answer to the attempt to connect".to_owned());
-        let replies = opened.ok_or_else(late)??.into_inner();
+        let replies = opened.ok_or_else(|| self.connect_timed_out())??.into_inner();
         let outlet = Outlet::Queue { frames, waiting: VecDeque::new() };
         Ok(self.stream(outlet, replies.map(|frame| frame.map(|frame| frame.payload))))
     }
 
-    /// Opens a stream without HTTP/2. Returns `None` if the node does not know such streams.
+    /// Opens a direct stream. Returns `None` if the caller should fall back to gRPC.
     #[cfg(not(madsim))]
     async fn open_directly(&self) -> Result<Option<Stream>, Lost> {
         let Surroundings { clock, link, .. } = &self.surroundings;
         let opened = clock.timeout(self.connect_timeout, direct::open(link, self.address)).await;
-        let opened = opened.ok_or_else(|| Lost::NotSent("no answer to the attempt to connect".to_owned()))?;
-        match opened.map_err(|error| Lost::NotSent(format!("cannot connect: {error}")))? {
-            Opened::Unknown => Ok(None),
-            Opened::Refused(status) => Err(refused(&status)),
-            Opened::Session(Session { mut requests, replies }) => {
+        let opened = opened.ok_or_else(|| self.connect_timed_out())?;
+        match opened {
+            Ok(Opened::Unknown) => Ok(None),
+            // Some gRPC proxies close a connection that does not start with the HTTP/2 preface.
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(None),
+            Err(error) => Err(Lost::NotSent(format!("cannot connect: {error}"))),
+            Ok(Opened::Refused(status)) => Err(refused(&status)),
+            Ok(Opened::Session(Session { mut requests, replies })) => {
                 for frame in Splitter::default().split(&self.hello) {
                     requests.push(&frame);
                 }
                 Ok(Some(self.stream(Outlet::Direct(requests), replies)))
             }
         }
+    }
+
+    fn connect_timed_out(&self) -> Lost {
+        Lost::NotSent(timed_out(self.address, "no answer to the attempt to connect".to_owned()))
     }
 
     fn stream(
@@ -296,7 +313,7 @@ impl Task {
         Stream { frames, replies, turned_away }
     }
 
-    /// Returns why frames were not `sent`, if they were not.
+    /// Converts the result of a send or flush into the reason for closing the stream, if it failed.
     async fn check(
         &self,
         sent: Option<Result<(), ()>>,
@@ -305,8 +322,8 @@ impl Task {
     ) -> Result<(), String> {
         match sent {
             Some(Ok(())) => Ok(()),
-            // The node has closed the stream, and the reason, such as another cluster, is about to arrive. Any other
-            // message is for an earlier request.
+            // The node closed the stream, and its reason, such as a cluster ID mismatch, should arrive next. With
+            // several requests in flight, the next message could be a reply instead.
             Some(Err(())) if is_alone => {
                 Err(match self.surroundings.clock.timeout(self.connect_timeout, replies.next()).await {
                     Some(Some(Err(reason))) => reason,
@@ -314,13 +331,13 @@ impl Task {
                 })
             }
             Some(Err(())) => Err("the node closed the stream".to_owned()),
-            // The stream takes nothing. The callers give up at their own deadlines.
+            // The write is stalled. The callers time out at their own deadlines.
             None => Err("the node does not read its stream".to_owned()),
         }
     }
 
-    /// Sends requests and passes on replies until the stream breaks or the client is dropped. Returns a request that
-    /// has to go out on another stream.
+    /// Sends requests and delivers replies until the stream breaks or the client is dropped. Returns a request that
+    /// must be sent on a new stream, if there is one.
     async fn converse(
         &mut self,
         first: Asked,
@@ -331,7 +348,7 @@ impl Task {
         let mut joiner = Joiner::default();
         let mut next = Some(first);
         let reason = loop {
-            // Skips a request whose caller gave up before it was sent.
+            // Skip a request whose caller stopped waiting before it was sent.
             if let Some(asked) = next.take().filter(|asked| !asked.waiter.is_closed()) {
                 let now = clock.now();
                 if line.is_dead(now) {
@@ -367,8 +384,8 @@ impl Task {
                         return None;
                     }
                 },
-                // Requests that came together leave together. Replies are read meanwhile: the node takes no requests
-                // while its replies wait.
+                // Requests that were queued together are sent in one write. Replies must be read during the flush,
+                // because the node stops reading requests while its replies are blocked.
                 sent = line.flush(&clock, self.connect_timeout), if has_unsent => {
                     if let Err(reason) = self.check(sent, line.is_alone(), &mut replies).await {
                         break reason;

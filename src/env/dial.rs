@@ -7,23 +7,23 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::BoxFuture;
 use super::link::Link;
-use super::names::{name_of, written};
+#[cfg(not(madsim))]
+use super::names::name_of;
+use super::names::written;
+#[cfg(not(madsim))]
+use super::resolver::Resolver;
 
-/// A connection on which nothing has arrived for this long is checked with a ping.
+/// An HTTP/2 ping is sent when nothing has been received for this long.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
-/// The connection is closed if the ping is not answered within this time. The kernel would keep a dead connection for a
-/// quarter of an hour, and for ever if nothing is sent.
+/// The connection is closed if the ping is not answered within this time. The kernel alone would keep a dead
+/// connection for about 15 minutes, or indefinitely if nothing is sent.
 const KEEP_ALIVE_WITHIN: Duration = Duration::from_secs(5);
 
-/// The time for trying all addresses of one name. By default an attempt to connect ends after a second, so the last
-/// address still gets its turn.
-const NAME_CONNECT_MAX: Duration = Duration::from_millis(900);
-
-/// The reason why there is no connection.
+/// The reason why a connection could not be opened.
 #[derive(Debug)]
 pub(crate) struct Unopened {
     pub reason: String,
-    /// The two ends do not trust each other, so trying again does not help.
+    /// One side rejected the other's TLS credentials, so retrying does not help.
     pub is_barred: bool,
 }
 
@@ -34,15 +34,13 @@ impl From<Unopened> for String {
 }
 
 impl Link {
-    /// Opens a connection. A name is looked up at each call, and all of its addresses are tried. The future is boxed
-    /// because the compiler cannot see that it may move between threads.
+    /// Opens a gRPC channel. If `address` stands for a name, all addresses of that name are tried. The future is boxed
+    /// because the compiler cannot otherwise prove that it is `Send`.
     pub(crate) fn dial(&self, address: SocketAddr) -> BoxFuture<Result<Channel, Unopened>> {
         #[cfg(not(madsim))]
-        if let Some(secure) = self.secure().cloned() {
+        if self.secure().is_some() || name_of(address).is_some() {
+            let connector = real::Connector::new(address, self.secure().cloned(), Resolver::system());
             return Box::pin(async move {
-                // The rest of the time is for the handshake.
-                let tcp_max = name_of(address).map(|_| NAME_CONNECT_MAX * 2 / 3);
-                let connector = real::Connector::new(secure, tcp_max);
                 let connected = endpoint(address)?.connect_with_connector(connector).await;
                 connected.map_err(|error| unopened(&error))
             });
@@ -54,17 +52,16 @@ impl Link {
 fn endpoint(address: SocketAddr) -> Result<Endpoint, Unopened> {
     let endpoint = Endpoint::new(format!("http://{}", written(address)));
     let endpoint = endpoint.map_err(|error| unopened(&error))?.tcp_nodelay(true);
-    let endpoint = kept_alive(endpoint, KEEP_ALIVE_EVERY, KEEP_ALIVE_WITHIN);
-    Ok(if name_of(address).is_some() { endpoint.connect_timeout(NAME_CONNECT_MAX) } else { endpoint })
+    Ok(kept_alive(endpoint, KEEP_ALIVE_EVERY, KEEP_ALIVE_WITHIN))
 }
 
-/// Enables HTTP/2 pings. TCP keepalive is not enough, because the kernel sends no probes while data waits for its
-/// acknowledgement.
+/// Enables HTTP/2 pings. TCP keepalive is not enough, because the kernel sends no probes while sent data is
+/// unacknowledged.
 fn kept_alive(endpoint: Endpoint, every: Duration, within: Duration) -> Endpoint {
     endpoint.http2_keep_alive_interval(every).keep_alive_timeout(within).keep_alive_while_idle(true)
 }
 
-/// Takes the message of the innermost cause of `error`, because tonic's own is only "transport error".
+/// Uses the message of the innermost cause of `error`, because tonic's own message is only "transport error".
 fn unopened(error: &(dyn std::error::Error + 'static)) -> Unopened {
     let mut cause = error;
     while let Some(source) = cause.source() {
@@ -90,43 +87,67 @@ mod real {
     use std::time::Duration;
 
     use hyper_util::client::legacy::connect::HttpConnector;
+    use hyper_util::client::legacy::connect::dns::Name;
     use hyper_util::rt::TokioIo;
     use tokio::net::TcpStream;
     use tonic::codegen::Service;
     use tonic::codegen::http::Uri;
 
-    use super::{NAME_CONNECT_MAX, unopened};
+    use super::unopened;
     use crate::env::BoxFuture;
     use crate::env::names::{name_of, written};
+    use crate::env::resolver::Resolver;
+    use crate::env::timers::Clock;
     use crate::env::wire::{Barred, BoxWire, Secure};
 
-    /// Opens TCP connections as tonic does. `name_max` is shared out among the addresses of a name, so that each gets its
-    /// turn.
-    fn tcp(name_max: Option<Duration>) -> HttpConnector {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(name_max);
-        tcp
+    /// The time for connecting to all addresses of one name, not counting the DNS lookup. It is below the default
+    /// connect timeout of one second, so that the last address is still tried.
+    const NAME_CONNECT_MAX: Duration = Duration::from_millis(900);
+    /// The time limit for a TLS handshake, for callers that have no shorter timeout of their own.
+    const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+    impl Service<Name> for Resolver {
+        type Response = std::vec::IntoIter<SocketAddr>;
+        type Error = io::Error;
+        type Future = BoxFuture<io::Result<Self::Response>>;
+
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn call(&mut self, name: Name) -> Self::Future {
+            let resolver = self.clone();
+            Box::pin(async move { resolver.resolve(name.as_str()).await.map(Vec::into_iter) })
+        }
     }
 
-    /// Opens a connection without anything on it, as [`Link::dial`](crate::env::link::Link::dial) does.
+    /// Opens a plain TCP connection, resolving names as [`Link::dial`](crate::env::link::Link::dial) does.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         let uri = format!("http://{}", written(address)).parse::<Uri>().map_err(io::Error::other)?;
-        let stream = tcp(name_of(address).map(|_| NAME_CONNECT_MAX)).call(uri).await;
+        let stream = Connector::new(address, None, Resolver::system()).tcp.call(uri).await;
         stream.map(TokioIo::into_inner).map_err(|error| io::Error::other(unopened(&error).reason))
     }
 
-    /// Opens TCP connections and secures them.
+    /// Opens TCP connections and optionally secures them with TLS.
     #[derive(Clone)]
     pub struct Connector {
-        tcp: HttpConnector,
-        secure: Arc<dyn Secure>,
+        tcp: HttpConnector<Resolver>,
+        secure: Option<Arc<dyn Secure>>,
     }
 
     impl Connector {
-        /// A connector that takes at most `tcp_max` to connect to a name.
-        pub fn new(secure: Arc<dyn Secure>, tcp_max: Option<Duration>) -> Self {
-            Self { tcp: tcp(tcp_max), secure }
+        /// Creates a connector for `address`. The addresses of a name share the connect timeout equally.
+        pub(in crate::env) fn new(
+            address: SocketAddr,
+            secure: Option<Arc<dyn Secure>>,
+            resolver: Resolver,
+        ) -> Self {
+            // With TLS, a third of the time is left for the handshake.
+            let name_max = if secure.is_some() { NAME_CONNECT_MAX * 2 / 3 } else { NAME_CONNECT_MAX };
+            let mut tcp = HttpConnector::new_with_resolver(resolver);
+            tcp.set_nodelay(true);
+            tcp.set_connect_timeout(name_of(address).map(|_| name_max));
+            Self { tcp, secure }
         }
     }
 
@@ -144,7 +165,9 @@ mod real {
             let Self { mut tcp, secure } = self.clone();
             Box::pin(async move {
                 let stream = tcp.call(uri.clone()).await?.into_inner();
-                match secure.secure(stream, host).await {
+                let Some(secure) = secure else { return Ok(TokioIo::new(Box::new(stream) as BoxWire)) };
+                let secured = Clock::default().timeout(HANDSHAKE_MAX, secure.secure(stream, host)).await;
+                match secured.ok_or("the TLS handshake timed out")? {
                     Err(error) if error.kind() == io::ErrorKind::Unsupported && secure.is_optional() => {
                         let plain = tcp.call(uri).await?.into_inner();
                         Ok(TokioIo::new(Box::new(plain) as BoxWire))
@@ -155,7 +178,7 @@ mod real {
         }
     }
 
-    /// Whether the innermost cause of a failure is that the two ends do not trust each other.
+    /// Whether the innermost cause of a failure is that one side rejected the other's TLS credentials.
     pub fn is_barred(cause: &(dyn Error + 'static)) -> bool {
         let inner = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         cause.is::<Barred>() || inner.is_some_and(|inner| inner.is::<Barred>())
@@ -183,7 +206,7 @@ mod tests {
         drop(channel);
     }
 
-    /// A name may have addresses at which no server listens: that of localhost is often `::1` first.
+    /// A name may have addresses on which no server listens. For example, `localhost` often resolves to `::1` first.
     #[cfg(not(madsim))]
     #[tokio::test]
     async fn a_name_is_reached_at_whichever_address_answers() {
@@ -196,8 +219,29 @@ mod tests {
         assert!(refused.starts_with("Connection refused"), "{refused}");
     }
 
-    /// The connector must get the name, which it looks up for each connection. With an address it would never find a
-    /// peer that has moved.
+    /// The name server answers one lookup, after the first connection attempt was abandoned, and is silent afterwards.
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn connector_reaches_a_name_whose_lookup_outlasts_the_connect_timeout() {
+        use tonic::codegen::Service as _;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = listener.local_addr().unwrap();
+        let (answer, answers) = std::sync::mpsc::channel();
+        let answers = std::sync::Mutex::new(answers);
+        let resolver = Resolver::new(move |_| answers.lock().unwrap().recv().map_err(std::io::Error::other));
+        let address = dialable(&format!("db1.test:{}", local.port()).parse().unwrap())[0];
+        let mut connector = real::Connector::new(address, None, resolver);
+        let mut attempt =
+            |limit| tokio::time::timeout(limit, connector.call(endpoint(address).unwrap().uri().clone()));
+        assert!(attempt(Duration::from_millis(20)).await.is_err());
+        answer.send(vec![local]).unwrap();
+        for _ in 0..2 {
+            assert!(attempt(Duration::from_secs(20)).await.expect("no timeout").is_ok());
+        }
+    }
+
+    /// The connector needs the name in order to resolve it for each connection. With a fixed IP address it would never
+    /// find a peer that has moved.
     #[test]
     fn the_connector_gets_the_name() {
         let addresses = dialable(&"node-2.example:5001,10.0.0.3:5001".parse().unwrap());

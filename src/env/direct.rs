@@ -1,13 +1,13 @@
-//! Client streams, and the messages between members, directly on TCP.
+//! Direct streams: client sessions and peer messages sent over plain TCP.
 //!
-//! They carry the same frames as on gRPC, without HTTP/2, whose streams, tasks and headers take most of the time of a
-//! small request. A caller begins with [`PREFACE`], and a node that knows it answers with the same. A node of an
-//! earlier version, or a proxy between the two, answers with something else, and the caller goes on with gRPC. A node that hangs
-//! up without an answer has no room or is about to stop, and would do the same on gRPC. With TLS there are only streams on gRPC.
+//! Direct streams carry the same frames as gRPC streams but avoid HTTP/2, whose streams, tasks and headers account for
+//! most of the latency of a small request. The caller sends [`PREFACE`], and a node that supports direct streams
+//! echoes it. An older node or a proxy either replies with other bytes or closes the connection, and the caller then
+//! falls back to gRPC. Connections with TLS always use gRPC.
 //!
-//! After the preface come frames in both directions: the length as four bytes, the highest first, and the payload. The
-//! node's first one is empty and says that the stream is open. A node ends a stream with a status instead of a frame:
-//! [`STATUS`], the code, and the message with its length.
+//! After the preface, both sides send frames, each a four-byte big-endian length followed by the payload. The node's
+//! first frame is empty and confirms that the stream is open. The node ends a stream by sending a status instead of a
+//! frame: [`STATUS`], the status code, and the length-prefixed message.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,29 +25,30 @@ use tonic::{Code, Status};
 use super::dial::connect;
 use super::link::Link;
 
-/// The first bytes in both directions. HTTP/2 and TLS begin with other bytes. They are as many as the preface of
-/// HTTP/2, so that a node which expects that does not wait for more.
+/// The first bytes in both directions. The first byte differs from those of HTTP/2 and TLS. The length equals that of
+/// the HTTP/2 preface, so that an HTTP/2 server rejects it without waiting for more input.
 pub const PREFACE: &[u8; 24] = b"eraft session frames 1\r\n";
 
-/// The preface of a stream of messages between members. The answer to it is [`PREFACE`], too. A node that knows only
-/// the preface of clients hangs up.
+/// The preface of a stream of peer messages. The node also answers it with [`PREFACE`]. A node that supports only
+/// direct client streams closes the connection.
 pub const MESSAGES: &[u8; PREFACE.len()] = b"eraft message frames 1\r\n";
 
-/// Stands where the length of a frame would, before a status.
+/// The value of the length field that announces a status.
 const STATUS: u32 = u32::MAX;
 
-/// The largest payload, as on gRPC.
+/// The maximum payload size, which is the same as for gRPC.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// A reader reserves this much once less than [`READ_BYTES_MIN`] is left. Frames share that memory until they are dropped.
+/// A reader reserves this many bytes when less than [`READ_BYTES_MIN`] is free. Frames share the allocation until they
+/// are dropped.
 const READ_BYTES: usize = 16 << 10;
 const READ_BYTES_MIN: usize = 2 << 10;
 
-/// A writer has no room for more frames while it holds this much.
+/// A writer should be flushed before it accepts more frames once it buffers this many bytes.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
-/// A writer whose buffer has more room than this gives it back once all is written. Few frames are that large, and a
-/// node has many streams.
+/// A write buffer with a larger capacity is freed after a flush. Few frames are that large, and a node has many
+/// streams.
 const WRITE_BYTES_KEPT: usize = 2 * WRITE_BYTES_MAX;
 
 /// TCP keepalive: the idle time before the first probe, and the interval between probes.
@@ -60,12 +61,12 @@ pub struct Reader<R> {
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
-    /// Reads frames from `half`, behind the preface.
+    /// Reads frames from `half`, whose preface has already been consumed.
     pub fn new(half: R) -> Self {
         Self { half: Some(half), buffer: BytesMut::new() }
     }
 
-    /// Takes a frame or a status out of the buffer, if it is there as a whole.
+    /// Removes a frame or a status from the buffer if it has been received completely.
     fn next_buffered(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(mut head) = self.buffer.get(..4) else { return Ok(None) };
         let bytes = head.get_u32();
@@ -91,7 +92,9 @@ fn check(length: usize) -> Result<(), Status> {
     if length <= PAYLOAD_BYTES_MAX {
         return Ok(());
     }
-    Err(Status::out_of_range(format!("a frame of {length} bytes; at most {PAYLOAD_BYTES_MAX} are allowed")))
+    Err(Status::out_of_range(format!(
+        "frame of {length} bytes exceeds the limit of {PAYLOAD_BYTES_MAX} bytes"
+    )))
 }
 
 impl<R: AsyncRead + Unpin> Stream for Reader<R> {
@@ -138,7 +141,7 @@ fn poll_read(
     read.as_mut().poll(context)
 }
 
-/// The writing half of a stream. Frames wait in its buffer until it is flushed, so that several leave together.
+/// The writing half of a stream. Frames are buffered until the next flush, so that several are sent in one write.
 pub struct Writer<W> {
     half: W,
     buffer: BytesMut,
@@ -146,22 +149,22 @@ pub struct Writer<W> {
 }
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    /// Writes frames to `half`, behind the preface.
+    /// Writes frames to `half`.
     pub fn new(half: W) -> Self {
         Self { half, buffer: BytesMut::new(), written: 0 }
     }
 
-    /// The number of bytes that have left the buffer.
+    /// The total number of bytes written to the socket.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Whether all frames have left the buffer.
+    /// Whether all frames have been written to the socket.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    /// Whether the buffer should take another frame before it is flushed.
+    /// Whether another frame may be added before the next flush.
     pub fn has_room(&self) -> bool {
         self.buffer.len() < WRITE_BYTES_MAX
     }
@@ -173,7 +176,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.buffer.put_slice(payload);
     }
 
-    /// Adds the status with which the stream ends.
+    /// Adds the status that ends the stream.
     pub fn push_status(&mut self, status: &Status) {
         self.buffer.put_u32(STATUS);
         self.buffer.put_i32(status.code().into());
@@ -181,7 +184,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.buffer.put_slice(status.message().as_bytes());
     }
 
-    /// Answers the caller's preface. The stream is open, or ends with a status.
+    /// Adds the reply to the caller's preface, which either confirms the stream or rejects it with a status.
     pub fn push_answer(&mut self, refused: Option<&Status>) {
         self.buffer.put_slice(PREFACE);
         match refused {
@@ -190,7 +193,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         }
     }
 
-    /// Writes the buffer out.
+    /// Writes all buffered frames to the socket.
     pub fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.buffer.is_empty() {
             match ready!(Pin::new(&mut self.half).poll_write(context, &self.buffer))? {
@@ -201,7 +204,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
                 }
             }
         }
-        // The capacity does not count what was written, so the buffer is asked for all of its room.
+        // `capacity` excludes the bytes that were already consumed, so `try_reclaim` is used to measure the whole
+        // allocation.
         if self.buffer.try_reclaim(WRITE_BYTES_KEPT + 1) {
             self.buffer = BytesMut::new();
         }
@@ -209,30 +213,33 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 }
 
-/// A client stream as its caller has it.
+/// The caller's side of a direct stream.
 pub struct Session {
-    /// Takes the frames of requests.
+    /// The writer for request frames.
     pub requests: Writer<OwnedWriteHalf>,
-    /// The frames of replies.
+    /// The reader for reply frames.
     pub replies: Reader<OwnedReadHalf>,
 }
 
-/// The outcome of an attempt to open a client stream, if the node could be reached.
+/// The node's response to an attempt to open a direct stream.
 pub enum Opened {
-    /// The node serves it.
+    /// The node accepted the stream.
     Session(Session),
-    /// The node does not serve this caller, or not at the moment.
+    /// The node rejected this caller, permanently or temporarily.
     Refused(Status),
-    /// The other end does not know such streams.
+    /// The other side does not support direct streams.
     Unknown,
 }
 
-/// Opens a client stream to the node at `address`, which may stand for a name. `link` has no TLS.
+/// Opens a client stream to the node at `address`, which may stand for a name. `link` must not use TLS.
+///
+/// An error of kind `ConnectionReset` means that the other side accepted the connection and then closed it. The caller
+/// should try gRPC, because proxies such as HAProxy respond to an unknown preface in this way.
 pub async fn open(link: &Link, address: SocketAddr) -> io::Result<Opened> {
     open_as(PREFACE, link, address).await
 }
 
-/// As [`open`], for a stream that begins with `preface`.
+/// Like [`open`], for a stream that starts with `preface`.
 pub async fn open_as(
     preface: &'static [u8; PREFACE.len()],
     link: &Link,
@@ -244,7 +251,7 @@ pub async fn open_as(
     let mut answer = [0; PREFACE.len()];
     let greeted = async {
         stream.write_all(preface).await?;
-        // Reads one byte first: a server that does not know the preface may send a shorter answer.
+        // Read one byte first, because a server that does not know the preface may send a shorter reply.
         stream.read_exact(&mut answer[..1]).await?;
         if answer[0] == PREFACE[0] {
             stream.read_exact(&mut answer[1..]).await?;
@@ -252,7 +259,9 @@ pub async fn open_as(
         io::Result::Ok(())
     };
     greeted.await.map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => closed(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionAborted => {
+            closed()
+        }
         _ => error,
     })?;
     if answer != *PREFACE {
@@ -271,7 +280,8 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, "the node closed the connection")
 }
 
-/// Makes the kernel detect that the other host is gone, also while sent data waits for its acknowledgement.
+/// Makes the kernel detect a dead remote host, both while the connection is idle and while sent data is
+/// unacknowledged.
 pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     let (idle, interval) = KEEP_ALIVE;
@@ -286,14 +296,14 @@ pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the caller on `stream` begins with the first byte of [`PREFACE`]. Takes nothing from the stream.
+/// Whether the caller's first byte is that of [`PREFACE`]. Does not consume the byte.
 pub fn poll_is_direct(stream: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
     let mut first = [0];
     let peeked = ready!(stream.poll_peek(context, &mut ReadBuf::new(&mut first)))?;
     Poll::Ready(Ok(peeked == 1 && first[0] == PREFACE[0]))
 }
 
-/// Reads what a caller begins with: [`PREFACE`] or [`MESSAGES`].
+/// Reads the caller's preface, which must be [`PREFACE`] or [`MESSAGES`].
 pub async fn expect_preface(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<&'static [u8; PREFACE.len()]> {
@@ -356,7 +366,7 @@ mod tests {
         assert_eq!(refused.code(), Code::OutOfRange);
     }
 
-    /// An earlier version begins with the settings of HTTP/2.
+    /// An older node replies with an HTTP/2 SETTINGS frame.
     #[tokio::test]
     async fn a_node_that_does_not_know_the_preface_is_told_from_one_that_hangs_up() {
         for words in [&b"\0\0\x12\x04"[..], b""] {

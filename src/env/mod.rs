@@ -14,6 +14,8 @@ pub mod link;
 pub mod names;
 pub mod observe;
 pub mod random;
+#[cfg(not(madsim))]
+mod resolver;
 mod streams;
 pub mod timers;
 pub mod trace;

@@ -98,6 +98,8 @@ async fn ask(
     within: Duration,
 ) -> Option<Status> {
     let address = one_dialable(address)?;
+    #[cfg(not(madsim))]
+    crate::env::names::await_first_lookup(address).await;
     let Surroundings { link, clock, .. } = around.clone();
     let route = Route { from: Party::Node(from), to: Party::Node(to), channel: Channel::Peer };
     let (permitted, dialing) = (link.connect(route), link.dial(address));

@@ -65,6 +65,7 @@ pub(super) async fn answer(
     within: Duration,
     around: &Surroundings,
 ) -> Result<Status, tonic::Status> {
+    crate::env::names::await_first_lookup(address).await;
     let dialing = dial(address, around);
     let asking = async move {
         AdminClient::new(dialing.await?).get_status(StatusRequest {}).await.map(|answer| answer.into_inner())

@@ -1,7 +1,7 @@
-//! The sending side of an open stream, and the requests under way on it. Callers share it with the connection's task.
+//! The sending side of an open stream and its in-flight requests, shared by the callers and the connection's task.
 //!
-//! A request leaves at once if no other is under way: its caller sends it by itself, and the task is only woken for the reply.
-//! Several requests go through the task, which sends them together.
+//! If no other request is in flight, the caller writes its request directly and the task wakes only for the reply.
+//! Concurrent requests go through the task, which batches them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,25 +23,27 @@ use crate::env::timers::{Clock, Moment};
 use crate::mutants::{MutantId, Mutants};
 use crate::proto::kv as pb;
 
-/// A stream counts as dead if nothing has arrived for this long since a request that was not answered in time. While
-/// other requests still wait on it, the node is more likely busy, and another stream would only add to its work.
+/// While other requests are still waiting, a stream is presumed dead only if nothing has been received for this long
+/// since a timed-out request was sent. Until then the node is more likely to be busy, and a new stream would add to
+/// its load.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// With up to this many requests under way, each new one checks for a dead stream; with more, one per `LOOK_EVERY` does.
+/// With up to this many requests in flight, every new request checks for a dead stream. With more, the check runs once
+/// per `LOOK_EVERY`.
 const FEW: usize = 256;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Takes the frames of requests. What does not leave at once waits for [`Opened::flush`], and replies are read meanwhile: a node
-/// takes no requests while its replies wait.
+/// The sink for request frames. Frames that cannot be sent immediately are buffered until [`Opened::flush`]. Replies
+/// are read in the meantime, because a node stops reading requests while its replies are blocked.
 pub enum Outlet {
-    /// gRPC's own task takes them from the channel.
+    /// A channel that is drained by the gRPC task.
     Queue { frames: mpsc::Sender<Bytes>, waiting: VecDeque<Bytes> },
     #[cfg(not(madsim))]
     Direct(Writer<OwnedWriteHalf>),
 }
 
 impl Outlet {
-    /// Takes a frame. Returns an error if the stream is closed.
+    /// Queues a frame. Returns an error if the stream is closed.
     fn push(&mut self, frame: Bytes) -> Result<(), ()> {
         match self {
             Self::Queue { frames, waiting } if waiting.is_empty() => match frames.try_send(frame) {
@@ -55,7 +57,7 @@ impl Outlet {
         Ok(())
     }
 
-    /// Whether it should take another request before it is flushed.
+    /// Whether another request may be added before the next flush.
     fn has_room(&self) -> bool {
         match self {
             Self::Queue { waiting, .. } => waiting.is_empty(),
@@ -64,7 +66,7 @@ impl Outlet {
         }
     }
 
-    /// Whether frames wait for [`Opened::flush`].
+    /// Whether any frames are waiting for [`Opened::flush`].
     fn has_unsent(&self) -> bool {
         match self {
             Self::Queue { waiting, .. } => !waiting.is_empty(),
@@ -78,11 +80,12 @@ impl Outlet {
         match self {
             Self::Queue { frames, .. } => frames.is_closed(),
             #[cfg(not(madsim))]
-            Self::Direct(_) => false, // the next write tells
+            Self::Direct(_) => false, // detected by the next write
         }
     }
 
-    /// Writes what the socket takes without waiting. Errors are ignored here: the task meets them when it flushes the rest.
+    /// Writes as much as the socket accepts without blocking. Errors are ignored here because the task sees them when
+    /// it flushes the rest.
     fn send_at_once(&mut self) {
         match self {
             Self::Queue { .. } => {}
@@ -94,8 +97,7 @@ impl Outlet {
     }
 }
 
-/// What is left of a request that was sent on a stream and has no answer yet. Its caller may have gone away, so it does not
-/// keep the value.
+/// An in-flight request. The payload is not kept, because the entry may outlive its caller.
 struct Waiting {
     id: u64,
     waiter: oneshot::Sender<Result<pb::Reply, Lost>>,
@@ -103,8 +105,8 @@ struct Waiting {
     sent: Moment,
 }
 
-/// Whether the stream seems to be dead. Forgets the requests whose callers have gone, except those after which nothing
-/// has arrived: they are the evidence.
+/// Whether the stream appears to be dead. Also removes abandoned requests, except those sent after the last received
+/// frame, which are the evidence of silence.
 fn seems_dead(waiting: &mut VecDeque<Waiting>, heard: Moment, now: Moment) -> bool {
     waiting.retain(|waiting| !waiting.waiter.is_closed() || waiting.sent >= heard);
     let is_in_time = |waiting: &Waiting| waiting.until > now;
@@ -119,8 +121,8 @@ struct Open {
     frames: Outlet,
     splitter: Splitter,
     last_id: u64,
-    /// In the order in which they were sent. A node answers nearly in that order, so the one that a reply is for is near the
-    /// front.
+    /// The in-flight requests in the order they were sent. A node replies in nearly the same order, so the search for
+    /// a reply's request ends near the front.
     waiting: VecDeque<Waiting>,
     heard: Moment,
     looked: Moment,
@@ -140,19 +142,20 @@ impl Open {
     }
 }
 
-/// The stream of a connection, while one is open; see the module.
+/// The current stream of a connection, if one is open.
 #[derive(Clone, Default)]
 pub struct Line(Arc<Mutex<Option<Open>>>);
 
-/// What is left to the connection's task: to send a request; or with `None`, the rest of one that a caller has sent.
+/// Work for the connection's task: a request to send, or `None` to flush the rest of a request that a caller wrote in
+/// part.
 pub type Order = Option<Asked>;
 
 impl Line {
     fn lock(&self) -> MutexGuard<'_, Option<Open>> {
-        self.0.lock().expect("nothing panics while it holds the stream")
+        self.0.lock().expect("no code panics while holding this lock")
     }
 
-    /// Begins a stream. It is closed when the returned value is dropped.
+    /// Installs a new stream. Dropping the returned handle closes it.
     pub fn open(&self, frames: Outlet, now: Moment, mutants: Mutants) -> Opened {
         *self.lock() = Some(Open {
             frames,
@@ -166,36 +169,36 @@ impl Line {
         Opened(self.clone())
     }
 
-    /// Sends a request if no other is under way. Returns what is left to the connection's task.
+    /// Sends a request directly if no other is in flight. Returns any work that remains for the connection's task.
     pub fn send_alone(&self, asked: Asked, now: Moment) -> Option<Order> {
         let mut line = self.lock();
         let is_alone = |open: &&mut Open| {
             open.waiting.is_empty() && !open.frames.has_unsent() && !open.frames.is_closed()
         };
         let Some(open) = line.as_mut().filter(is_alone) else { return Some(Some(asked)) };
-        // If the stream was closed a moment ago, its task is about to see that.
+        // If the stream has just closed, the task detects that and fails the request.
         let _ = open.send(asked, now);
         open.frames.send_at_once();
         open.frames.has_unsent().then_some(None)
     }
 }
 
-/// The stream as the connection's task uses it. While it is there, the stream is open.
+/// The task's handle on the stream. The stream stays open while the handle exists.
 pub struct Opened(Line);
 
 impl Drop for Opened {
     fn drop(&mut self) {
         let open = self.0.lock().take();
-        drop(open); // outside the lock, because this wakes the waiting callers
+        drop(open); // dropped outside the lock because it wakes the waiting callers
     }
 }
 
 impl Opened {
     fn with<T>(&self, what: impl FnOnce(&mut Open) -> T) -> T {
-        what(self.0.lock().as_mut().expect("it is open as long as this is there"))
+        what(self.0.lock().as_mut().expect("the stream is open while this handle exists"))
     }
 
-    /// Whether another stream has to take the next request, because nothing comes on this one any more.
+    /// Whether this stream has gone silent, so that the next request needs a new one.
     pub fn is_dead(&self, now: Moment) -> bool {
         self.with(|open| {
             if open.waiting.len() > FEW && now.since(open.looked) < LOOK_EVERY {
@@ -207,17 +210,17 @@ impl Opened {
         })
     }
 
-    /// Takes a request. Returns an error if the stream is closed.
+    /// Queues a request. Returns an error if the stream is closed.
     pub fn send(&self, asked: Asked, now: Moment) -> Result<(), ()> {
         self.with(|open| open.send(asked, now))
     }
 
-    /// Notes that something has arrived.
+    /// Records that a frame was received.
     pub fn hear(&self, now: Moment) {
         self.with(|open| open.heard = now);
     }
 
-    /// Hands a reply to the caller that waits for it, if there is one.
+    /// Delivers a reply to its caller, if the request is still in flight.
     pub fn answer(&self, reply: pb::Reply) {
         let waiting = self.with(|open| {
             let place = open.waiting.iter().position(|waiting| waiting.id == reply.id)?;
@@ -228,17 +231,17 @@ impl Opened {
         }
     }
 
-    /// Whether it takes another request before it is flushed, and whether something is to be flushed.
+    /// Returns whether another request may be added before the next flush, and whether a flush is needed.
     pub fn has_room_and_unsent(&self) -> (bool, bool) {
         self.with(|open| (open.frames.has_room(), open.frames.has_unsent()))
     }
 
-    /// Whether one request at most is under way.
+    /// Whether at most one request is in flight.
     pub fn is_alone(&self) -> bool {
         self.with(|open| open.waiting.len() <= 1)
     }
 
-    /// gRPC's channel, if frames wait for room in it.
+    /// Returns the gRPC channel if frames are waiting for capacity in it.
     fn full_queue(&self) -> Option<mpsc::Sender<Bytes>> {
         self.with(|open| match &open.frames {
             Outlet::Queue { frames, waiting } if !waiting.is_empty() => Some(frames.clone()),
@@ -246,12 +249,13 @@ impl Opened {
         })
     }
 
-    /// Sends the frames that wait; if the future is dropped, unsent frames stay queued. Returns an error if the stream
-    /// is closed, and `None` if the stream takes nothing for `patience`.
+    /// Sends the buffered frames. Unsent frames stay buffered if the future is dropped. Returns an error if the stream
+    /// is closed, and `None` if the stream makes no progress for `patience`.
     pub async fn flush(&self, clock: &Clock, patience: Duration) -> Option<Result<(), ()>> {
         while let Some(frames) = self.full_queue() {
             let Ok(place) = clock.timeout(patience, frames.reserve()).await? else { return Some(Err(())) };
-            // Takes and sends the frame under one lock, so that `send_alone` cannot come between two frames of one message.
+            // Dequeue and send the frame under one lock, so that `send_alone` cannot interleave with the frames of one
+            // message.
             self.with(|open| match &mut open.frames {
                 Outlet::Queue { waiting, .. } => waiting.pop_front().map(|frame| place.send(frame)),
                 #[cfg(not(madsim))]
@@ -288,7 +292,7 @@ impl Opened {
         }
     }
 
-    /// Ends the stream. Every request that still waits for its reply fails with `lost`.
+    /// Closes the stream and fails every in-flight request with `lost`.
     pub fn close(self, lost: &Lost) {
         let open = self.0.lock().take();
         for Waiting { waiter, .. } in open.into_iter().flat_map(|open| open.waiting) {

@@ -1,4 +1,4 @@
-//! Tests of connections with nodes that only speak the protocol.
+//! Tests of connections against mock nodes.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -14,10 +14,10 @@ use crate::client::testing::{got, options, start_node, start_node_on, surroundin
 use crate::env::direct::{Reader, Writer, expect_preface};
 use crate::proto::kv::kv_server::{Kv, KvServer};
 
-/// More than the system takes for a reader that does not read.
+/// More than the kernel buffers for a receiver that does not read.
 const LARGE: usize = 32 << 20;
 
-/// The most time for a call, and for an attempt to connect. They normally take far less.
+/// A generous timeout for calls.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn connection(address: SocketAddr) -> Connection {
@@ -31,8 +31,8 @@ fn request(bytes: usize) -> Traced {
     Traced { request, trace: None }
 }
 
-/// The replies to the `message`-th message of a stream, as frames. The first message is the hello, and has none. The first
-/// request has a large one.
+/// Returns the reply frames for the `message`-th message of a stream. The first message is the hello and has no reply.
+/// The first request gets a large reply.
 fn replies(message: u64, splitter: &mut Splitter) -> Vec<Bytes> {
     let bytes = match message {
         1 => return Vec::new(),
@@ -43,7 +43,7 @@ fn replies(message: u64, splitter: &mut Splitter) -> Vec<Bytes> {
     splitter.split(&pb::Reply { id: message - 1, outcome: Some(pb::reply::Outcome::Refused(refused)) })
 }
 
-/// Takes two requests. Reads nothing while it sends the reply to the first one.
+/// Serves two requests, and reads nothing while it sends the reply to the first.
 async fn serve(listener: TcpListener) {
     let (mut stream, _) = listener.accept().await.expect("a caller");
     expect_preface(&mut stream).await.expect("a direct stream");
@@ -74,7 +74,7 @@ async fn replies_are_read_while_the_node_takes_no_requests() {
     assert_eq!([small, large].map(|reply| reply.expect("a reply").id), [1, 2]);
 }
 
-/// A node that speaks gRPC alone. It reads nothing while a reply waits, either.
+/// A node that supports only gRPC. It also reads nothing while a reply is blocked.
 struct OnGrpc;
 
 #[tonic::async_trait]
@@ -105,7 +105,7 @@ impl Kv for OnGrpc {
     }
 }
 
-/// As the test before. The requests are many, because gRPC's task takes some.
+/// The gRPC variant of the previous test. It needs many requests because the gRPC task buffers some.
 #[tokio::test]
 async fn replies_are_read_while_a_node_on_grpc_takes_no_requests() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -115,6 +115,27 @@ async fn replies_are_read_while_a_node_on_grpc_takes_no_requests() {
     let calls = (0..5 * FRAMES_PER_STREAM_MAX).map(|_| connection.call(request(100 << 10), PATIENCE));
     let replies = join_all(calls).await;
     assert!(replies.iter().all(Result::is_ok), "{:?}", replies.iter().find(|reply| reply.is_err()));
+}
+
+/// Like HAProxy, the proxy closes connections that do not start with the HTTP/2 preface. It does so with a FIN if it has
+/// read the input, and with a reset if not.
+#[tokio::test]
+async fn connection_falls_back_to_grpc_when_a_proxy_closes_the_direct_stream() {
+    for reads_input in [true, false] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let connection = connection(listener.local_addr().expect("its address"));
+        let http2_only = TcpIncoming::from(listener).filter_map(move |stream| async move {
+            let (mut stream, mut first) = (stream.ok()?, [0]);
+            stream.peek(&mut first).await.ok()?;
+            if first != *b"P" && reads_input {
+                expect_preface(&mut stream).await.ok()?;
+            }
+            (first == *b"P").then_some(Ok::<_, std::io::Error>(stream))
+        });
+        let router = tonic::transport::Server::builder().add_service(KvServer::new(OnGrpc));
+        tokio::spawn(router.serve_with_incoming(http2_only));
+        assert_eq!(connection.call(request(1), PATIENCE).await.expect("a reply").id, 1);
+    }
 }
 
 #[tokio::test]
@@ -145,7 +166,7 @@ async fn a_request_leaves_at_once_if_no_other_is_under_way() {
     assert!(matches!(line.send_alone(asked().0, now), Some(Some(_))), "the stream is closed");
 }
 
-/// The first request opens the stream. The second one is alone, and does not leave as a whole at once.
+/// The first request opens the stream. The second is the only one in flight, and is too large for a single write.
 #[tokio::test]
 async fn a_large_request_arrives_though_its_caller_cannot_send_all_of_it() {
     let connection = connection(start_node(|_| got("here")).await);
@@ -155,7 +176,7 @@ async fn a_large_request_arrives_though_its_caller_cannot_send_all_of_it() {
     }
 }
 
-/// Otherwise a node that was out of reach for long would later get all abandoned requests at once.
+/// Otherwise a node that was unreachable for a long time would receive all abandoned requests when it returns.
 #[tokio::test]
 async fn a_request_is_not_sent_after_its_caller_gave_up() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
