@@ -1,4 +1,4 @@
-//! Logs on standard error or in files, as text or as JSON Lines, and the lines that a node writes about itself.
+//! Logging to standard error or to a file, as text or JSON Lines, and the log lines for a node's events.
 
 mod file;
 mod levels;
@@ -21,17 +21,17 @@ pub use levels::{LEVELS, Level, Levels, PARTS};
 pub use lines::name_node;
 pub use observer::{LogObserver, SlowAfter};
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
     #[default]
-    #[allow(missing_docs, reason = "the command line's help would show it for every command")]
+    #[allow(missing_docs, reason = "--help would repeat a doc comment for every command")]
     Text,
     #[allow(missing_docs, reason = "as above")]
     Json,
 }
 
-/// Whether output to `stream` should have colours: it is a terminal, and the user has not turned them off
+/// Whether output to `stream` should be colored: the stream is a terminal and the user has not disabled color
 /// (<https://no-color.org>).
 pub fn wants_color(stream: &impl std::io::IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
@@ -40,29 +40,31 @@ pub fn wants_color(stream: &impl std::io::IsTerminal) -> bool {
 static IN_EFFECT: OnceLock<Levels> = OnceLock::new();
 static FILE: OnceLock<LogFile> = OnceLock::new();
 
-/// The levels of this process's log; `None` if it has none.
+/// Returns this process's log filter, or `None` if logging has not been started.
 pub fn levels() -> Option<&'static Levels> {
     IN_EFFECT.get()
 }
 
-/// The file that this process logs to; `None` if that is standard error.
+/// Returns the file that this process logs to, or `None` if it logs to standard error.
 pub fn log_file() -> Option<&'static LogFile> {
     FILE.get()
 }
 
-/// Returns an error in words if `filter` cannot be the filter of a running node.
+/// Returns an error message if `filter` is not a valid log filter for a running node.
 pub fn check(filter: &str) -> Result<(), String> {
     levels::parse_strictly(filter).map(drop)
 }
 
-/// Starts logging. A line that cannot be written, because its reader has gone or hangs or a disk is full, is lost; the
-/// process goes on. `level` is `error`, `warn`, `info`, `debug`, `trace` or `off`, or per module as in
-/// `info,eraft::replica=debug`; the [parts](PARTS) of a node may be named by one word.
+/// Starts logging to standard error. A line that cannot be written, because the reader has exited or hangs or the disk
+/// is full, is dropped and the process continues.
+///
+/// `level` is `error`, `warn`, `info`, `debug`, `trace` or `off`, optionally per module as in
+/// `info,eraft::replica=debug`. The [components](PARTS) of a node can be named without the `eraft::` prefix.
 pub fn start(level: &str, format: LogFormat) -> Result<(), String> {
     start_to(None, level, format)
 }
 
-/// As [`start`], with the lines in `file` if there is one.
+/// Like [`start`], but logs to `file` if one is given.
 pub fn start_to(file: Option<LogFile>, level: &str, log_format: LogFormat) -> Result<(), String> {
     let (filter, handle) = reload::Layer::new(levels::parse(level)?);
     let stderr = std::io::stderr();
@@ -71,7 +73,7 @@ pub fn start_to(file: Option<LogFile>, level: &str, log_format: LogFormat) -> Re
         Some(file) => BoxMakeWriter::new(move || file.clone()),
         None => BoxMakeWriter::new(|| Log),
     };
-    // The subscriber would report a line that it cannot write with `eprintln!`, which panics for the same reason.
+    // The subscriber would report a failed write with `eprintln!`, which panics if standard error is what failed.
     let layer =
         tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(ansi).log_internal_errors(false);
     let format = format().with_ansi(ansi);

@@ -91,7 +91,7 @@ fn what_a_node_would_refuse_is_found_without_starting_it() {
         ("tls-cert = \"n1.crt\"", "--tls-key"),
         ("value-bytes-max = \"1GiB\"", "value_bytes_max"),
         ("gid = 100\nshard-poll = \"1s..50ms\"", "1s is more than 50ms"),
-        ("log-level = \"inof\"", "\"inof\" is no level"),
+        ("log-level = \"inof\"", "\"inof\" is not a valid log level"),
     ] {
         check(text).failed(2, &["eraft.toml:", told]);
     }

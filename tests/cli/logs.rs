@@ -42,13 +42,13 @@ fn levels_change_for_a_while_and_end_by_themselves() {
         lines(&log, |line| line["target"] == "eraft::apply" && line["fields"]["command"] != "none").pop()
     });
     assert_eq!((&line["node"], &line["group"], line["term"].as_u64()), (&"n1".into(), &"kv".into(), Some(1)));
-    wait_for("the levels are as before", || lines(&log, |line| says(line, "standing levels again")).pop());
+    wait_for("the levels are as before", || lines(&log, |line| says(line, "log levels were reverted")).pop());
     run(eraft().args(["log", "level", "--node", &at]))
         .printed(&format!("NODE\tLEVELS\tFOR\n{at}\tinfo\t-\n"));
     let before = applied();
     node.run(&["put", "a", "3"]).printed("OK\n");
     assert_eq!(applied(), before);
-    node.run(&["log", "level", "debgu"]).failed(1, &["\"debgu\" is no level", "raft=debug"]);
+    node.run(&["log", "level", "debgu"]).failed(1, &["\"debgu\" is not a valid log level", "raft=debug"]);
     node.run(&["log", "level", "raft=debug", "--for", "0s"]).failed(2, &["--for"]);
 }
 

@@ -1,8 +1,8 @@
-//! A log file that begins anew at a size, and of which a bounded number is kept: `x.log`, `x.log.1`, `x.log.2`, ….
+//! A log file with size-based rotation: `x.log`, `x.log.1`, `x.log.2` and so on.
 //!
-//! A thread writes the lines, so that a slow disk holds up no caller. What cannot be written, because the disk is full or the
-//! thread is behind, is lost; the process goes on. (The crates for this panic or print to standard error when a rename fails,
-//! and either would end a node whose standard error is closed.)
+//! A background thread writes the lines, so a slow disk does not block callers. If the disk is full or the thread
+//! falls behind, lines are dropped and the process continues. The available crates panic or print to standard error
+//! when a rename fails, and either would terminate a node whose standard error is closed.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -17,29 +17,29 @@ use std::time::{Duration, Instant};
 
 use super::super::stderr::Log;
 
-/// The most lines that wait to be written; more are lost.
+/// The maximum number of queued lines. Further lines are dropped.
 const LINES_MAX: usize = 8192;
 
-/// The longest wait for the last lines of a process.
-const LAST_PATIENCE: Duration = Duration::from_secs(1);
+/// How long an exiting process waits for its queued lines to be written.
+const FINISH_MAX: Duration = Duration::from_secs(1);
 
-/// While there is no room for another order, it is tried again this often.
-const ROOM_EVERY: Duration = Duration::from_millis(5);
+/// The retry interval while the queue is full.
+const RETRY_EVERY: Duration = Duration::from_millis(5);
 
-/// Where a process logs to.
+/// The location and rotation limits of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileOptions {
-    /// The file.
+    /// The path of the log file. It is rotated only if it is a regular file.
     pub path: PathBuf,
-    /// A file of this many bytes is followed by the next one.
+    /// The size in bytes at which the file is rotated.
     pub bytes_max: u64,
-    /// The most files, with the one that is being written.
+    /// The number of files to keep, including the current one.
     pub files_max: usize,
 }
 
 enum Order {
     Write(Vec<u8>),
-    /// Answers when all lines before are written.
+    /// Replies once all earlier lines have been written.
     Finish(SyncSender<()>),
 }
 
@@ -47,37 +47,38 @@ enum Order {
 #[derive(Clone)]
 pub struct LogFile {
     orders: SyncSender<Order>,
-    /// Another program has moved the file, so the next line goes to a new one of its name.
+    /// Set when another program has moved the file, so that the path is reopened for the next line.
     is_moved: Arc<AtomicBool>,
 }
 
 impl LogFile {
-    /// Opens the file, or says why it cannot be written.
+    /// Opens the file for appending and starts the writer thread.
     pub fn open(options: FileOptions) -> io::Result<Self> {
         let (orders, received) = sync_channel(LINES_MAX);
         let log = Self { orders, is_moved: Arc::default() };
         let is_moved = log.is_moved.clone();
-        let mut files = Files { options, current: None, is_moved, is_torn: false, loses_lines: false };
+        let mut files =
+            Files { options, current: None, is_moved, is_torn: false, loses_lines: false, has_warned: false };
         files.current()?;
-        thread::Builder::new().name("log-file".to_owned()).spawn(move || files.obey(&received))?;
+        thread::Builder::new().name("log-file".to_owned()).spawn(move || files.run(&received))?;
         Ok(log)
     }
 
-    /// Opens the file by its name again before the next line is written.
+    /// Reopens the path before the next line is written.
     pub fn reopen(&self) {
         self.is_moved.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until the lines so far are written, for a second at most.
+    /// Waits up to one second for the queued lines to be written.
     pub fn finish(&self) {
-        let end = Instant::now() + LAST_PATIENCE;
+        let end = Instant::now() + FINISH_MAX;
         let (done, is_done) = sync_channel(1);
         let mut order = Order::Finish(done);
         while let Err(TrySendError::Full(again)) = self.orders.try_send(order) {
             if Instant::now() >= end {
                 return;
             }
-            thread::sleep(ROOM_EVERY);
+            thread::sleep(RETRY_EVERY);
             order = again;
         }
         let _ = is_done.recv_timeout(end.saturating_duration_since(Instant::now()));
@@ -95,27 +96,29 @@ impl Write for LogFile {
     }
 }
 
-/// The files themselves.
+/// The state of the writer thread.
 struct Files {
     options: FileOptions,
     /// The file that is being written, and its size.
     current: Option<(File, u64)>,
     is_moved: Arc<AtomicBool>,
-    /// The last line was written in part.
+    /// Whether the last line may have been written only in part.
     is_torn: bool,
-    /// The last line could not be written.
+    /// Whether the last line was dropped because of an error.
     loses_lines: bool,
+    /// Whether the warning that the file is not rotated has been printed.
+    has_warned: bool,
 }
 
 impl Files {
-    fn obey(mut self, orders: &Receiver<Order>) {
+    fn run(mut self, orders: &Receiver<Order>) {
         while let Ok(order) = orders.recv() {
             match order {
                 Order::Write(line) => {
                     let written = self.write(&line);
                     if let Err(error) = &written {
                         self.current = None;
-                        self.complain(error);
+                        self.report(error);
                     }
                     self.loses_lines = written.is_err();
                 }
@@ -124,18 +127,20 @@ impl Files {
         }
     }
 
-    /// Says on standard error why lines are lost, unless that was said of the last one.
-    fn complain(&self, error: &io::Error) {
+    /// Reports a write error on standard error, once per run of consecutive failures.
+    fn report(&self, error: &io::Error) {
         if !self.loses_lines {
             let path = self.options.path.display();
-            let said = format!("eraft: {path}: {error}; lines of the log are lost until it can be written\n");
+            let said = format!(
+                "eraft: cannot write log file {path}: {error}; log lines are dropped until writing succeeds\n"
+            );
             let _ = Log.write(said.as_bytes());
         }
     }
 
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let bytes_max = self.options.bytes_max;
-        // A removed file can still be written, but its lines could never be read. So open a new one.
+        // Writes to a deleted file succeed but can never be read, so reopen the path.
         let is_removed =
             |(file, _): &(File, u64)| file.metadata().is_ok_and(|metadata| metadata.nlink() == 0);
         if self.is_moved.swap(false, Ordering::Relaxed) || self.current.as_ref().is_some_and(is_removed) {
@@ -143,7 +148,7 @@ impl Files {
         }
         let (_, bytes) = self.current()?;
         if *bytes > 0 && *bytes + line.len() as u64 > bytes_max {
-            self.begin_next();
+            self.rotate();
         }
         let is_torn = self.is_torn;
         let (file, bytes) = self.current()?;
@@ -156,7 +161,7 @@ impl Files {
         written
     }
 
-    /// The file that is being written, opened if it is not.
+    /// Returns the current file and its size, opening the file if necessary.
     fn current(&mut self) -> io::Result<&mut (File, u64)> {
         if self.current.is_none() {
             let file = OpenOptions::new().append(true).create(true).open(&self.options.path)?;
@@ -166,11 +171,31 @@ impl Files {
         Ok(self.current.as_mut().expect("just set"))
     }
 
-    /// Gives every file the next number, and drops the oldest one. If the names cannot be changed, the file is emptied:
-    /// it must not fill the disk.
-    fn begin_next(&mut self) {
+    /// Renames each file to the next number and discards the oldest. If the current file cannot be renamed, it is
+    /// truncated so that it does not fill the disk.
+    ///
+    /// Only a regular file that is still at the configured path is rotated. A symbolic link such as `/dev/stdout`, a
+    /// device or a pipe is written to without a size limit. If another program has moved the file, the file is just
+    /// closed.
+    fn rotate(&mut self) {
         let Some((file, _)) = self.current.take() else { return };
         let path = &self.options.path;
+        let Ok(named) = fs::symlink_metadata(path) else { return };
+        if !named.is_file() {
+            // Reopening a pipe could block, so keep the file and check again after the next `bytes_max` bytes.
+            if file.metadata().is_ok_and(|open| open.is_file())
+                && !std::mem::replace(&mut self.has_warned, true)
+            {
+                let path = path.display();
+                let warning = format!("eraft: log file {path} is a symbolic link and is not rotated\n");
+                let _ = Log.write(warning.as_bytes());
+            }
+            self.current = Some((file, 0));
+            return;
+        }
+        if !file.metadata().is_ok_and(|open| (open.dev(), open.ino()) == (named.dev(), named.ino())) {
+            return;
+        }
         let oldest = self.options.files_max.saturating_sub(1);
         for number in (1..oldest).rev() {
             let _ = fs::rename(numbered(path, number), numbered(path, number + 1));
@@ -221,6 +246,49 @@ mod tests {
         assert!(LogFile::open(options).is_err());
     }
 
+    /// Writes three lines, each of which fills a file.
+    fn overfill(log: &mut LogFile) {
+        ["one\n", "two\n", "six\n"].iter().for_each(|line| log.write_all(line.as_bytes()).unwrap());
+        log.finish();
+    }
+
+    #[test]
+    fn log_file_does_not_rotate_or_truncate_through_a_symbolic_link() {
+        for files_max in [1, 3] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("link");
+            std::os::unix::fs::symlink("target", &path).unwrap();
+            overfill(
+                &mut LogFile::open(FileOptions { path: path.clone(), bytes_max: 4, files_max }).unwrap(),
+            );
+            assert!(path.is_symlink());
+            let all = "one\ntwo\nsix\n";
+            assert_eq!(texts(directory.path()), named(&[("link", all), ("target", all)]));
+        }
+    }
+
+    #[test]
+    fn log_file_does_not_rotate_a_named_pipe() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pipe");
+        assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+        let read = path.clone();
+        let reader = thread::spawn(move || fs::read_to_string(read).unwrap());
+        overfill(&mut LogFile::open(FileOptions { path, bytes_max: 4, files_max: 3 }).unwrap());
+        assert_eq!(reader.join().unwrap(), "one\ntwo\nsix\n");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn log_file_does_not_truncate_a_file_that_another_program_moved() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("x.log");
+        let mut log = LogFile::open(FileOptions { path: path.clone(), bytes_max: 8, files_max: 3 }).unwrap();
+        fs::rename(&path, directory.path().join("old")).unwrap();
+        overfill(&mut log);
+        assert_eq!(texts(directory.path()), named(&[("old", "one\ntwo\n"), ("x.log", "six\n")]));
+    }
+
     #[test]
     fn a_file_whose_directory_was_removed_is_there_again_once_it_can_be() {
         let directory = tempfile::tempdir().unwrap();
@@ -246,7 +314,7 @@ mod tests {
         let mut log = LogFile { orders, is_moved: Arc::default() };
         log.write_all(b"one\n").unwrap();
         let finishing = thread::spawn(move || log.finish());
-        thread::sleep(ROOM_EVERY * 4);
+        thread::sleep(RETRY_EVERY * 4);
         assert!(matches!(received.recv(), Ok(Order::Write(_))));
         assert!(matches!(received.recv(), Ok(Order::Finish(_))));
         finishing.join().unwrap();

@@ -1,18 +1,18 @@
-//! Which lines are logged: a filter that may change while the process runs, for good or for a while.
+//! The log filter, which can be changed at run time, either permanently or temporarily.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
-/// The parts of a node that a filter may name by one word: `raft=debug` means `eraft::raft=debug`.
+/// The components that a filter can name without a prefix: `raft=debug` means `eraft::raft=debug`.
 pub const PARTS: [&str; 10] =
     ["apply", "client", "node", "process", "raft", "replica", "request", "service", "settings", "storage"];
 
-/// The levels of a filter, the quietest one first.
+/// The log levels, from least to most verbose.
 pub const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// The filter of this process's log lines.
+/// A handle on this process's log filter.
 #[derive(Clone)]
 pub struct Levels {
     filter: reload::Handle<EnvFilter, Registry>,
@@ -20,34 +20,34 @@ pub struct Levels {
 }
 
 struct State {
-    /// What counts unless something else is set for a while.
-    standing: String,
-    passing: Option<Passing>,
-    /// The number of times that something was set for a while.
-    passed: u64,
+    /// The base filter, which applies in addition to any temporary one.
+    base: String,
+    temporary: Option<Override>,
+    /// The number of temporary filters set so far. It lets an outdated timer be ignored.
+    generation: u64,
 }
 
-/// A filter that is added for a while.
-struct Passing {
+/// A temporary filter.
+struct Override {
     filter: String,
     until: Instant,
 }
 
-/// The filter that counts at a moment.
+/// The filter in effect at some moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Level {
     /// The filter.
     pub filter: String,
-    /// The time after which the standing filter counts again; `None` if it does.
+    /// The time until the temporary filter expires, or `None` if there is none.
     pub left: Option<Duration>,
 }
 
-/// Reads a filter as the command line has it.
+/// Parses a filter in command-line syntax.
 pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
     EnvFilter::try_new(in_full(filter)).map_err(|error| error.to_string())
 }
 
-/// Writes the names of parts in full.
+/// Expands component names to full targets.
 fn in_full(filter: &str) -> String {
     let in_full = |directive: &str| {
         let directive = directive.trim();
@@ -57,8 +57,7 @@ fn in_full(filter: &str) -> String {
     filter.split(',').map(in_full).collect::<Vec<_>>().join(",")
 }
 
-/// Reads a filter that is to count for a running node. Refuses a misspelt level, which would otherwise be taken for the
-/// name of a module.
+/// Parses a filter for a running node. Rejects a misspelled level, which would otherwise be treated as a module name.
 pub(super) fn parse_strictly(filter: &str) -> Result<EnvFilter, String> {
     for directive in filter.split(',').map(str::trim) {
         let is_level = LEVELS.contains(&directive.to_lowercase().as_str());
@@ -66,7 +65,8 @@ pub(super) fn parse_strictly(filter: &str) -> Result<EnvFilter, String> {
         if !is_level && !is_named {
             let (levels, parts) = (LEVELS.join(", "), PARTS.join(", "));
             return Err(format!(
-                "{directive:?} is no level ({levels}); for a part of the node write it like raft=debug ({parts})"
+                "{directive:?} is not a valid log level ({levels}); to set the level of one component, use a filter \
+                 such as raft=debug (components: {parts})"
             ));
         }
     }
@@ -74,8 +74,8 @@ pub(super) fn parse_strictly(filter: &str) -> Result<EnvFilter, String> {
 }
 
 impl Levels {
-    pub(super) fn new(filter: reload::Handle<EnvFilter, Registry>, standing: &str) -> Self {
-        let state = State { standing: standing.to_owned(), passing: None, passed: 0 };
+    pub(super) fn new(filter: reload::Handle<EnvFilter, Registry>, base: &str) -> Self {
+        let state = State { base: base.to_owned(), temporary: None, generation: 0 };
         Self { filter, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -83,73 +83,78 @@ impl Levels {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The filter that counts now.
+    /// Returns the filter currently in effect.
     pub fn now(&self) -> Level {
         let state = self.lock();
-        let left = state.passing.as_ref().map(|passing| passing.until.duration_since(Instant::now()));
+        let left = state.temporary.as_ref().map(|temporary| temporary.until.duration_since(Instant::now()));
         Level { filter: state.filter(), left }
     }
 
-    /// Sets the standing filter. What is set for a while stays on top of it.
+    /// Sets the base filter. A temporary filter stays in effect on top of it.
     pub fn stay_at(&self, filter: &str) -> Result<(), String> {
         parse_strictly(filter)?;
         let mut state = self.lock();
-        let before = std::mem::replace(&mut state.standing, filter.to_owned());
-        self.count(&state).inspect_err(|_| state.standing = before)
+        let before = std::mem::replace(&mut state.base, filter.to_owned());
+        self.apply(&state).inspect_err(|_| state.base = before)
     }
 
-    /// Adds `filter` to the standing one for a while, in place of what was added before. Needs a runtime.
+    /// Adds `filter` to the base filter for `time`, replacing any earlier temporary filter. Must be called within a
+    /// Tokio runtime.
     pub fn add_for(&self, filter: &str, time: Duration) -> Result<Level, String> {
         parse_strictly(filter)?;
         let until = Instant::now().checked_add(time).ok_or("the duration is too long")?;
         let mut state = self.lock();
-        let before = state.passing.replace(Passing { filter: filter.to_owned(), until });
-        self.count(&state).inspect_err(|_| state.passing = before)?;
-        state.passed += 1;
-        let (levels, passed) = (self.clone(), state.passed);
+        let before = state.temporary.replace(Override { filter: filter.to_owned(), until });
+        self.apply(&state).inspect_err(|_| state.temporary = before)?;
+        state.generation += 1;
+        let (levels, generation) = (self.clone(), state.generation);
         drop(state);
         tokio::spawn(async move {
             tokio::time::sleep_until(until.into()).await;
-            levels.end(Some(passed));
+            levels.end(Some(generation));
         });
         Ok(self.now())
     }
 
-    /// Lets the standing filter count again.
+    /// Removes the temporary filter.
     pub fn revert(&self) -> Level {
         self.end(None);
         self.now()
     }
 
-    /// Ends what was set for a while; if `passed` is given, only if nothing else was set since.
-    fn end(&self, passed: Option<u64>) {
+    /// Removes the temporary filter. If `generation` is given, does so only if no other filter has been set since.
+    fn end(&self, generation: Option<u64>) {
         let mut state = self.lock();
-        if passed.is_some_and(|passed| passed != state.passed) || state.passing.take().is_none() {
+        if generation.is_some_and(|generation| generation != state.generation)
+            || state.temporary.take().is_none()
+        {
             return;
         }
-        let counted = self.count(&state);
-        let filter = state.standing.clone();
+        let applied = self.apply(&state);
+        let filter = state.base.clone();
         drop(state);
-        match counted {
+        match applied {
             Ok(()) => {
-                tracing::info!(target: "eraft::settings", filter, "the log has its standing levels again")
+                tracing::info!(target: "eraft::settings", filter, "temporary log levels were reverted")
             }
-            Err(error) => tracing::warn!(target: "eraft::settings", error, "the log keeps its levels"),
+            Err(error) => {
+                tracing::warn!(target: "eraft::settings", error, "cannot revert the temporary log levels")
+            }
         }
     }
 
-    /// Makes the filter of `state` count.
-    fn count(&self, state: &State) -> Result<(), String> {
+    /// Puts the filter of `state` into effect.
+    fn apply(&self, state: &State) -> Result<(), String> {
         self.filter.reload(parse(&state.filter())?).map_err(|error| error.to_string())
     }
 }
 
 impl State {
     fn filter(&self) -> String {
-        match &self.passing {
-            // Of two directives for the same target, the later one counts.
-            Some(passing) => format!("{},{}", self.standing, passing.filter),
-            None => self.standing.clone(),
+        match &self.temporary {
+            // If two directives have the same target, the later one takes precedence.
+            Some(temporary) => format!("{},{}", self.base, temporary.filter),
+            None => self.base.clone(),
         }
     }
 }
@@ -167,7 +172,7 @@ mod tests {
         for bad in ["", "inof", "info,debgu", "raft=loud"] {
             assert!(parse_strictly(bad).is_err(), "{bad}");
         }
-        assert!(parse_strictly("debgu").unwrap_err().contains("write it like raft=debug"));
+        assert!(parse_strictly("debgu").unwrap_err().contains("such as raft=debug"));
     }
 
     #[tokio::test]
@@ -177,7 +182,7 @@ mod tests {
         levels.add_for("raft=debug", Duration::from_millis(10)).unwrap();
         levels.add_for("raft=trace", Duration::from_secs(1)).unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(levels.now().filter, "info,raft=trace", "the first one ended when the second one came");
+        assert_eq!(levels.now().filter, "info,raft=trace", "the second override replaced the first");
         levels.stay_at("warn").unwrap();
         assert_eq!(levels.now().filter, "warn,raft=trace");
         while levels.now().left.is_some() {

@@ -1,4 +1,4 @@
-//! The form of log lines: those of a process that runs a node say which node it is, of which group, in which term.
+//! Adds the node ID, group and term to the log lines of a process that runs a node.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -13,24 +13,24 @@ use crate::replica::Service;
 use crate::types::NodeId;
 
 /// The node that this process runs.
-struct Seat {
+struct NodeLabels {
     node: String,
     group: String,
 }
 
-static SEAT: OnceLock<Seat> = OnceLock::new();
+static LABELS: OnceLock<NodeLabels> = OnceLock::new();
 static TERM: AtomicU64 = AtomicU64::new(0);
 
-/// Names the node that this process runs in each further line.
+/// Includes the given node and its group in all subsequent log lines.
 pub fn name_node(node: NodeId, service: Service) {
     let group = match service {
         Service::Shard(group) => group.to_string(),
         Service::Kv | Service::Ctrler => service.to_string(),
     };
-    let _ = SEAT.set(Seat { node: node.to_string(), group });
+    let _ = LABELS.set(NodeLabels { node: node.to_string(), group });
 }
 
-/// Names `term` in each further line.
+/// Includes `term` in all subsequent log lines.
 pub(super) fn name_term(term: u64) {
     TERM.store(term, Ordering::Relaxed);
 }
@@ -56,14 +56,14 @@ where
         let mut line = String::new();
         self.inner.format_event(context, Writer::new(&mut line), event)?;
         let line = line.trim_end();
-        let Some(Seat { node, group }) = SEAT.get() else { return writeln!(writer, "{line}") };
+        let Some(NodeLabels { node, group }) = LABELS.get() else { return writeln!(writer, "{line}") };
         let term = TERM.load(Ordering::Relaxed);
         if self.is_json {
             let (node, group) = (serde_json::json!(node), serde_json::json!(group));
             let line = line.strip_suffix('}').unwrap_or(line);
             return writeln!(writer, "{line},\"node\":{node},\"group\":{group},\"term\":{term}}}");
         }
-        // A reason from elsewhere may have several lines.
+        // An error message from another component may span several lines.
         writer.write_str(&line.replace('\n', " "))?;
         let names = event.metadata().fields();
         for (name, value) in [("node", node), ("group", group), ("term", &term.to_string())] {

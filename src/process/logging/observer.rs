@@ -1,4 +1,4 @@
-//! The lines that a node writes about itself: its roles and leaders, its snapshots, its end, and slow requests.
+//! Logs a node's events: role and leader changes, snapshots, shutdown and slow requests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,25 +14,26 @@ use crate::replica::Service;
 use crate::service::command_of;
 use crate::types::NodeId;
 
-/// The target of a node's log lines about itself, for filters such as `warn,eraft::node=info`.
+/// The log target of node lifecycle events, for filters such as `warn,eraft::node=info`.
 const TARGET: &str = "eraft::node";
 
-/// The most lines about slow requests in one second. If everything is slow, more of them tell nothing new.
+/// The maximum number of slow requests logged per second. When all requests are slow, further lines add no
+/// information.
 const SLOW_LINES_MAX: u32 = 10;
 
-/// From which time on a request is slow. Its clones are the same value, and it may change at any time.
+/// The latency threshold for logging a request as slow. Clones share the value, which can be changed at any time.
 #[derive(Clone, Debug)]
 pub struct SlowAfter(Arc<AtomicU64>);
 
 impl Default for SlowAfter {
-    /// No request is slow.
+    /// Disables the slow request log.
     fn default() -> Self {
         Self(Arc::new(AtomicU64::new(u64::MAX)))
     }
 }
 
 impl SlowAfter {
-    /// Sets the time; with `None` no request is slow.
+    /// Sets the threshold. `None` disables the slow request log.
     pub fn set(&self, time: Option<Duration>) {
         let micros = time.map_or(u64::MAX, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         self.0.store(micros, Ordering::Relaxed);
@@ -44,34 +45,33 @@ impl SlowAfter {
     }
 }
 
-/// Logs the events of a node that matter to an operator; see the module. With more detail in the parts `raft` and
-/// `apply`.
+/// Logs the node events that matter to an operator. The components `raft` and `apply` add detail at the `debug` level.
 #[derive(Default)]
 pub struct LogObserver {
-    last: Mutex<Option<Standing>>,
+    last: Mutex<Option<RoleState>>,
     service: Option<Service>,
     slow_after: SlowAfter,
     slow: Mutex<Slow>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Standing {
+struct RoleState {
     role: &'static str,
     term: u64,
     leader: Option<NodeId>,
 }
 
-/// The lines about slow requests of the second that began at `since`.
+/// The rate limiter for slow request lines. The current one-second window started at `since`.
 #[derive(Default)]
 struct Slow {
     since: Option<Instant>,
     lines: u32,
-    /// Those that were left out.
+    /// The number of lines omitted since the last one that was written.
     omitted: u64,
 }
 
 impl Slow {
-    /// Whether another line may be written, and if so, how many were left out before it.
+    /// Returns the number of previously omitted lines if another line may be written, and `None` otherwise.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.since.is_none_or(|since| now.duration_since(since) >= Duration::from_secs(1)) {
             (self.since, self.lines) = (Some(now), 0);
@@ -86,20 +86,20 @@ impl Slow {
 }
 
 impl LogObserver {
-    /// Logs the events of a node of `service`, and its requests that take as long as `slow_after`.
+    /// Creates an observer for a node of `service`. Requests that take at least `slow_after` are logged as slow.
     pub fn new(service: Service, slow_after: SlowAfter) -> Self {
         Self { service: Some(service), slow_after, ..Self::default() }
     }
 
-    fn log_standing(&self, node: NodeId, raft: &Raft) {
+    fn log_role(&self, node: NodeId, raft: &Raft) {
         let leader = raft.leader();
-        let now = Standing { role: raft.role().name(), term: raft.hard().term.0, leader };
+        let now = RoleState { role: raft.role().name(), term: raft.hard().term.0, leader };
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if *last != Some(now) {
             *last = Some(now);
             name_term(now.term);
             let leader = leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
-            let Standing { role, term, .. } = now;
+            let RoleState { role, term, .. } = now;
             tracing::info!(target: TARGET, %node, role, term, leader, "role or leader changed");
         }
     }
@@ -115,39 +115,43 @@ impl LogObserver {
                 let command = command.map_or_else(|| "none".to_owned(), |command| command.to_string());
                 tracing::debug!(target: "eraft::apply", %node, term, index, command, "applied");
             }
-            Payload::Noop => tracing::debug!(target: "eraft::apply", %node, term, index, "a term began"),
+            Payload::Noop => {
+                tracing::debug!(target: "eraft::apply", %node, term, index, "applied a no-op entry")
+            }
             Payload::Membership(_) => {
-                tracing::debug!(target: "eraft::apply", %node, term, index, "members changed");
+                tracing::debug!(target: "eraft::apply", %node, term, index, "applied a membership change");
             }
         }
     }
 }
 
-/// Logs what the core does besides replicating.
+/// Logs the Raft core's effects other than ordinary replication.
 fn log_effects(node: NodeId, effects: &[Effect], raft: &Raft) {
     let term = raft.hard().term.0;
     for effect in effects {
         match effect {
             Effect::Send { to, message, .. } => {
                 let what = match &message.body {
-                    Body::PreVote { .. } => "asks whether it would be elected",
-                    Body::Vote { .. } => "asks for a vote",
-                    Body::PreVoteReply { .. } | Body::VoteReply { .. } => "answers a candidate",
-                    Body::AppendRejected { .. } => "refuses entries that do not follow on its log",
-                    Body::TimeoutNow => "hands the leadership over",
+                    Body::PreVote { .. } => "sending PreVote",
+                    Body::Vote { .. } => "sending RequestVote",
+                    Body::PreVoteReply { .. } | Body::VoteReply { .. } => "replying to a vote request",
+                    Body::AppendRejected { .. } => {
+                        "rejecting AppendEntries that does not match the local log"
+                    }
+                    Body::TimeoutNow => "transferring leadership",
                     _ => continue,
                 };
                 tracing::debug!(target: "eraft::raft", %node, %to, term, "{what}");
             }
             Effect::SendSnapshot { to, .. } => {
-                tracing::debug!(target: "eraft::raft", %node, %to, term, "sends a snapshot");
+                tracing::debug!(target: "eraft::raft", %node, %to, term, "sending a snapshot");
             }
             _ => {}
         }
     }
 }
 
-/// A time in milliseconds, with one decimal.
+/// Converts a duration to milliseconds, rounded to one decimal place.
 fn in_ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 10_000.0).round() / 10.0
 }
@@ -162,7 +166,7 @@ impl Observer for LogObserver {
                 tracing::info!(target: TARGET, %node, term, last = last.index.0, applied = applied.index.0, "opened");
             }
             Event::Stepped { raft, effects, .. } => {
-                self.log_standing(node, raft);
+                self.log_role(node, raft);
                 if tracing::enabled!(target: "eraft::raft", Level::DEBUG) {
                     log_effects(node, effects, raft);
                 }
@@ -220,7 +224,7 @@ mod tests {
         assert_eq!(
             slow.admit(now + Duration::from_secs(1)),
             Some(2),
-            "the next line says how many are missing"
+            "the next line reports the omitted count"
         );
     }
 }

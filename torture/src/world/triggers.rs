@@ -25,7 +25,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 /// The words in a node's log that tell of `trigger`.
 fn words(trigger: Trigger) -> Option<&'static [&'static str]> {
     match trigger {
-        Trigger::Vote => Some(&["answers a candidate"]),
+        Trigger::Vote => Some(&["replying to a vote request"]),
         Trigger::Election => Some(&["role or leader changed", "leader"]),
         Trigger::Snapshot => Some(&["snapshot"]),
         Trigger::Install => Some(&["a snapshot was installed"]),
