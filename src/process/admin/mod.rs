@@ -1,13 +1,14 @@
-//! The admin port of a node: metrics and health over HTTP, for Prometheus and for supervisors.
+//! A node's admin port, which serves metrics and health checks over HTTP for Prometheus and process supervisors.
 //!
-//! It changes nothing and shows no user's data, but a reader learns sizes, addresses and the leader, and may take a profile
-//! unless operators need a certificate. It answers even while the node is still opening its stores.
+//! The port is read-only and exposes no user data. It does reveal sizes, addresses and the current leader, and it
+//! serves profiles unless the node requires client certificates. It responds even while the node is still opening its
+//! stores.
 
 mod debug;
 mod heat;
+mod listener;
 mod metrics;
 mod plain;
-mod visitors;
 mod vitals;
 
 use std::net::SocketAddr;
@@ -28,28 +29,28 @@ use crate::proto::admin::Status;
 use crate::service::health::{ANSWER_MAX, Question, Said, checks, told};
 
 pub use self::debug::pages as debug_pages;
+use self::listener::AdminListener;
 pub use self::metrics::Metrics;
-use self::visitors::Visitors;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What there is on the admin port, for people.
+/// The plain-text index of the admin port's endpoints.
 pub const INDEX: &str = "\
-/metrics        for Prometheus
-/livez          whether the node lives; what else it is does not matter
-/readyz         whether clients should come to it; ?verbose shows each check, /readyz/NAME one
-/healthz        as /livez
-/debug/pprof/profile?seconds=10    where the processor's time goes, for `go tool pprof` and others
-/debug/heap     how much memory is in use
+/metrics        Prometheus metrics
+/livez          liveness: whether the node is responding, regardless of its role
+/readyz         readiness: whether the node should receive clients; ?verbose lists all checks, /readyz/NAME runs one
+/healthz        same as /livez
+/debug/pprof/profile?seconds=10    CPU profile in pprof format
+/debug/heap     memory usage
 ";
 
-/// Asks a node for its status; `None` if it has stopped.
+/// Requests a node's status. Yields `None` if the node has stopped.
 pub type Ask = Box<dyn Fn() -> BoxFuture<Option<Status>> + Send + Sync>;
 
 /// The admin port's view of its node.
 pub struct Watch {
-    /// An observer of the node.
+    /// The metrics, which observe the node's events.
     pub metrics: Arc<Metrics>,
     /// Set once the node is open.
     ask: OnceLock<Ask>,
@@ -58,44 +59,44 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Watches a node with its data in `directory`, which it is about to open.
+    /// Creates the view for a node that is about to open its data in `directory`.
     pub fn new(directory: &Path) -> Arc<Self> {
         let metrics = Arc::new(Metrics::new(directory));
         let is_draining = metrics.is_draining();
         Arc::new(Self { metrics, ask: OnceLock::new(), is_draining, is_stopping: AtomicBool::default() })
     }
 
-    /// Notes that the node is open. `ask` gets its status.
+    /// Records that the node is open and that `ask` returns its status.
     pub fn opened(&self, ask: Ask) {
         let _ = self.ask.set(ask);
     }
 
-    /// Notes that the node is about to stop, so that clients go elsewhere.
+    /// Records that the node is shutting down, so that clients are directed to other nodes.
     pub fn drains(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that an operator has taken the node out of service, or back into it. Returns whether it was out of service
-    /// before. Fails if the node is about to stop.
+    /// Records that an operator has started or ended a drain. Returns whether the node was drained before. Fails if
+    /// the node is shutting down.
     pub fn drained_by_operator(&self, is_drained: bool) -> Result<bool, String> {
         if self.is_stopping.load(Ordering::Relaxed) {
-            return Err("the node is about to stop".to_owned());
+            return Err("the node is shutting down".to_owned());
         }
         Ok(self.is_draining.swap(is_drained, Ordering::Relaxed))
     }
 
-    /// Whether the node is out of service.
+    /// Whether the node is drained or shutting down.
     pub fn is_drained(&self) -> bool {
         self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// The shared flag that is set while the node is out of service.
+    /// Returns the shared flag that is set while the node is drained or shutting down.
     pub fn draining(&self) -> Arc<AtomicBool> {
         self.is_draining.clone()
     }
 
-    /// The node's status, if it is open and answers.
+    /// Returns the node's status if the node is open and responds in time.
     pub async fn status(&self) -> Option<Status> {
         let Said::Status(mut status) = self.said().await else { return None };
         self.metrics.describe(&mut status);
@@ -116,7 +117,7 @@ impl Watch {
         if let Some(only) = only {
             let names: Vec<&str> = checks.iter().map(|(name, _)| *name).collect();
             if !names.contains(&only) {
-                let message = format!("there is no check of this name; there are: {}\n", names.join(", "));
+                let message = format!("unknown check; the available checks are: {}\n", names.join(", "));
                 return (StatusCode::NOT_FOUND, message).into_response();
             }
             checks.retain(|(name, _)| *name == only);
@@ -155,14 +156,14 @@ async fn is_ready_in(State(watch): State<Arc<Watch>>, uri: Uri, Segment(check): 
     watch.answer(Question::Ready, &uri, Some(&check)).await
 }
 
-/// Serves HTTP on `address` for as long as the process lives. Returns an error if it cannot listen there.
+/// Serves HTTP on `address` until the process exits. Returns an error if the address cannot be bound.
 pub async fn serve(address: SocketAddr, watch: Arc<Watch>) -> std::io::Result<()> {
     serve_with(address, watch, Router::new().route("/", get(|| async { INDEX }))).await
 }
 
-/// As [`serve`], with `pages` for people, which have the path `/`.
+/// Like [`serve`], with additional routes. `pages` provides the path `/`.
 pub(crate) async fn serve_with(address: SocketAddr, watch: Arc<Watch>, pages: Router) -> std::io::Result<()> {
-    let listener = Visitors::listen(address).await?;
+    let listener = AdminListener::listen(address).await?;
     let router = Router::new()
         .route("/metrics", get(scrape))
         .route("/livez", get(lives))

@@ -1,9 +1,9 @@
-//! The older text format of Prometheus.
+//! The classic Prometheus text format.
 
 use std::collections::BTreeSet;
 
-/// Converts OpenMetrics text to the older text format, for programs that ask for it. There the description of a counter
-/// has the same name as its samples.
+/// Converts OpenMetrics text to the classic Prometheus format, for scrapers that do not request OpenMetrics. In that
+/// format, a counter's metadata lines use the sample name, including the `_total` suffix.
 pub(super) fn as_plain_text(text: &str) -> String {
     let counter = |line: &str| {
         let name = line.strip_prefix("# TYPE ")?.strip_suffix(" counter")?;
