@@ -1,4 +1,4 @@
-//! `cert`: makes a CA and certificates for trying TLS out.
+//! `eraft cert`: generates a CA and certificates for evaluating TLS.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -12,57 +12,59 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use super::failure::{Code, Failure};
 use super::output::Output;
 use crate::env::caller::Role;
+use crate::process::tls::is_encrypted;
 use crate::process::tls::issue::{Pair, Subject, authority, certificate};
 use crate::replica::Service;
 use crate::types::{GroupId, NodeId};
 
-/// The name of the CA's files.
+/// The base name of the CA's files.
 const CA: &str = "ca";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Cert {
-    /// Make a CA: ca.crt, which is public, and ca.key, which makes certificates.
+    /// Create a CA: the public certificate ca.crt and the signing key ca.key.
     #[command(after_help = "Examples:
   eraft cert ca --out certs")]
     Ca {
         #[command(flatten)]
         place: Place,
-        /// For how many days it is valid.
+        /// Validity period in days.
         #[arg(long, value_name = "N", default_value = "3650", value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
     },
-    /// Make the certificate of a node.
+    /// Issue a node certificate.
     #[command(after_help = "Examples:
-  eraft cert node n1 --host db1,10.0.0.1 --out certs            certs/n1.crt and certs/n1.key
-  eraft cert node ctrler/n1 g100/n1 --host db1 --out certs      for a controller and a group's node on one machine")]
+  eraft cert node n1 --host db1,10.0.0.1 --out certs            writes certs/n1.crt and certs/n1.key
+  eraft cert node ctrler/n1 g100/n1 --host db1 --out certs      one certificate for two nodes on the same host")]
     Node {
-        /// The nodes that it is for: n1, of controllers ctrler/n1, of group 100 g100/n1.
+        /// Nodes that may use the certificate: n1 in an unsharded cluster, ctrler/n1 for a controller, g100/n1 in
+        /// group 100.
         #[arg(value_name = "NODE", required = true, value_parser = node_name)]
         nodes: Vec<String>,
-        /// The names and IP addresses at which others reach the node.
+        /// Host names and IP addresses by which others connect to the node.
         #[arg(long, value_name = "A,B", value_delimiter = ',', value_parser = host, default_values = ["localhost", "127.0.0.1", "::1"])]
         host: Vec<String>,
         #[command(flatten)]
         place: Place,
-        /// For how many days it is valid.
+        /// Validity period in days.
         #[arg(long, value_name = "N", default_value = "365", value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
     },
-    /// Make the certificate of a client, which may read and write, or of an operator.
+    /// Issue a certificate for a client, which can read and write keys, or for an operator.
     #[command(after_help = "Examples:
-  eraft cert client app --out certs                 certs/app.crt and certs/app.key
-  eraft cert client admin --operator --out certs    also changes members, leadership and placement")]
+  eraft cert client app --out certs                 writes certs/app.crt and certs/app.key
+  eraft cert client admin --operator --out certs    can also change membership, leadership and placement")]
     Client {
-        /// The name, for logs.
+        /// Client name, used in logs and as the file name.
         #[arg(value_name = "NAME", value_parser = client_name)]
         name: String,
-        /// Let it change members, leadership and placement too.
+        /// Grant the operator role, which can also change membership, leadership and placement.
         #[arg(long)]
         operator: bool,
         #[command(flatten)]
         place: Place,
-        /// For how many days it is valid.
+        /// Validity period in days.
         #[arg(long, value_name = "N", default_value = "365", value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
     },
@@ -70,7 +72,7 @@ pub(super) enum Cert {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Place {
-    /// The directory for the files. The CA is there, too. Nothing in it is overwritten.
+    /// Output directory, which also holds the CA. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", default_value = "certs")]
     out: PathBuf,
 }
@@ -87,24 +89,25 @@ fn node_name(text: &str) -> Result<String, String> {
     };
     let id = node.strip_prefix('n').and_then(|id| id.parse().ok()).filter(|id| *id != 0).map(NodeId);
     let name = service.zip(id).map(|(service, id)| service.node_name(id));
-    name.filter(|name| name == text).ok_or_else(|| "write it like n1, ctrler/n1 or g100/n1".to_owned())
+    name.filter(|name| name == text)
+        .ok_or_else(|| "expected a node name such as n1, ctrler/n1 or g100/n1".to_owned())
 }
 
-/// Checks the name or IP address of a host. A name may begin with `*.`, for all below it.
+/// Validates a host name or IP address. A name may start with the wildcard `*.`.
 fn host(text: &str) -> Result<String, String> {
     match ServerName::try_from(text.strip_prefix("*.").unwrap_or(text)) {
         Ok(_) => Ok(text.to_owned()),
-        Err(_) => Err("a name like db1.example or an IP address is expected, without a port".to_owned()),
+        Err(_) => Err("expected a host name such as db1.example or an IP address, without a port".to_owned()),
     }
 }
 
-/// Checks the name of a client, which is also that of its files.
+/// Validates a client name, which is also used as a file name.
 fn client_name(text: &str) -> Result<String, String> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
     match text.chars().all(is_good) && text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text != CA {
         true => Ok(text.to_owned()),
         false => {
-            Err("letters, digits and -_.@ are allowed, a letter or digit comes first, and \"ca\" is taken"
+            Err("a name must start with a letter or digit, contain only letters, digits and -_.@, and not be \"ca\""
                 .to_owned())
         }
     }
@@ -115,12 +118,12 @@ impl Place {
         self.out.join(format!("{name}.{ending}"))
     }
 
-    /// Writes a certificate and its key as `name`, unless one of the files is there already.
+    /// Writes `name.crt` and `name.key`. Fails if either file exists.
     fn write(&self, name: &str, pair: &Pair, output: Output) -> Result<(), Failure> {
         let (certificate, key) = (self.path(name, "crt"), self.path(name, "key"));
         if let Some(there) = [&certificate, &key].into_iter().find(|path| path.exists()) {
             let message =
-                format!("{} is there already; move it away, or give another --out", there.display());
+                format!("{} already exists; move it or choose another --out directory", there.display());
             return Err(Failure::new(Code::Refused, message));
         }
         fs::create_dir_all(&self.out).map_err(|error| Failure::from_io(self.out.display(), &error))?;
@@ -132,18 +135,25 @@ impl Place {
         output.line(&format!("OK: {} and {}", certificate.display(), key.display()))
     }
 
-    /// The CA in the directory.
+    /// Reads the CA from the directory.
     fn authority(&self) -> Result<Pair, Failure> {
         let read = |path: PathBuf| {
             fs::read_to_string(&path).map_err(|error| {
                 let out = self.out.display();
                 Failure::usage(format!(
-                    "{}: {error}; make a CA first: eraft cert ca --out {out}",
+                    "{}: {error}; create a CA first with `eraft cert ca --out {out}`",
                     path.display()
                 ))
             })
         };
-        Ok(Pair { certificate: read(self.path(CA, "crt"))?, key: read(self.path(CA, "key"))? })
+        let pair = Pair { certificate: read(self.path(CA, "crt"))?, key: read(self.path(CA, "key"))? };
+        if is_encrypted(pair.key.as_bytes()) {
+            return Err(Failure::usage(format!(
+                "{}: the private key is encrypted, and passphrases are not supported; decrypt it with `openssl pkey`",
+                self.path(CA, "key").display()
+            )));
+        }
+        Ok(pair)
     }
 
     fn issue(&self, name: &str, subject: &Subject, days: u16, output: Output) -> Result<(), Failure> {

@@ -364,7 +364,8 @@ impl NodeArgs {
             |what: &str, error: std::io::Error| Failure::new(Code::Internal, format!("{what}: {error}"));
         let tls = self.tls.files()?;
         let around = surroundings("node").map_err(|error| internal("randomness from the system", error))?;
-        let around = Surroundings { link: tls.link()?, ..around };
+        let credentials = tls.load()?;
+        let around = Surroundings { link: credentials.link(), ..around };
         let mut signals = signals()?;
         // A node without a configuration file or log file ends on SIGHUP, when its terminal closes. Other nodes have to
         // survive the signal even while they wait to start, because systemd takes such an end for an orderly one.
@@ -407,7 +408,9 @@ impl NodeArgs {
         let directory = node_directory(&self.db, service, id);
         let disk = self.guards.disk(&directory);
         let watch = Watch::new(&directory);
-        let server = tls.server(Refused::new(watch.metrics.clone()))?;
+        credentials.set_holder(&service.node_name(id), &written(known));
+        let refused = Refused::new(watch.metrics.clone());
+        let server = credentials.has_tls().then(|| Server::with_credentials(credentials, refused));
         if let Some(server) = server.clone() {
             tokio::spawn(watch_certificates(server, watch.metrics.clone()));
         }
@@ -474,7 +477,7 @@ impl NodeArgs {
             data_lost: false,
             controls: Some(Arc::new(live.clone())),
             pace: self.client_requests_max.map(|max| Arc::new(Pace::new(max))),
-            door: server.map(|server| Arc::new(server) as _),
+            authenticator: server.map(|server| Arc::new(server) as _),
             is_draining: watch.draining(),
         };
         // The node runs in a task, because the main thread would be woken through the kernel for every event of the

@@ -1,65 +1,63 @@
-//! The flags for TLS: those of commands, and those of nodes.
+//! The TLS flags of client commands and of nodes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use super::failure::Failure;
 use crate::env::link::Link;
-use crate::process::tls::{self, Files, Own, Refused, Server};
+use crate::process::tls::{self, Files, NodeCredentials, Own};
 
-/// The flags of commands.
+/// The TLS flags of client commands.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct TlsArgs {
-    /// Connect with TLS, to nodes with a certificate of a CA in this file (PEM).
+    /// Connect with TLS and verify the nodes against the CA certificates in this PEM file.
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// The certificate to show, if the nodes want one (PEM).
+    /// Client certificate (PEM), for nodes that require mutual TLS.
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// Unencrypted private key (PEM) for --tls-cert.
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 }
 
-/// The flags of nodes.
+/// The TLS flags of nodes.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct NodeTlsArgs {
-    /// Speak TLS with clients. This certificate is shown to them (PEM, with the CAs between it and the root).
+    /// Enable TLS for clients with this certificate (PEM, followed by any intermediate CA certificates).
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// Unencrypted private key (PEM) for --tls-cert.
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// Clients need a certificate of a CA in this file, which says what they may do. Nodes speak TLS with each other, too,
-    /// and know each other by it.
+    /// Require client certificates issued by a CA in this PEM file; a certificate determines the client's role. Also
+    /// enables mutual TLS between nodes.
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Among nodes, show this certificate instead of that in --tls-cert.
+    /// Certificate (PEM) for connections between nodes, instead of --tls-cert.
     #[arg(long, value_name = "FILE")]
     peer_tls_cert: Option<PathBuf>,
-    /// Its private key.
+    /// Unencrypted private key (PEM) for --peer-tls-cert.
     #[arg(long, value_name = "FILE")]
     peer_tls_key: Option<PathBuf>,
-    /// Nodes speak TLS with each other, and need certificates of a CA in this file instead of that in --tls-ca.
+    /// Enable mutual TLS between nodes and verify peers against the CAs in this PEM file instead of --tls-ca.
     #[arg(long, value_name = "FILE")]
     peer_tls_ca: Option<PathBuf>,
-    /// Any caller without TLS may read and change everything, also from other machines, and whatever the
-    /// other flags say.
+    /// Accept connections without TLS from any host and give them full access, regardless of the other TLS flags.
     #[arg(long, default_value_t = false)]
     insecure: bool,
 }
 
-/// Returns a certificate with its key, if both were given. `flag` begins the names of the two flags.
+/// Pairs a certificate with its key, or fails if only one was given. `flag` is the common prefix of the two flags.
 fn own(flag: &str, certificate: Option<&PathBuf>, key: Option<&PathBuf>) -> Result<Option<Own>, Failure> {
     match (certificate.cloned(), key.cloned()) {
         (None, None) => Ok(None),
         (Some(certificate), Some(key)) => Ok(Some(Own { certificate, key })),
         (Some(_), None) => {
-            Err(Failure::usage(format!("--{flag}-cert needs its private key: give --{flag}-key")))
+            Err(Failure::usage(format!("--{flag}-cert requires a private key; pass --{flag}-key")))
         }
         (None, Some(_)) => {
-            Err(Failure::usage(format!("--{flag}-key needs its certificate: give --{flag}-cert")))
+            Err(Failure::usage(format!("--{flag}-key requires a certificate; pass --{flag}-cert")))
         }
     }
 }
@@ -69,25 +67,23 @@ fn unusable(reason: String) -> Failure {
 }
 
 impl TlsArgs {
-    /// The way in which a command connects.
+    /// Returns the link through which a command connects to nodes.
     pub(super) fn link(&self) -> Result<Link, Failure> {
         let own = own("tls", self.tls_cert.as_ref(), self.tls_key.as_ref())?;
         match &self.tls_ca {
             Some(ca) => tls::client(Files { own, ca: Some(ca.clone()) }).map_err(unusable),
-            None if own.is_some() => {
-                Err(Failure::usage("--tls-cert needs the CA of the nodes: give --tls-ca"))
-            }
+            None if own.is_some() => Err(Failure::usage("--tls-cert requires the nodes' CA; pass --tls-ca")),
             None => Ok(Link),
         }
     }
 }
 
-/// The files of a node.
+/// The TLS settings of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeTls {
-    /// For clients; `None` without TLS.
+    /// The files for client connections, or `None` if they do not use TLS.
     clients: Option<Files>,
-    /// For other nodes; `None` without TLS.
+    /// The files for peer connections, or `None` if they do not use TLS.
     peers: Option<Files>,
     is_insecure: bool,
 }
@@ -98,7 +94,7 @@ impl NodeTlsArgs {
         let own_of_peers = own("peer-tls", self.peer_tls_cert.as_ref(), self.peer_tls_key.as_ref())?;
         if self.tls_ca.is_some() && own_of_clients.is_none() {
             return Err(Failure::usage(
-                "--tls-ca needs a certificate of this node: give --tls-cert and --tls-key",
+                "--tls-ca requires a certificate for this node; pass --tls-cert and --tls-key",
             ));
         }
         let clients = own_of_clients.clone().map(|own| Files { own: Some(own), ca: self.tls_ca.clone() });
@@ -109,13 +105,11 @@ impl NodeTlsArgs {
             (Some(own), Some(ca)) => Some(Files { own: Some(own), ca: Some(ca.clone()) }),
             (None, Some(_)) => {
                 return Err(Failure::usage(
-                    "--peer-tls-ca needs a certificate of this node: give --peer-tls-cert and --peer-tls-key",
+                    "--peer-tls-ca requires a certificate for this node; pass --peer-tls-cert and --peer-tls-key",
                 ));
             }
             (Some(_), None) if self.peer_tls_cert.is_some() => {
-                return Err(Failure::usage(
-                    "--peer-tls-cert needs the CA of the other nodes: give --peer-tls-ca",
-                ));
+                return Err(Failure::usage("--peer-tls-cert requires the peers' CA; pass --peer-tls-ca"));
             }
             (_, None) => None,
         };
@@ -124,28 +118,17 @@ impl NodeTlsArgs {
 }
 
 impl NodeTls {
-    /// The way in which the node connects to others.
-    pub(super) fn link(&self) -> Result<Link, Failure> {
-        self.peers.clone().map_or(Ok(Link), |files| tls::peer(files, self.is_insecure).map_err(unusable))
+    /// Loads the node's certificates and keys.
+    pub(super) fn load(&self) -> Result<NodeCredentials, Failure> {
+        NodeCredentials::load(self.clients.clone(), self.peers.clone(), self.is_insecure).map_err(unusable)
     }
 
-    /// Whether a caller's certificate says what it may do, so that not every caller is an operator.
+    /// Whether certificates determine the callers' roles. If not, every caller is an operator.
     pub(super) fn has_roles(&self) -> bool {
         !self.is_insecure && self.clients.as_ref().is_some_and(|files| files.ca.is_some())
     }
 
-    /// The TLS rules for incoming connections; `None` if the node has no TLS and trusts every caller.
-    pub(super) fn server(&self, refused: Arc<Refused>) -> Result<Option<Server>, Failure> {
-        if self.clients.is_none() && self.peers.is_none() {
-            return Ok(None);
-        }
-        Server::new(self.clients.clone(), self.peers.clone(), self.is_insecure, refused)
-            .map(Some)
-            .map_err(unusable)
-    }
-
-    /// Returns a warning if other machines can reach the node at `listen` without TLS, unless `--insecure` says that this
-    /// is intended.
+    /// Returns a warning if other hosts can connect to `listen` without TLS, unless `--insecure` was given.
     pub(super) fn exposed(&self, listen: SocketAddr) -> Option<String> {
         let (whom, remedy) = match (&self.clients, &self.peers) {
             (Some(_), Some(_)) => return None,
@@ -155,8 +138,8 @@ impl NodeTls {
         };
         (!self.is_insecure && !listen.ip().is_loopback()).then(|| {
             format!(
-                "whoever reaches {listen} without TLS{whom} can read and change everything: give {remedy}, or --insecure if \
-                 that is meant; a later version will not start without one of them"
+                "anyone who can connect to {listen}{whom} can read and modify all data without TLS; pass {remedy}, or \
+                 --insecure if this is intended (a future version will require one of the two)"
             )
         })
     }

@@ -1,11 +1,13 @@
-//! The source of a node's incoming connections, in real and in simulated runs.
+//! Accepts a node's incoming connections, in production and simulation builds.
 
+#[cfg(not(madsim))]
+mod authenticator;
 #[cfg(not(madsim))]
 mod direct;
 #[cfg(not(madsim))]
-mod door;
-#[cfg(not(madsim))]
 mod guard;
+#[cfg(not(madsim))]
+mod handshake;
 #[cfg(not(madsim))]
 mod limit;
 #[cfg(not(madsim))]
@@ -16,17 +18,17 @@ use std::time::Duration;
 use tonic::transport::Server;
 
 #[cfg(not(madsim))]
-pub(super) use direct::Streams;
+pub(crate) use authenticator::Authenticator;
 #[cfg(not(madsim))]
-pub(crate) use door::Door;
+pub(super) use direct::Streams;
 #[cfg(madsim)]
 pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
 #[cfg(not(madsim))]
 pub(super) use tcp::{for_clients, for_operators, for_peers, listen, serve_router};
 
-/// A client that sends nothing for this long is asked whether it is still there.
+/// An HTTP/2 ping is sent to a client that has been silent for this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
-/// The connection is closed if there is no answer within this time, which frees what the client held.
+/// The connection is closed if the ping is not answered within this time, which frees the client's resources.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A gRPC server without services.
@@ -38,7 +40,8 @@ fn with_keepalive(interval: Duration, timeout: Duration) -> Server {
     Server::builder().http2_keepalive_interval(Some(interval)).http2_keepalive_timeout(Some(timeout))
 }
 
-/// The simulator has neither open files nor vanished hosts: its server binds by itself and accepts every connection.
+/// The simulator models neither file descriptor limits nor vanished hosts. Its server binds the address itself and
+/// accepts every connection.
 #[cfg(madsim)]
 mod simulated {
     use std::future::Future;

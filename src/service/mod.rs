@@ -40,7 +40,7 @@ mod streams;
 pub(crate) use backup::checksum as backup_checksum;
 pub(crate) use controls::Controls;
 #[cfg(not(madsim))]
-pub(crate) use listen::Door;
+pub(crate) use listen::Authenticator;
 #[cfg(not(madsim))]
 pub(crate) use measured::command_of;
 #[cfg(not(madsim))]

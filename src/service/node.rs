@@ -32,7 +32,7 @@ use crate::replica::inspect::{self, Inspection};
 use crate::replica::recover;
 use crate::replica::{FORMAT_VERSION, Handle, Identity, LOG_STORE, Options, Replica, ReplicaError, Setup};
 #[cfg(not(madsim))]
-use crate::service::Door;
+use crate::service::Authenticator;
 #[cfg(not(madsim))]
 use crate::service::health::grpc::HealthService;
 use crate::service::{ClientService, Controls, Pace, Served};
@@ -139,7 +139,7 @@ pub(crate) struct Asked {
     pub pace: Option<Arc<Pace>>,
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
-    pub door: Option<Arc<dyn Door>>,
+    pub authenticator: Option<Arc<dyn Authenticator>>,
     /// Set while the node is drained or about to stop, so that clients go elsewhere.
     #[cfg(not(madsim))]
     pub is_draining: Arc<AtomicBool>,
@@ -172,7 +172,7 @@ pub(crate) async fn serve_with<M: Served>(
     })?;
     let listener = listen(asked.listen.unwrap_or(address)).await?;
     #[cfg(not(madsim))]
-    let listener = listener.behind(asked.door);
+    let listener = listener.with_authenticator(asked.authenticator);
     let store = check_identity(&*volume, &identity, &surroundings, raft.mutants).await?;
 
     let setup = Setup {

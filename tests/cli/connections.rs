@@ -68,7 +68,7 @@ fn more_clients_than_open_files_are_told_so_and_the_cluster_goes_on() {
         let Outcome::Refused(refused) = answer else { continue };
         assert!(refused.unavailable, "it is worth trying again: {refused:?}");
     }
-    let says_why = |answer: &Outcome<_>| matches!(answer, Outcome::Refused(why) if why.detail.contains("connections of clients"));
+    let says_why = |answer: &Outcome<_>| matches!(answer, Outcome::Refused(why) if why.detail.contains("client connections"));
     assert!(answers.iter().any(says_why), "{answers:?}");
 
     // A peer can connect all the same.

@@ -36,7 +36,7 @@ impl Certs {
             }
         }
         for (name, role) in [("anna", Role::Client), ("n3", Role::Peer)] {
-            certs.expire(name, role);
+            certs.expire(name, role, Duration::ZERO);
         }
         std::thread::sleep(Duration::from_secs(1)); // certificates end with a whole second
         certs
@@ -46,13 +46,13 @@ impl Certs {
         self.directory.path().join(name)
     }
 
-    /// Makes `expired/NAME` of the own CA.
-    fn expire(&self, name: &str, role: Role) {
+    /// Issues `expired/NAME` from the CA in `own`. The certificate expires `after` this time.
+    fn expire(&self, name: &str, role: Role, after: Duration) {
         let read = |file: &str| fs::read_to_string(self.path("own").join(file)).unwrap();
         let authority = Pair { certificate: read("ca.crt"), key: read("ca.key") };
         let hosts = vec!["127.0.0.1".to_owned()];
         let subject = Subject { name: name.into(), roles: vec![(role, name.into())], hosts };
-        let made = certificate(&authority, &subject, Duration::ZERO).unwrap();
+        let made = certificate(&authority, &subject, after).unwrap();
         fs::create_dir_all(self.path("expired")).unwrap();
         fs::write(self.path("expired").join(format!("{name}.crt")), made.certificate).unwrap();
         fs::write(self.path("expired").join(format!("{name}.key")), made.key).unwrap();
@@ -112,8 +112,8 @@ fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
     // A client without the right certificate is told what is wrong.
     for (own, ca, told, reason) in [
         (None, None, "wants TLS: give --tls-ca", "no_tls"),
-        (None, Some("own"), "wants a certificate: give --tls-cert", "no_certificate"),
-        (Some("other/anna"), Some("own"), "does not know the CA of", "unknown_ca"),
+        (None, Some("own"), "requires a client certificate; pass --tls-cert", "no_certificate"),
+        (Some("other/anna"), Some("own"), "does not trust the CA of", "unknown_ca"),
         (Some("expired/anna"), Some("own"), "has expired", "expired"),
         (Some("own/n1"), Some("own"), "has that of a node, which only nodes can use", "wrong_role"),
     ] {
@@ -124,7 +124,7 @@ fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
         }
         assert_eq!(ask(own, ca, &["status"]).code, Some(3), "{reason}");
     }
-    ask(Some("own/anna"), Some("other"), &put).failed(1, &["is of no CA in"]);
+    ask(Some("own/anna"), Some("other"), &put).failed(1, &["was not issued by a CA in"]);
     let transfer = ask(Some("own/anna"), Some("own"), &transfer);
     transfer.failed(1, &["TransferLeadership needs a certificate with the role operator; anna"]);
     ask(Some("own/anna"), Some("own"), &["get", "a"]).printed("1");
@@ -211,7 +211,7 @@ fn nodes_and_clients_may_have_certificates_of_different_cas() {
         run(certs.show(&mut command, Some(own), Some("other")))
     };
     put("other/anna").printed("OK\n");
-    put("own/anna").failed(1, &["does not know the CA of"]);
+    put("own/anna").failed(1, &["does not trust the CA of"]);
 }
 
 #[test]
@@ -290,6 +290,59 @@ fn renewed_certificates_are_taken_without_a_restart() {
     assert_eq!(put("own").code, Some(1));
 }
 
+/// Issues a certificate as cert-manager does by default, in the layout of a mounted Secret: an RSA key in PKCS #1, an empty
+/// subject, critical alternative names and no extended key usage. Then switches the `..data` link to it, as the kubelet does.
+fn publish_secret(directory: &Path, version: &str, names: &str) {
+    let script = r#"set -e
+        test -e ca.key || openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out root.crt
+        mkdir "$1" && cp root.crt "$1/ca.crt" && openssl genrsa -traditional -out "$1/tls.key" 2048
+        printf '%s\n' "subjectAltName=critical,$2" keyUsage=critical,digitalSignature,keyEncipherment \
+            basicConstraints=critical,CA:FALSE >extensions
+        openssl req -new -key "$1/tls.key" -subj / |
+            openssl x509 -req -CA root.crt -CAkey ca.key -days 90 -extfile extensions -out "$1/tls.crt"
+        for file in ca.crt tls.crt tls.key; do test -L $file || ln -s ..data/$file; done"#;
+    let made = run(Command::new("sh").args(["-c", script, "sh", version, names]).current_dir(directory));
+    assert_eq!(made.code, Some(0), "{made:?}");
+    std::os::unix::fs::symlink(version, directory.join("..next")).unwrap();
+    fs::rename(directory.join("..next"), directory.join("..data")).unwrap();
+}
+
+#[test]
+fn node_uses_cert_manager_secrets_and_skips_a_renewal_without_its_name() {
+    if Command::new("openssl").arg("version").output().is_err() {
+        return eprintln!("skipped: openssl is not installed");
+    }
+    let certs = Certs { directory: tempfile::tempdir().unwrap() };
+    let (secret, cluster) = (certs.directory.path(), addresses(free_ports(2), 2));
+    let names = "IP:127.0.0.1,URI:eraft://client/app,URI:eraft://peer/n2";
+    publish_secret(secret, "v1", &format!("{names},URI:eraft://peer/n1"));
+    let start = |id: u64| {
+        let mut node = serve(id, &cluster, &certs.path("db"));
+        node.arg("--log-file").arg(certs.path(&format!("n{id}.log"))).args(["--log-level", "info"]);
+        Server::start(certs.show(&mut node, Some("tls"), Some("."))).0
+    };
+    let put = || {
+        let mut command = eraft();
+        command.args(["put", "a", "1", "--timeout", "30s", "--cluster", &cluster]);
+        run(certs.show(&mut command, Some("v1/tls"), Some("."))).printed("OK\n");
+    };
+    let logs = |words: &str| {
+        // New connections make the nodes check their files.
+        run(certs.show(eraft().args(["status", "--cluster", &cluster]), Some("v1/tls"), Some(".")));
+        fs::read_to_string(certs.path("n1.log")).unwrap().contains(words).then_some(())
+    };
+    let (_first, second) = (start(1), start(2));
+    put();
+    publish_secret(secret, "v2", names);
+    wait_for("n1 skips the renewal", || logs("lacks the subject alternative name URI:eraft://peer/n1"));
+    // The restart forces n1 to authenticate again, which only its previous certificate can do.
+    drop(second);
+    let _second = start(2);
+    put();
+    publish_secret(secret, "v3", &format!("{names},URI:eraft://peer/n1"));
+    wait_for("n1 uses the corrected renewal", || logs("the renewed certificates are in use"));
+}
+
 /// Members that are connected stay so. So the group once kept a leader that no new client reached.
 #[test]
 fn a_leader_whose_certificate_has_ended_lets_another_one_lead() {
@@ -310,7 +363,8 @@ fn a_leader_whose_certificate_has_ended_lets_another_one_lead() {
     let status = || ask(&["status", "-o", "json"]).json();
     let leader = wait_for("a leader", || status()["leader"].as_u64());
     let name = format!("n{leader}");
-    certs.expire(&name, Role::Peer);
+    // The certificate must still be valid when the node reloads it, because an expired renewal is not put into use.
+    certs.expire(&name, Role::Peer, Duration::from_secs(6));
     copy(&certs.path("expired"), &certs.path("own"), &[&format!("{name}.key"), &format!("{name}.crt")]);
     let place = usize::try_from(leader - 1).unwrap();
     wait_for("its certificate has ended", || (status()["nodes"][place]["online"] == false).then_some(()));
@@ -324,11 +378,14 @@ fn certificates_are_private_and_never_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let make =
         |arguments: &[&str]| run(eraft().arg("cert").args(arguments).arg("--out").arg(directory.path()));
-    make(&["client", "anna"]).failed(2, &["ca.crt", "make a CA first"]);
+    make(&["client", "anna"]).failed(2, &["ca.crt", "create a CA first"]);
     assert_eq!(make(&["ca"]).code, Some(0));
     let key = directory.path().join("ca.key");
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     let before = fs::read(&key).unwrap();
-    make(&["ca"]).failed(1, &["is there already"]);
+    make(&["ca"]).failed(1, &["already exists"]);
     assert_eq!(fs::read(&key).unwrap(), before);
+    fs::write(&key, "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n")
+        .unwrap();
+    make(&["client", "app"]).failed(2, &["ca.key", "is encrypted"]);
 }

@@ -1,227 +1,202 @@
-//! Reads certificates and keys, and notices when they are renewed.
+//! Reads and parses certificate and key files.
 
-use std::fs;
-use std::ops::RangeInclusive;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
 
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, RootCertStore};
 
-use super::names;
+use super::provider;
 
-/// The files are looked at again for the first connection after this time.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// A certificate that ends sooner than this is warned of.
-const ENDS_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
-/// The pause between two such warnings.
-const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// The maximum size of a PEM file. A bundle of all public CAs has about 250 KiB.
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// The files for one end of connections. All are PEM.
+/// The TLS files for one side of a connection, all in PEM format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate that this end shows.
+    /// The certificate that this side presents.
     pub own: Option<Own>,
-    /// The CAs that the other end's certificate has to be of.
+    /// The CAs that are trusted to issue the other side's certificate.
     pub ca: Option<PathBuf>,
 }
 
-/// A certificate with its key.
+/// A certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Own {
-    /// The certificate, followed by the CAs between it and the root.
+    /// The certificate, followed by any intermediate CA certificates.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The unencrypted private key.
     pub key: PathBuf,
 }
 
-/// The contents of the files.
+/// A file and its contents.
 #[derive(PartialEq, Eq)]
-pub(super) struct Contents {
-    files: Files,
-    certificate: Vec<u8>,
-    key: Vec<u8>,
-    ca: Vec<u8>,
+struct Pem {
+    path: PathBuf,
+    bytes: Vec<u8>,
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
+/// Whether `pem` contains a passphrase-protected key, in PKCS #8 or in OpenSSL's traditional format.
+pub(crate) fn is_encrypted(pem: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(pem);
+    text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") || text.contains("Proc-Type: 4,ENCRYPTED")
 }
 
-/// Formats an error of rustls about a file.
-fn about(path: &Path, error: &dyn std::fmt::Display) -> String {
-    format!("{}: {error}", path.display())
-}
+impl Pem {
+    fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        if read.map_err(|error| format!("{}: {error}", path.display()))? as u64 > FILE_BYTES_MAX {
+            return Err(format!("{}: the file exceeds the limit of 4 MiB for PEM files", path.display()));
+        }
+        // Some Windows editors add a byte order mark, which would hide the first PEM section.
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec();
+        Ok(Self { path: path.to_owned(), bytes })
+    }
 
-impl Contents {
-    fn read(files: &Files) -> Result<Self, String> {
-        let own =
-            |path: fn(&Own) -> &PathBuf| files.own.as_ref().map_or(Ok(Vec::new()), |own| read(path(own)));
-        Ok(Self {
-            certificate: own(|own| &own.certificate)?,
-            key: own(|own| &own.key)?,
-            ca: files.ca.as_ref().map_or(Ok(Vec::new()), |path| read(path))?,
-            files: files.clone(),
+    fn error(&self, cause: impl Display) -> String {
+        format!("{}: {cause}", self.path.display())
+    }
+
+    /// Describes a parse error without quoting the file, which may contain a key.
+    fn parse_error(&self, what: &str, error: &pem::Error) -> String {
+        self.error(match error {
+            pem::Error::NoItemsFound => {
+                format!("no {what} in PEM format found; convert a DER or PKCS #12 file with openssl")
+            }
+            _ => "the PEM data is malformed or truncated".to_owned(),
         })
     }
 
-    /// The own certificate with those above it, and its key.
-    pub fn own(&self) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, String> {
-        let Some(Own { certificate, key }) = &self.files.own else { return Ok(None) };
-        let chain = certificates(&self.certificate, certificate)?;
-        let own = PrivateKeyDer::from_pem_slice(&self.key)
-            .map_err(|_| about(key, &"there is no private key in it (PEM)"))?;
-        Ok(Some((chain, own)))
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        let found =
+            found.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
+        found.map_err(|error| self.parse_error("certificate", &error))
     }
 
-    /// The CAs that are trusted.
-    pub fn roots(&self) -> Result<Option<Arc<RootCertStore>>, String> {
-        let Some(path) = &self.files.ca else { return Ok(None) };
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(&self.ca, path)? {
-            roots.add(certificate).map_err(|error| about(path, &error))?;
+    fn key(&self) -> Result<PrivateKeyDer<'static>, String> {
+        PrivateKeyDer::from_pem_slice(&self.bytes).map_err(|error| match is_encrypted(&self.bytes) {
+            true => self.error(
+                "the private key is encrypted, and passphrases are not supported; decrypt it with `openssl pkey -in \
+                 ENCRYPTED.key -out PLAIN.key` and protect the result with file permissions",
+            ),
+            false => self.parse_error("private key", &error),
+        })
+    }
+
+    fn authorities(&self) -> Result<Authorities, String> {
+        let (certificates, mut roots) = (self.certificates()?, RootCertStore::empty());
+        for certificate in &certificates {
+            let added = roots.add(certificate.clone());
+            added.map_err(|error| self.error(format!("invalid CA certificate: {error}")))?;
         }
-        Ok(Some(Arc::new(roots)))
-    }
-
-    /// Explains why the own certificate and key cannot be used.
-    pub fn unusable(&self, error: &rustls::Error) -> String {
-        let Some(Own { certificate, key }) = &self.files.own else { return error.to_string() };
-        match error {
-            rustls::Error::InconsistentKeys(_) => {
-                format!("{} is not the key of {}", key.display(), certificate.display())
-            }
-            _ => about(certificate, error),
-        }
-    }
-
-    /// When the own certificate is valid.
-    fn validity(&self) -> Option<RangeInclusive<SystemTime>> {
-        let (chain, _) = self.own().ok()??;
-        names::validity(chain.first()?)
+        Ok(Authorities { path: self.path.clone(), certificates, roots: Arc::new(roots) })
     }
 }
 
-fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| about(path, &error))?;
-    if found.is_empty() { Err(about(path, &"there is no certificate in it (PEM)")) } else { Ok(found) }
+/// The raw contents of a set of files, which are compared to detect a renewal.
+#[derive(PartialEq, Eq)]
+pub(super) struct Contents {
+    /// The certificate and the key.
+    own: Option<(Pem, Pem)>,
+    ca: Option<Pem>,
+    issuers: Option<Pem>,
 }
 
-type Make<T> = fn(&Contents) -> Result<T, String>;
-
-/// A value that is made of files, and made anew when they have changed.
-pub(super) struct Kept<T> {
-    files: Files,
-    make: Make<T>,
-    state: Mutex<State<T>>,
+/// The parsed contents of a set of files.
+pub(super) struct Loaded {
+    /// The certificate chain and key that this side presents.
+    pub own: Option<Arc<CertifiedKey>>,
+    /// The CAs against which this side verifies the other.
+    pub ca: Option<Authorities>,
+    /// The CAs against which the other side is known to verify this one.
+    pub issuers: Option<Authorities>,
 }
 
-struct State<T> {
-    value: Arc<T>,
-    contents: Contents,
-    looked: Instant,
-    warned: Option<Instant>,
-    /// The last failure to take new files over.
-    failure: Option<String>,
+/// The CA certificates of one file.
+pub(super) struct Authorities {
+    pub path: PathBuf,
+    pub certificates: Vec<CertificateDer<'static>>,
+    pub roots: Arc<RootCertStore>,
 }
 
-impl<T> Kept<T> {
-    pub fn new(files: Files, make: Make<T>) -> Result<Self, String> {
-        let contents = Contents::read(&files)?;
-        let value = Arc::new(make(&contents)?);
-        let state = State { value, contents, looked: Instant::now(), warned: None, failure: None };
-        Ok(Self { files, make, state: Mutex::new(state) })
-    }
-
-    /// Returns the value built from the files. While they are unusable, as in the middle of a renewal, returns the last good one.
-    pub fn get(&self) -> Arc<T> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.looked.elapsed() >= LOOK_EVERY {
-            state.looked = Instant::now();
-            self.look(&mut state);
-        }
-        state.value.clone()
-    }
-
-    fn look(&self, state: &mut State<T>) {
-        let own = self.files.own.as_ref().map(|own| own.certificate.display().to_string());
-        let name = own.or(self.files.ca.as_ref().map(|ca| ca.display().to_string())).unwrap_or_default();
-        let made = Contents::read(&self.files).and_then(|contents| match contents == state.contents {
-            true => Ok(None),
-            false => (self.make)(&contents).map(|value| Some((value, contents))),
-        });
-        match made {
-            Ok(None) => state.failure = None,
-            Ok(Some((value, contents))) => {
-                (state.value, state.contents) = (Arc::new(value), contents);
-                (state.warned, state.failure) = (None, None);
-                tracing::info!(target: "eraft::tls", "{name}: the renewed certificates are in use");
-            }
-            Err(failure) if state.failure.as_ref() != Some(&failure) => {
-                tracing::error!(target: "eraft::tls", "the earlier certificates stay in use: {failure}");
-                state.failure = Some(failure);
-            }
-            Err(_) => {}
-        }
-    }
-
-    /// Whether this end and that of `other` show the same certificate.
-    pub fn shows_same(&self, other: &Self) -> bool {
-        self.files.own == other.files.own
-    }
-
-    /// Whether the own certificate is valid by the clock of this machine.
-    pub fn is_valid(&self) -> bool {
-        let _ = self.get();
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.contents.validity().is_none_or(|valid| valid.contains(&SystemTime::now()))
-    }
-
-    /// The time at which the own certificate ends. Logs a warning if that has been or will soon be.
-    pub fn ends(&self) -> Option<SystemTime> {
-        let _ = self.get();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let ends = *state.contents.validity()?.end();
-        if state.warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY)
-            && let Some(warning) = ending(ends, SystemTime::now(), state.failure.as_deref())
-        {
-            state.warned = Some(Instant::now());
-            let own = self.files.own.as_ref().map(|own| own.certificate.display().to_string());
-            tracing::warn!(target: "eraft::tls", "{} {warning}", own.unwrap_or_default());
-        }
-        Some(ends)
-    }
-}
-
-/// Returns a warning about a certificate that ends at `ends`, if that is soon or was before `now`. The new one may be there, and
-/// could not be taken over because of a `failure`.
-fn ending(ends: SystemTime, now: SystemTime, failure: Option<&str>) -> Option<String> {
-    let has_ended = ends <= now;
-    let is_due = has_ended || ends.duration_since(now).is_ok_and(|left| left < ENDS_SOON);
-    is_due.then(|| {
-        let verb = if has_ended { "has ended" } else { "ends" };
-        let remedy = match failure {
-            None => "put a new one in its place".to_owned(),
-            Some(failure) => format!("the one in its place cannot be used: {failure}"),
+impl Contents {
+    /// Reads `files` and the CA file `issuers` (see [`Loaded::issuers`]).
+    pub fn read(files: &Files, issuers: Option<&Path>) -> Result<Self, String> {
+        let own = match &files.own {
+            Some(own) => Some((Pem::read(&own.certificate)?, Pem::read(&own.key)?)),
+            None => None,
         };
-        format!("{verb} at {}; {remedy}", humantime::format_rfc3339_seconds(ends))
-    })
+        let ca = files.ca.as_deref().map(Pem::read).transpose()?;
+        // Read each path only once, because it may be a pipe.
+        let issuers = match (issuers, &ca) {
+            (Some(path), Some(ca)) if path == ca.path => {
+                Some(Pem { path: ca.path.clone(), bytes: ca.bytes.clone() })
+            }
+            _ => issuers.map(Pem::read).transpose()?,
+        };
+        Ok(Self { own, ca, issuers })
+    }
+
+    pub fn parse(&self) -> Result<Loaded, String> {
+        let authorities = |pem: &Option<Pem>| pem.as_ref().map(Pem::authorities).transpose();
+        Ok(Loaded {
+            own: self.own.as_ref().map(|(certificate, key)| certified(certificate, key)).transpose()?,
+            ca: authorities(&self.ca)?,
+            issuers: authorities(&self.issuers)?,
+        })
+    }
+}
+
+fn certified(certificate: &Pem, key: &Pem) -> Result<Arc<CertifiedKey>, String> {
+    let signer = provider().key_provider.load_private_key(key.key()?).map_err(|_| {
+        key.error("unsupported private key; use RSA with 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519")
+    })?;
+    let certified = CertifiedKey::new(certificate.certificates()?, signer);
+    match certified.keys_match() {
+        Ok(()) => Ok(Arc::new(certified)),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(format!(
+            "{} is not the key of the first certificate in {}",
+            key.path.display(),
+            certificate.path.display()
+        )),
+        Err(error) => Err(certificate.error(format!("invalid certificate: {error}"))),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn key_error(text: &str) -> String {
+        Pem { path: "n1.key".into(), bytes: text.into() }.key().expect_err("the key is unusable")
+    }
+
     #[test]
-    fn a_certificate_that_ends_soon_is_warned_of_with_what_keeps_the_new_one_away() {
-        let now = SystemTime::UNIX_EPOCH + 100 * ENDS_SOON;
-        assert_eq!(ending(now + ENDS_SOON, now, None), None);
-        let soon = ending(now + ENDS_SOON / 2, now, None).expect("a warning");
-        assert!(soon.starts_with("ends at ") && soon.ends_with("put a new one in its place"), "{soon}");
-        let over = ending(now, now, Some("n1.key: Permission denied")).expect("a warning");
-        assert!(over.starts_with("has ended at ") && over.ends_with("n1.key: Permission denied"), "{over}");
+    fn pem_reports_an_encrypted_key_as_encrypted() {
+        let pkcs8 = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
+        let traditional = "-----BEGIN EC PRIVATE KEY-----\r\nProc-Type: 4,ENCRYPTED\r\n\
+                           DEK-Info: AES-256-CBC,00\r\n\r\nAAAA\r\n-----END EC PRIVATE KEY-----\r\n";
+        for text in [pkcs8, traditional] {
+            assert!(key_error(text).starts_with("n1.key: the private key is encrypted"), "{text}");
+        }
+        assert!(key_error("").contains("no private key in PEM format"));
+        assert!(key_error("-----BEGIN PRIVATE KEY-----\nAAAA").contains("truncated"));
+    }
+
+    #[test]
+    fn pem_accepts_a_byte_order_mark_and_rejects_an_oversized_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("\u{feff}{}", rcgen::KeyPair::generate().unwrap().serialize_pem()))
+            .unwrap();
+        assert!(Pem::read(file.path()).unwrap().key().is_ok());
+        file.as_file().set_len(FILE_BYTES_MAX + 1).unwrap();
+        assert!(Pem::read(file.path()).is_err_and(|error| error.contains("4 MiB")));
     }
 }

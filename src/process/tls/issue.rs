@@ -1,4 +1,4 @@
-//! Makes a CA and certificates for trying out.
+//! Generates a CA and certificates for evaluating TLS.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -11,26 +11,26 @@ use rcgen::{
 use super::names::uri;
 use crate::env::caller::Role;
 
-/// Certificates are valid since this long ago, because clocks differ.
+/// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// A certificate and its private key, both PEM.
+/// A certificate and its private key, both in PEM format.
 #[derive(Clone)]
 pub struct Pair {
     /// The certificate.
     pub certificate: String,
-    /// The key.
+    /// The private key.
     pub key: String,
 }
 
 /// The holder of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// The name for people.
+    /// The common name, which appears in logs.
     pub name: String,
-    /// The roles, with the name in each.
+    /// Each role with the name for its URI.
     pub roles: Vec<(Role, String)>,
-    /// The names and IP addresses that the node is reached at. Empty for a client.
+    /// The host names and IP addresses by which others connect to the node. Empty for a client.
     pub hosts: Vec<String>,
 }
 
@@ -44,9 +44,9 @@ fn params(name: &str, valid: Duration) -> CertificateParams {
     params
 }
 
-/// Makes a CA that is valid for this long from now on.
+/// Generates a self-signed CA that expires after `valid`.
 pub fn authority(valid: Duration) -> Result<Pair, String> {
-    // With a name of its own, a CA is told from another one before its signature is looked at.
+    // A unique name lets verifiers tell two CAs apart before they check a signature.
     let number = getrandom::u32().map_err(|error| error.to_string())?;
     let mut params = params(&format!("eraft CA {number:08x}"), valid);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -56,7 +56,7 @@ pub fn authority(valid: Duration) -> Result<Pair, String> {
     Ok(Pair { certificate: made.pem(), key: key.serialize_pem() })
 }
 
-/// Makes a certificate of the CA `authority` for `subject`, valid for this long from now on.
+/// Issues a certificate for `subject` that is signed by `authority` and expires after `valid`.
 pub fn certificate(authority: &Pair, subject: &Subject, valid: Duration) -> Result<Pair, String> {
     let failed = |error: rcgen::Error| error.to_string();
     let signer = KeyPair::from_pem(&authority.key).map_err(failed)?;

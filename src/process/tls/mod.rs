@@ -1,21 +1,29 @@
-//! TLS: which callers may connect to a node, and which nodes a node or a command trusts.
+//! TLS for nodes, clients and commands.
 //!
-//! A node has one port. Nodes and clients that connect to it differ by the protocol that they name in the handshake
-//! (ALPN), so each kind gets its own certificates and rules. docs/SECURITY.md describes them for users.
+//! A node has a single port. Peers and clients announce different ALPN protocols in the handshake, so each kind of caller
+//! can have its own certificates and rules. docs/SECURITY.md is the user documentation.
 //!
-//! | file | what |
+//! | File | Responsibility |
 //! |---|---|
-//! | `files.rs` | reads certificates and keys, and notices when they are renewed |
-//! | `names.rs` | reads the holder's name and roles from a certificate |
-//! | `incoming.rs` | accepts connections, and identifies the caller |
-//! | `outgoing.rs` | secures connections to nodes, and explains why that failed |
-//! | `refused.rs` | logs and counts the callers that a node refuses |
-//! | `issue.rs` | makes certificates for trying out |
+//! | `files.rs` | Reads and parses certificate and key files |
+//! | `names.rs` | Extracts the holder's name and roles from a certificate |
+//! | `chain.rs` | Follows a certificate's issuers to find the validity period of its chain |
+//! | `check.rs` | Predicts whether the other side would reject a certificate |
+//! | `credentials.rs` | Reloads renewed files and warns about expiry |
+//! | `node.rs` | Shares a node's credentials between incoming and outgoing connections |
+//! | `incoming.rs` | Authenticates incoming connections |
+//! | `outgoing.rs` | Secures connections to nodes and explains handshake failures |
+//! | `refused.rs` | Logs and counts rejected callers |
+//! | `issue.rs` | Generates a CA and certificates for evaluation |
 
+mod chain;
+mod check;
+mod credentials;
 mod files;
 mod incoming;
 pub mod issue;
 mod names;
+mod node;
 mod outgoing;
 mod refused;
 
@@ -23,18 +31,20 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
+pub(crate) use files::is_encrypted;
 pub use files::{Files, Own};
 pub use incoming::Server;
+pub(crate) use node::NodeCredentials;
 pub use outgoing::{client, peer};
 pub use refused::Refused;
 
-/// The algorithms of *ring*, which builds everywhere and lacks only a post-quantum key exchange.
-#[allow(deprecated, reason = "it is for want of that key exchange")]
+/// Returns the *ring* crypto provider, which builds on every platform and lacks only a post-quantum key exchange.
+#[allow(deprecated, reason = "deprecated only because it lacks that key exchange")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
 }
 
-/// The protocol that nodes name in their handshakes with each other.
+/// The ALPN protocol of connections between nodes.
 const PEERS: &[u8] = b"eraft-peer";
-/// The protocol that clients name: gRPC's.
+/// The ALPN protocol of client connections, which is that of gRPC.
 const CLIENTS: &[u8] = b"h2";

@@ -1,10 +1,7 @@
-//! Reads the holder's name and roles from a certificate.
+//! Extracts the holder's name and roles from a certificate.
 //!
-//! The roles are URIs among its alternative names: `eraft://client/anna`, `eraft://operator/anna`, `eraft://peer/n1`,
-//! `eraft://peer/ctrler/n1`, `eraft://peer/g100/n1`. There may be several.
-
-use std::ops::RangeInclusive;
-use std::time::{Duration, SystemTime};
+//! Each role is a URI among the subject alternative names, such as `eraft://client/app`, `eraft://operator/admin`,
+//! `eraft://peer/n1`, `eraft://peer/ctrler/n1` or `eraft://peer/g100/n1`. A certificate may have several roles.
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
@@ -13,20 +10,20 @@ use x509_parser::prelude::FromDer as _;
 
 use crate::env::caller::Role;
 
-/// The beginning of the URIs that count.
+/// The prefix of role URIs. Other URIs are ignored.
 const SCHEME: &str = "eraft://";
 
 /// The name and roles of a certificate's holder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
-    /// The name for people: the subject's common name, or what the URIs say.
+    /// The display name: the subject's common name, or otherwise the name in the first role URI.
     pub name: String,
-    /// The roles, with the name in each.
+    /// Each role with the name from its URI.
     pub roles: Vec<(Role, String)>,
 }
 
 impl Names {
-    /// The nodes that the certificate stands for.
+    /// The nodes for which the certificate is valid.
     pub fn nodes(&self) -> Vec<String> {
         let nodes = self.roles.iter().filter(|(role, _)| *role == Role::Peer);
         nodes.map(|(_, name)| name.clone()).collect()
@@ -56,20 +53,9 @@ pub fn read(certificate: &CertificateDer<'_>) -> Names {
         .collect();
     let common = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let name = common.map(str::to_owned).or_else(|| roles.first().map(|(_, name)| name.clone()));
-    // The name goes into log lines, and any CA may have written it.
+    // Escape the name, because it appears in log lines and the CA may have allowed any characters.
     let name = name.unwrap_or_else(|| "a certificate without a name".to_owned()).escape_debug().to_string();
     Names { name, roles }
-}
-
-/// The times at which `certificate` begins and ends to be valid.
-pub fn validity(certificate: &CertificateDer<'_>) -> Option<RangeInclusive<SystemTime>> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let time = |seconds| {
-        let since = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
-        SystemTime::UNIX_EPOCH.checked_add(since)
-    };
-    let validity = certificate.validity();
-    Some(time(validity.not_before.timestamp())?..=time(validity.not_after.timestamp())?)
 }
 
 #[cfg(test)]
@@ -106,7 +92,5 @@ mod tests {
             (vec!["ctrler/n1".to_owned(), "g100/n2".to_owned()], "a\\nb")
         );
         assert!(read(&CertificateDer::from(vec![1, 2, 3])).roles.is_empty());
-        let valid = validity(made.der()).expect("it says when it is valid");
-        assert!(valid.contains(&SystemTime::now()) && !valid.contains(&SystemTime::UNIX_EPOCH), "{valid:?}");
     }
 }

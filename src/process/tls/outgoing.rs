@@ -1,4 +1,4 @@
-//! Secures connections to nodes, and explains why that failed.
+//! Secures outgoing connections to nodes and explains handshake failures.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,63 +14,68 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfig, InvalidMessage};
 
-use super::files::{Contents, Files, Kept};
+use super::check::Purpose;
+use super::credentials::Credentials;
+use super::files::{Files, Loaded};
 use super::{CLIENTS, PEERS, provider};
 use crate::env::BoxFuture;
 use crate::env::link::Link;
 use crate::env::wire::{Barred, BoxWire, Secure};
 
-/// The node speaks first on a connection, or says that it refuses the certificate. A proxy between may wait for the
-/// client's first words, so the wait for that is short.
-const FIRST_WORDS_MAX: Duration = Duration::from_millis(500);
+/// How long to wait for the node's first bytes after the handshake. A node immediately sends either data or an alert,
+/// but a proxy may wait for the client to send first, so the wait is short.
+const FIRST_BYTES_MAX: Duration = Duration::from_millis(500);
 
-/// Returns the link of a client or command with these files. It needs a CA, and a certificate if nodes want one.
+const NO_CA: &str = "a CA certificate is required to verify the nodes";
+
+/// Returns a TLS link for a client or command. `files` must include a CA, and also a certificate if the nodes require
+/// mutual TLS.
 pub fn client(files: Files) -> Result<Link, String> {
-    link(files, false, |contents| config(contents, CLIENTS))
+    files.ca.as_ref().ok_or(NO_CA)?;
+    let credentials = Credentials::load(files, Purpose::Client, None)?;
+    let securing = Securing { credentials, protocol: CLIENTS, is_optional: false, failing: Arc::default() };
+    Ok(Link::secured(Arc::new(securing)))
 }
 
-/// Returns the link of a node with these files. If TLS `is_optional`, it connects without to nodes that have none.
+/// Returns a TLS link for a node. If `is_optional` is true, the link falls back to plaintext for peers without TLS.
 pub fn peer(files: Files, is_optional: bool) -> Result<Link, String> {
-    link(files, is_optional, |contents| config(contents, PEERS))
+    let ca = files.ca.clone().ok_or(NO_CA)?;
+    Ok(link(Credentials::load(files, Purpose::Peer, Some(ca))?, is_optional))
 }
 
-fn link(
-    files: Files,
-    is_optional: bool,
-    make: fn(&Contents) -> Result<ClientConfig, String>,
-) -> Result<Link, String> {
-    let kept = Kept::new(files.clone(), make)?;
-    Ok(Link::secured(Arc::new(Securing { files, kept, is_optional, failing: Arc::default() })))
+/// Like [`peer`], with credentials that are already loaded.
+pub(super) fn link(credentials: Arc<Credentials>, is_optional: bool) -> Link {
+    Link::secured(Arc::new(Securing { credentials, protocol: PEERS, is_optional, failing: Arc::default() }))
 }
 
-fn config(contents: &Contents, protocol: &[u8]) -> Result<ClientConfig, String> {
-    let roots = contents.roots()?.ok_or("there is no CA to know the nodes by")?;
+fn config(loaded: &Loaded, protocol: &[u8]) -> io::Result<Arc<ClientConfig>> {
+    let ca = loaded.ca.as_ref().ok_or_else(|| io::Error::other(NO_CA))?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(roots);
-    let mut config = match contents.own()? {
-        Some((chain, key)) => {
-            builder.with_client_auth_cert(chain, key).map_err(|error| contents.unusable(&error))?
-        }
+        .map_err(io::Error::other)?
+        .with_root_certificates(ca.roots.clone());
+    let mut config = match loaded.own.clone() {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
-    Ok(config)
+    Ok(Arc::new(config))
 }
 
 struct Securing {
-    files: Files,
-    kept: Kept<ClientConfig>,
+    credentials: Arc<Credentials>,
+    /// The ALPN protocol to announce.
+    protocol: &'static [u8],
     is_optional: bool,
     failing: Arc<Failing>,
 }
 
-/// The nodes that cannot be reached over TLS, and why. Each reason is logged once, though nodes try again and again.
+/// The last TLS error for each node that is failing. Each error is logged only once, although nodes keep retrying.
 #[derive(Default)]
 struct Failing(Mutex<BTreeMap<SocketAddr, String>>);
 
@@ -82,7 +87,7 @@ impl Failing {
             return;
         };
         if failing.get(&address) != Some(&failure) {
-            tracing::warn!(target: "eraft::tls", %address, "no connection: {failure}");
+            tracing::warn!(target: "eraft::tls", %address, "cannot connect with TLS: {failure}");
             failing.insert(address, failure);
         }
     }
@@ -90,12 +95,13 @@ impl Failing {
 
 impl Secure for Securing {
     fn secure(&self, stream: TcpStream, host: String) -> BoxFuture<io::Result<BoxWire>> {
-        let (files, config, failing) = (self.files.clone(), self.kept.get(), self.failing.clone());
+        let (files, failing) = (self.credentials.files.clone(), self.failing.clone());
+        let config = config(&self.credentials.current(), self.protocol);
         let is_optional = self.is_optional;
         Box::pin(async move {
             let address = stream.peer_addr()?;
-            let secured = secure(stream, &host, config).await.map_err(|error| explain(error, &host, &files));
-            // Where TLS is optional, a node without it is connected to all the same.
+            let secured = secure(stream, &host, config?).await.map_err(|error| explain(error, &host, &files));
+            // If TLS is optional, a node without TLS is not a failure, because the caller falls back to plaintext.
             let failure = secured.as_ref().err();
             let is_failure =
                 |error: &&io::Error| !(is_optional && error.kind() == io::ErrorKind::Unsupported);
@@ -109,90 +115,93 @@ impl Secure for Securing {
     }
 }
 
-async fn secure(stream: TcpStream, host: &str, config: Arc<ClientConfig>) -> io::Result<Begun> {
+async fn secure(stream: TcpStream, host: &str, config: Arc<ClientConfig>) -> io::Result<Prefetched> {
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let mut stream = TlsConnector::from(config).connect(name, stream).await?;
-    // A node looks at the certificate after this side's handshake has ended. So only its first words show whether it
-    // goes on.
+    // In TLS 1.3 the server verifies the client's certificate after the client has finished its handshake, so only the
+    // server's first bytes show whether the certificate was accepted.
     let mut first = Vec::with_capacity(64);
-    if let Ok(read) = tokio::time::timeout(FIRST_WORDS_MAX, stream.read_buf(&mut first)).await
+    if let Ok(read) = tokio::time::timeout(FIRST_BYTES_MAX, stream.read_buf(&mut first)).await
         && read? == 0
     {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(Begun { first, taken: 0, stream })
+    Ok(Prefetched { first, taken: 0, stream })
 }
 
-/// Adds the remedy to an error of a handshake with `host`.
+/// Rewrites an error from a handshake with `host` so that it states the cause and the fix.
 fn explain(error: io::Error, host: &str, files: &Files) -> io::Error {
     let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {
-            // A node that has TLS only for clients does this to other nodes.
+            // A node that has TLS enabled only for clients closes its peers' TLS connections.
             io::ErrorKind::UnexpectedEof => io::Error::new(
                 io::ErrorKind::Unsupported,
-                "the node closed the connection in the TLS handshake; it may have TLS for nodes only, or for clients only",
+                "the node closed the connection during the TLS handshake; it may have TLS enabled only for peers or only \
+                 for clients",
             ),
             _ => error,
         };
     };
     let ca = files.ca.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
     let own = files.own.as_ref().map(|own| own.certificate.display().to_string());
-    let own = own.unwrap_or_else(|| "this side's certificate".to_owned());
+    let own = own.unwrap_or_else(|| "the local certificate".to_owned());
     let reason = match inner {
         rustls::Error::InvalidCertificate(invalid) => match invalid {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                format!("the node's certificate is of no CA in {ca}; give the cluster's CA")
+                format!("the node's certificate was not issued by a CA in {ca}; use the cluster's CA file")
             }
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                "the node's certificate has expired; renew it there".to_owned()
+                "the node's certificate has expired, or an intermediate CA has; renew it on the node"
+                    .to_owned()
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                "the node's certificate is not valid yet; look at both clocks".to_owned()
+                "the node's certificate is not valid yet; check the clocks of both hosts".to_owned()
             }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 format!(
-                    "the node's certificate is not for {host}; connect by a name in it, or make one for {host}"
+                    "the node's certificate is not valid for {host}; connect by a name that it contains, or issue one for {host}"
                 )
             }
-            other => format!("the node's certificate cannot be used: {other}"),
+            other => format!("the node's certificate is invalid: {other}"),
         },
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            let reason = "the node speaks no TLS; connect without it, or give the node its certificates";
+            let reason =
+                "the node does not use TLS; connect without TLS, or configure certificates on the node";
             return io::Error::new(io::ErrorKind::Unsupported, Barred(reason.to_owned()));
         }
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => {
-                "the node wants a certificate: give --tls-cert and --tls-key".to_owned()
+                "the node requires a client certificate; pass --tls-cert and --tls-key".to_owned()
             }
             AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-                format!("the node does not know the CA of {own}; use one of its CA")
+                format!("the node does not trust the CA of {own}; use a certificate from the cluster's CA")
             }
             AlertDescription::CertificateExpired => {
                 format!(
-                    "by the node's clock {own} has expired, or is not valid yet; make a new one, or look at that clock"
+                    "{own} or an intermediate CA has expired or is not valid yet; renew it, or check the node's clock"
                 )
             }
             AlertDescription::UnsupportedCertificate => {
-                format!(
-                    "{own} is not for callers: it lacks the key usage clientAuth, which nodes need as well"
-                )
+                format!("{own} lacks the extended key usage clientAuth, which both clients and nodes need")
             }
-            AlertDescription::NoApplicationProtocol => "the node has no TLS for other nodes".to_owned(),
-            other => format!("the node refuses {own}: {other:?}"),
+            AlertDescription::NoApplicationProtocol => {
+                "the node does not have TLS enabled for peers".to_owned()
+            }
+            other => format!("the node rejected {own} with the TLS alert {other:?}"),
         },
         other => format!("the TLS handshake failed: {other}"),
     };
     io::Error::other(Barred(reason))
 }
 
-/// A stream whose first words were read already.
-struct Begun {
+/// A stream that returns the bytes already read from it before reading more.
+struct Prefetched {
     first: Vec<u8>,
     taken: usize,
     stream: TlsStream<TcpStream>,
 }
 
-impl AsyncRead for Begun {
+impl AsyncRead for Prefetched {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -209,7 +218,7 @@ impl AsyncRead for Begun {
     }
 }
 
-impl AsyncWrite for Begun {
+impl AsyncWrite for Prefetched {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

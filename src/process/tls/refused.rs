@@ -1,4 +1,4 @@
-//! Logs and counts the callers that a node refuses.
+//! Logs and counts the callers that a node rejects.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use crate::env::caller::{Refusals, Why};
 use crate::process::admin::Metrics;
 
-/// At most [`LINES_MAX`] refusals are logged in this time, so that a crowd at the door does not fill the disk.
+/// At most [`LINES_MAX`] rejections are logged per period, so that a flood of connections cannot fill the disk.
 const PERIOD: Duration = Duration::from_secs(10);
 /// See [`PERIOD`].
 const LINES_MAX: u32 = 20;
 
-/// Logs and counts the callers that a node refuses.
+/// Logs and counts the callers that a node rejects.
 pub struct Refused {
     metrics: Arc<Metrics>,
     lines: Mutex<Lines>,
@@ -23,7 +23,7 @@ struct Lines {
     left_out: u32,
 }
 
-/// The reason's name in metrics and logs.
+/// The label of a reason in metrics and logs.
 fn name(why: Why) -> &'static str {
     match why {
         Why::NoTls => "no_tls",
@@ -38,7 +38,7 @@ fn name(why: Why) -> &'static str {
 }
 
 impl Refused {
-    /// Counts in `metrics`.
+    /// Creates a recorder that counts rejections in `metrics`.
     pub fn new(metrics: Arc<Metrics>) -> Arc<Self> {
         let lines = Lines { since: Instant::now(), written: 0, left_out: 0 };
         Arc::new(Self { metrics, lines: Mutex::new(lines) })
@@ -51,7 +51,7 @@ impl Refusals for Refused {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if lines.since.elapsed() >= PERIOD {
             if lines.left_out > 0 {
-                tracing::warn!(target: "eraft::tls", "{} more were refused; the metrics count all", lines.left_out);
+                tracing::warn!(target: "eraft::tls", "{} further rejections were not logged; eraft_refused_total counts all of them", lines.left_out);
             }
             *lines = Lines { since: Instant::now(), written: 0, left_out: 0 };
         }

@@ -1,4 +1,4 @@
-//! Serves streams that come directly on TCP, and passes on the other connections.
+//! Serves direct streams and hands all other connections to the gRPC server.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,6 +15,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::JoinSet;
 use tonic::Status;
 
+use super::handshake::Handshake;
 use super::limit::{Connection, ConnectionState, admit_peer};
 use crate::env::BoxFuture;
 use crate::env::caller::Caller;
@@ -23,20 +24,20 @@ use crate::env::timers::Clock;
 use crate::service::access;
 use crate::service::streams::Replies;
 
-/// The gRPC methods that do the same. They need the same rights.
+/// The equivalent gRPC methods. Direct streams require the same roles.
 const METHOD: &str = "/eraft.kv.v1.Kv/Session";
 const MESSAGES_METHOD: &str = "/eraft.raft.v1.Raft/Messages";
 
-/// A connection on which no request has come and no reply has left for this long is closed: it is unused, or its client takes
-/// nothing. A client opens another with its next request. No request takes that long.
-const QUIET_MAX: Duration = Duration::from_secs(120);
+/// A connection is closed if no request is received and no reply is sent for this long. It is then either unused or
+/// its client has stopped reading, because no request takes that long. A client reconnects with its next request.
+const IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// A connection that has sent this much lets others have their turn before it goes on.
+/// A connection yields to other tasks after sending this many bytes.
 const SENT_AT_ONCE_MAX: u64 = 1 << 20;
 
-/// Serves the streams of a node.
+/// The node's handlers for direct streams.
 pub trait Streams: Send + Sync + 'static {
-    /// Returns the replies to `requests`, or why they are not served.
+    /// Returns the replies to `requests`, or the reason for rejecting the stream.
     #[allow(clippy::result_large_err, reason = "tonic's type")]
     fn serve(
         &self,
@@ -44,7 +45,7 @@ pub trait Streams: Send + Sync + 'static {
         caller: Caller,
     ) -> Result<Replies, Status>;
 
-    /// Takes the messages of a member up to the end of its stream. The error says why it is not heard.
+    /// Receives a peer's messages until its stream ends. An error is the reason for rejecting the peer.
     fn receive(
         &self,
         messages: BoxStream<'static, Result<bytes::Bytes, Status>>,
@@ -52,7 +53,8 @@ pub trait Streams: Send + Sync + 'static {
     ) -> BoxFuture<Result<(), String>>;
 }
 
-/// Serves the direct streams among `connections` until the result is dropped. The result yields all other connections.
+/// Serves the direct streams among `connections` and yields all other connections. Dropping the returned stream closes
+/// the direct streams.
 pub(super) fn others(
     connections: impl Stream<Item = io::Result<Connection>> + Send,
     streams: Arc<dyn Streams>,
@@ -60,19 +62,20 @@ pub(super) fn others(
 ) -> impl Stream<Item = io::Result<Connection>> + Send {
     async_stream::stream! {
         let mut connections = pin!(connections);
-        // Each connection waits for its first bytes in a task of its own, so a slow caller holds up no other.
+        // Each connection waits for its first bytes in its own task, so a slow caller does not delay others.
         let mut callers = JoinSet::new();
         loop {
-            // Pass on connections that have spoken before accepting new ones: each holds an open file while it waits.
+            // Hand over classified connections before accepting new ones, because each holds a file descriptor while
+            // it waits.
             let other = tokio::select! {
                 biased;
-                attended = callers.join_next(), if !callers.is_empty() => match attended {
+                dispatched = callers.join_next(), if !callers.is_empty() => match dispatched {
                     Some(Ok(Ok(Some(connection)))) => Ok(connection),
                     _ => continue,
                 },
                 connection = connections.next() => match connection {
                     Some(Ok(connection)) => {
-                        callers.spawn(attend(connection, streams.clone(), clock.clone()));
+                        callers.spawn(dispatch(connection, streams.clone(), clock.clone()));
                         continue;
                     }
                     Some(Err(error)) => Err(error),
@@ -84,8 +87,8 @@ pub(super) fn others(
     }
 }
 
-/// Serves a stream to its end, or gives back a connection of another kind.
-async fn attend(
+/// Serves a direct stream until it ends. Returns the connection instead if it uses another protocol.
+async fn dispatch(
     mut connection: Connection,
     streams: Arc<dyn Streams>,
     clock: Clock,
@@ -94,12 +97,12 @@ async fn attend(
         return Ok(Some(connection));
     }
     let preface = expect_preface(&mut connection).await?;
-    let (stream, state) = connection.into_parts();
+    let (stream, state, mut handshake) = connection.into_parts();
     keep_alive(&stream)?;
     let (read, write) = stream.into_split();
     let (caller, mut writer) = (state.caller(), Writer::new(write));
     if preface == MESSAGES {
-        return receive(read, writer, &state, &*streams).await.map(|()| None);
+        return receive(read, handshake, writer, &state, &*streams).await.map(|()| None);
     }
     let admitted = caller.check("Session", access::method(METHOD)).map_err(Status::permission_denied);
     let admitted = admitted.and_then(|()| state.admit().map_err(Status::resource_exhausted));
@@ -114,68 +117,78 @@ async fn attend(
         poll_fn(|context| writer.poll_flush(context)).await?;
         return Ok(None);
     };
-    let mut silence = Silence::new(clock, QUIET_MAX);
+    let mut idle = IdleTimer::new(clock, IDLE_MAX);
     let serving = poll_fn(|context| match poll_send(&mut replies, &mut writer, context) {
         Poll::Ready(ended) => Poll::Ready(ended),
         Poll::Pending => {
-            let activity = received.load(Ordering::Relaxed) + writer.written();
-            silence.poll(activity, context).map(Ok)
+            let received = received.load(Ordering::Relaxed);
+            // No status is sent after a missed deadline, because the client would take it for a permanent rejection.
+            if let Some(handshake) = handshake.as_mut().filter(|_| received == 0) {
+                return handshake.poll_expired(context).map(Err);
+            }
+            idle.poll(received + writer.written(), context).map(Ok)
         }
     });
     serving.await.map(|()| None)
 }
 
-/// Tells when nothing has happened for long. It is asked each time that a connection's task is woken, and looks at its timer only
-/// when that has rung.
-struct Silence {
+/// Detects an idle connection. It is polled whenever the connection's task wakes, but polls its timer only after the
+/// timer has fired.
+struct IdleTimer {
     clock: Clock,
     most: Duration,
     timer: BoxFuture<()>,
-    bell: Option<Arc<Bell>>,
-    /// The activity when the timer began.
+    timer_waker: Option<Arc<TimerWaker>>,
+    /// The value of the activity counter when the timer was started.
     before: u64,
 }
 
-/// Wakes a task for a timer, and remembers that.
-struct Bell {
-    has_rung: AtomicBool,
+/// A waker that records that the timer has fired.
+struct TimerWaker {
+    has_fired: AtomicBool,
     task: Waker,
 }
 
-impl Wake for Bell {
+impl Wake for TimerWaker {
     fn wake(self: Arc<Self>) {
-        self.has_rung.store(true, Ordering::Release);
+        self.has_fired.store(true, Ordering::Release);
         self.task.wake_by_ref();
     }
 }
 
-impl Silence {
+impl IdleTimer {
     fn new(clock: Clock, most: Duration) -> Self {
         let timer = Box::pin(clock.sleep(most));
-        Self { clock, most, timer, bell: None, before: 0 }
+        Self { clock, most, timer, timer_waker: None, before: 0 }
     }
 
-    /// Resolves if `activity` has been the same for the whole time of a timer. All calls must be of one task.
+    /// Completes once `activity` has not changed for a whole timer period. All calls must come from the same task.
     fn poll(&mut self, activity: u64, context: &mut Context<'_>) -> Poll<()> {
-        while self.bell.as_ref().is_none_or(|bell| bell.has_rung.load(Ordering::Acquire)) {
-            let bell = Arc::new(Bell { has_rung: AtomicBool::new(false), task: context.waker().clone() });
-            let waker = Waker::from(bell.clone());
-            self.bell = Some(bell);
+        while self
+            .timer_waker
+            .as_ref()
+            .is_none_or(|timer_waker| timer_waker.has_fired.load(Ordering::Acquire))
+        {
+            let timer_waker =
+                Arc::new(TimerWaker { has_fired: AtomicBool::new(false), task: context.waker().clone() });
+            let waker = Waker::from(timer_waker.clone());
+            self.timer_waker = Some(timer_waker);
             ready!(self.timer.as_mut().poll(&mut Context::from_waker(&waker)));
             if activity == self.before {
                 return Poll::Ready(());
             }
             self.before = activity;
             self.timer = Box::pin(self.clock.sleep(self.most));
-            self.bell = None;
+            self.timer_waker = None;
         }
         Poll::Pending
     }
 }
 
-/// Takes the messages of a member to their end, and tells it why they are not wanted.
+/// Receives a peer's messages until the stream ends, and sends the reason if the peer is rejected.
 async fn receive(
     read: OwnedReadHalf,
+    mut handshake: Option<Handshake>,
     mut writer: Writer<OwnedWriteHalf>,
     state: &ConnectionState,
     streams: &dyn Streams,
@@ -185,18 +198,25 @@ async fn receive(
     let admitted = admitted.and_then(|()| admit_peer(state)).map_err(Status::permission_denied);
     writer.push_answer(admitted.as_ref().err());
     poll_fn(|context| writer.poll_flush(context)).await?;
-    // The log keeps entries for long. Copy each frame, or it would keep the whole read buffer in memory.
+    if admitted.is_err() {
+        return Ok(());
+    }
+    let mut frames = Reader::new(read);
+    let first = poll_fn(|context| match (frames.poll_next_unpin(context), &mut handshake) {
+        (Poll::Pending, Some(handshake)) => handshake.poll_expired(context).map(Err),
+        (first, _) => first.map(Ok),
+    });
+    let frames = futures_util::stream::iter(first.await?).chain(frames);
+    // Log entries are long-lived. Copy each frame so that it does not keep the whole read buffer in memory.
     let own = |frame: Result<bytes::Bytes, Status>| frame.map(|frame| bytes::Bytes::copy_from_slice(&frame));
-    if admitted.is_ok()
-        && let Err(reason) = streams.receive(Reader::new(read).map(own).boxed(), caller).await
-    {
+    if let Err(reason) = streams.receive(frames.map(own).boxed(), caller).await {
         writer.push_status(&Status::failed_precondition(reason));
         poll_fn(|context| writer.poll_flush(context)).await?;
     }
     Ok(())
 }
 
-/// Sends `replies` until they end. Those that are there at the same time leave together.
+/// Sends `replies` until they end. Replies that are ready at the same time are sent in one write.
 fn poll_send(
     replies: &mut Replies,
     writer: &mut Writer<impl AsyncWrite + Unpin>,
@@ -230,7 +250,7 @@ fn poll_send(
     }
 }
 
-/// Sends frames back, for tests of connections.
+/// Echoes frames, for connection tests.
 #[cfg(test)]
 pub(super) struct Echo;
 
@@ -244,7 +264,7 @@ impl Streams for Echo {
         Ok(requests)
     }
 
-    /// Gives the first message back as the reason to hear no more.
+    /// Rejects the peer, with its first message as the reason.
     fn receive(
         &self,
         mut messages: BoxStream<'static, Result<bytes::Bytes, Status>>,
@@ -261,7 +281,7 @@ impl Streams for Echo {
 mod tests {
     use super::*;
 
-    /// The loop of a leader, which sends its heartbeats, runs on the same threads.
+    /// The leader's loop, which sends heartbeats, runs on the same threads.
     #[tokio::test]
     async fn others_have_their_turn_while_a_client_takes_much() {
         let frame = bytes::Bytes::from(vec![0; 256 << 10]);
@@ -276,12 +296,12 @@ mod tests {
     async fn a_connection_is_silent_once_nothing_happens_for_the_whole_time() {
         let (clock, most) = (Clock::default(), Duration::from_millis(50));
         let begun = clock.now();
-        let mut silence = Silence::new(clock.clone(), most);
-        // Each time that the timer rings, something has happened, but for the fourth time.
+        let mut idle = IdleTimer::new(clock.clone(), most);
+        // The activity counter changes in every timer period until it reaches 4.
         let mut rung = 0;
         poll_fn(|context| {
             rung += 1;
-            silence.poll(rung.min(4), context)
+            idle.poll(rung.min(4), context)
         })
         .await;
         assert!(clock.now().since(begun) >= 4 * most && rung >= 4, "{rung}");

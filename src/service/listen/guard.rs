@@ -1,4 +1,4 @@
-//! Lets only those calls through to a service that the caller may make.
+//! Authorizes gRPC calls before they reach a service.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -15,10 +15,10 @@ use tonic::server::NamedService;
 use super::limit::ConnectionState;
 use crate::service::access;
 
-/// Decides whether a connection may stay after its first call.
+/// Decides whether a connection is admitted when it makes a call.
 pub(super) type Admission = fn(&ConnectionState) -> Result<(), String>;
 
-/// A service behind the guard.
+/// A service whose calls are authorized first.
 #[derive(Clone)]
 pub struct Guarded<S> {
     service: S,
@@ -30,18 +30,18 @@ impl<S> Guarded<S> {
         Self { service, admission }
     }
 
-    /// Checks the caller's rights and attaches the caller to `request`. Refuses a call before anything is read from its body.
+    /// Checks the caller's roles and attaches the caller to `request`. A call is rejected before its body is read.
     #[allow(clippy::result_large_err, reason = "tonic's type")]
     fn admit(&self, request: &mut Request<Body>) -> Result<(), Status> {
-        // The server gives each request the state of its connection.
+        // The server attaches the connection's state to each request.
         let Some(connection) = request.extensions().get::<Arc<ConnectionState>>().cloned() else {
-            return Err(Status::internal("a request without a connection"));
+            return Err(Status::internal("the request has no connection state"));
         };
         let path = request.uri().path();
         let method = path.rsplit('/').next().unwrap_or_default();
         let needed = access::method(path);
         if needed.is_empty() {
-            // As tonic answers. Newer callers recognise an older node by it.
+            // Respond as tonic does for an unknown method. Newer callers use this status to detect an older node.
             return Err(Status::unimplemented(""));
         }
         let caller = connection.caller();

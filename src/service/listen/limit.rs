@@ -1,13 +1,13 @@
-//! Decides which connections a node keeps while open files are short.
+//! Limits incoming connections so that a node does not run out of file descriptors.
 //!
-//! Each connection is an open file, and a node that has none left fails at its next write or sync and ends. So clients
-//! get what LevelDB and the node itself leave of the process's limit, and further clients are told to go elsewhere.
-//! Only the first request on a connection shows whether it comes from a peer or a client. Therefore every connection is
-//! accepted at first, and **a peer gets in however many clients there are**.
+//! A node without free descriptors fails its next write or fsync and exits. Clients therefore get only the part of the
+//! open file limit that LevelDB and the node itself do not need, and further clients are rejected so that they try
+//! another node. Only the first request shows whether a connection belongs to a peer or a client, so every connection
+//! is accepted at first. **Peers are always admitted, regardless of the number of clients.**
 //!
-//! A connection is *pending* until its first request is admitted. The number of pending connections is bounded. Beyond
-//! it, a new one takes the place of a client that was refused and is still connected, or else of the oldest one without
-//! a request.
+//! A connection is *pending* until its first request is admitted. The number of pending connections is also limited.
+//! At that limit, a new connection evicts a rejected client that is still connected, or otherwise the oldest
+//! connection that has not sent a request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,50 +21,51 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::transport::server::Connected;
 
-use super::door::Known;
+use super::authenticator::Known;
+use super::handshake::Handshake;
 use crate::env::caller::Caller;
 use crate::env::direct::poll_is_direct;
 use crate::types::NodeId;
 
-/// The open files that a node needs besides incoming connections and LevelDB's tables: connections to peers and other
-/// groups, including the streams of up to 14 peers, and the files that LevelDB writes.
+/// The file descriptors reserved for outgoing connections to other groups and up to 14 peers, and for the files that
+/// LevelDB writes. Incoming connections and LevelDB's tables are counted separately.
 const OWN_FILES: u64 = 128;
 
-/// The shares of the process's limit of open files.
+/// The division of the process's open file limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shares {
-    /// The most connections of clients at a time.
+    /// The maximum number of concurrent client connections.
     clients_max: usize,
-    /// The most pending connections at a time.
+    /// The maximum number of pending connections.
     pending_max: usize,
 }
 
 impl Shares {
     fn of(files_max: u64) -> Self {
-        // LevelDB keeps tables open in a fifth of the limit, and opens others for each read.
+        // LevelDB uses up to a fifth of the limit to keep tables open, and opens further tables for each read.
         let left = files_max - files_max / 5;
         let pending = (files_max / 16).clamp(8, 1024);
-        // If the limit is too low for the node itself, it still serves a few clients, so that the operator sees the
-        // refusals.
+        // Even if the limit is too low for the node itself, serve a few clients so that the operator sees the
+        // rejections.
         let clients = left.saturating_sub(OWN_FILES + pending).max(left / 4).max(1);
         let clients_max = usize::try_from(clients).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         Self { clients_max, pending_max: pending as usize }
     }
 }
 
-/// Counts and bounds the connections of one node.
+/// Counts and limits the connections of one node.
 pub(super) struct ConnectionLimit {
     node: NodeId,
     files_max: u64,
     shares: Shares,
     clients: Arc<Semaphore>,
-    /// Whether a refusal was logged. Only the first one is.
+    /// Whether a rejection has been logged. Only the first one is logged.
     has_refused: AtomicBool,
     pending: Mutex<Pending>,
 }
 
-/// The pending connections, in the order in which they are closed if others need their files. A message on a sender closes
-/// its connection; dropping the sender lets the connection stay.
+/// The pending connections in eviction order. Sending on a channel closes its connection, and dropping the sender
+/// keeps the connection open.
 #[derive(Default)]
 struct Pending {
     last: u64,
@@ -73,14 +74,14 @@ struct Pending {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// A client that was refused.
+    /// A client that was rejected.
     Refused,
-    /// A connection without a request so far.
+    /// A connection that has not been admitted or rejected yet.
     New,
 }
 
 impl ConnectionLimit {
-    /// Bounds the connections of `node`, whose process may have `files_max` open files.
+    /// Creates the limit for `node`, whose process may have `files_max` open files.
     pub(super) fn new(node: NodeId, files_max: u64) -> Arc<Self> {
         let shares = Shares::of(files_max);
         let clients = Arc::new(Semaphore::new(shares.clients_max));
@@ -92,7 +93,7 @@ impl ConnectionLimit {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Accepts a connection, which is pending at first. Its caller is `known` at the latest with its first request.
+    /// Registers a new pending connection. `known` must be set before its first request is handled.
     pub(super) fn accept<S>(self: &Arc<Self>, stream: S, known: Known) -> Connection<S> {
         let mut pending = self.pending();
         if pending.connections.len() >= self.shares.pending_max {
@@ -102,11 +103,11 @@ impl ConnectionLimit {
         let (number, (close, closed)) = (pending.last, oneshot::channel());
         pending.connections.insert((Kind::New, number), close);
         let state = ConnectionState { limit: self.clone(), number, known, permit: OnceLock::new() };
-        Connection { stream, closed: Some(closed), state: Arc::new(state) }
+        Connection { stream, closed: Some(closed), handshake: None, state: Arc::new(state) }
     }
 
-    /// Closes one pending connection, if there is any, to free its file.
-    pub(super) fn make_room(&self) {
+    /// Closes one pending connection, if there is any, to free its file descriptor.
+    pub(super) fn evict_one(&self) {
         self.pending().close_one();
     }
 }
@@ -128,22 +129,22 @@ pub(super) struct ConnectionState {
     limit: Arc<ConnectionLimit>,
     number: u64,
     known: Known,
-    /// The permit of a client, held as long as it is connected.
+    /// A client's permit, which it holds until it disconnects.
     permit: OnceLock<OwnedSemaphorePermit>,
 }
 
 impl ConnectionState {
-    /// The party at the other end.
+    /// The identity of the caller.
     pub(super) fn caller(&self) -> Caller {
         self.known.get().cloned().unwrap_or_else(Caller::nobody)
     }
 
-    /// Lets the connection stay.
+    /// Exempts the connection from eviction.
     fn keep(&self) {
         self.limit.pending().take(self.number);
     }
 
-    /// Gets a permit for a client, or returns why it is refused.
+    /// Acquires a client permit, or returns the reason for rejecting the client.
     pub(super) fn admit(&self) -> Result<(), String> {
         if self.permit.get().is_some() {
             return Ok(());
@@ -159,14 +160,14 @@ impl ConnectionState {
             if !limit.has_refused.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     %node, clients_max, files_max,
-                    "clients are refused: raise the limit of open files (ulimit -n, LimitNOFILE) to serve more"
+                    "rejecting clients because the connection limit is reached; raise the open file limit (ulimit -n, LimitNOFILE)"
                 );
             }
             return Err(format!(
-                "{node} serves {clients_max} connections of clients, and no more: it may have {files_max} open files"
+                "{node} has reached its limit of {clients_max} client connections (open file limit: {files_max})"
             ));
         };
-        // If two first requests came together, the second permit is given back here.
+        // If two first requests raced, the second permit is released here.
         let _ = self.permit.set(permit);
         self.keep();
         Ok(())
@@ -179,35 +180,37 @@ impl Drop for ConnectionState {
     }
 }
 
-/// Keeps the connection of a peer.
+/// Admits a peer's connection unconditionally.
 pub(super) fn admit_peer(connection: &ConnectionState) -> Result<(), String> {
     connection.keep();
     Ok(())
 }
 
-/// Keeps the connection of a client if there is room. Otherwise the client goes on to the next node.
+/// Admits a client's connection if the limit allows. A rejected client tries the next node.
 pub(super) fn admit_client(connection: &ConnectionState) -> Result<(), String> {
     connection.admit()
 }
 
-/// Leaves the connection pending. An operator's call is short.
+/// Leaves the connection pending, because operator calls are short.
 pub(super) fn admit_operator(_: &ConnectionState) -> Result<(), String> {
     Ok(())
 }
 
-/// A connection whose user gets an error once the limit closes it.
+/// An incoming connection whose I/O fails once it is evicted or misses its handshake deadline.
 pub(super) struct Connection<S = TcpStream> {
     stream: S,
-    /// Resolves when the connection is closed; `None` once it may stay.
+    /// Completes when the connection is evicted. `None` once the connection has been admitted.
     closed: Option<oneshot::Receiver<()>>,
+    /// `None` once the handshake is complete.
+    handshake: Option<Handshake>,
     state: Arc<ConnectionState>,
 }
 
 impl<S> Connection<S> {
-    /// Returns an error if the limit has closed the connection. Wakes the task once it does.
+    /// Returns an error if the connection has been evicted, and otherwise arranges to wake the task on eviction.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let Some(closed) = &mut self.closed else { return Ok(()) };
-        // A receiver that has had its message must not be polled again.
+        // A receiver must not be polled again after it has completed.
         if closed.is_terminated() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
@@ -221,27 +224,41 @@ impl<S> Connection<S> {
         }
     }
 
-    /// As `check`, for writes, but only until the caller is known: a server writes first, and that write waits for the
-    /// greeting. Afterwards the check on reads is enough.
-    fn check_greeting(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if self.state.known.get().is_some() { Ok(()) } else { self.check(context) }
+    /// Makes the connection fail if it has not completed its handshake when `timer` completes.
+    pub(super) fn with_deadline(self, timer: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { handshake: Some(Handshake::new(timer)), ..self }
+    }
+
+    /// Passes on the result of an I/O operation. If the operation is blocked, it fails as soon as the connection is
+    /// evicted or misses its handshake deadline.
+    fn unless_closed<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        io: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if io.is_ready() {
+            return io;
+        }
+        self.check(context)?;
+        self.handshake.as_mut().map_or(Poll::Pending, |handshake| handshake.poll_expired(context).map(Err))
     }
 }
 
 impl Connection {
-    /// Whether the caller, a client or a member, begins a stream directly on TCP. Returns an error once the limit closes the
-    /// connection.
+    /// Waits for the caller's first byte and returns whether it starts a direct stream.
     pub(super) async fn is_direct(&mut self) -> io::Result<bool> {
         std::future::poll_fn(|context| {
             self.check(context)?;
-            poll_is_direct(&self.stream, context)
+            let peeked = poll_is_direct(&self.stream, context);
+            self.unless_closed(context, peeked)
         })
         .await
     }
 
-    /// Returns the TCP stream and its state. The connection counts against the limit as long as the state is held.
-    pub(super) fn into_parts(self) -> (TcpStream, Arc<ConnectionState>) {
-        (self.stream, self.state)
+    /// Returns the TCP stream, its state and its unfinished handshake. The connection counts against the limit until
+    /// the state is dropped.
+    pub(super) fn into_parts(self) -> (TcpStream, Arc<ConnectionState>, Option<Handshake>) {
+        (self.stream, self.state, self.handshake)
     }
 }
 
@@ -260,7 +277,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.handshake.take_if(|handshake| handshake.advance(&buffer.filled()[before..]));
+        self.unless_closed(context, read)
     }
 }
 
@@ -270,8 +290,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check_greeting(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.unless_closed(context, written)
     }
 
     fn poll_write_vectored(
@@ -279,8 +299,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check_greeting(context)?;
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.unless_closed(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -288,12 +308,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_greeting(context)?;
-        Pin::new(&mut self.stream).poll_flush(context)
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        self.unless_closed(context, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        let shut_down = Pin::new(&mut self.stream).poll_shutdown(context);
+        self.unless_closed(context, shut_down)
     }
 }
 
@@ -321,7 +342,7 @@ mod tests {
         };
         assert_eq!(shares(1024), (1024 - 204 - 64 - 128, 64));
         assert_eq!(shares(1_000_000).1, 1024);
-        assert_eq!((shares(100), shares(0)), ((20, 8), (1, 8)), "never nobody");
+        assert_eq!((shares(100), shares(0)), ((20, 8), (1, 8)), "some clients are always served");
         assert!(shares(u64::MAX).0 <= Semaphore::MAX_PERMITS, "without a limit");
     }
 
@@ -331,7 +352,7 @@ mod tests {
         let (first, second) = (accept(&limit), accept(&limit));
         assert_eq!((first.state.admit(), first.state.admit()), (Ok(()), Ok(())), "it has its place already");
         let refused = second.state.admit().expect_err("there is one place");
-        assert!(refused.starts_with("n1 serves 1 connections of clients, and no more"), "{refused}");
+        assert!(refused.starts_with("n1 has reached its limit of 1 client connections"), "{refused}");
         drop(first);
         assert_eq!(second.state.admit(), Ok(()));
     }
@@ -350,7 +371,7 @@ mod tests {
             assert!(!is_closed(other).await);
         }
         drop((pending, newcomers));
-        assert!(limit.pending().connections.is_empty(), "who has left is forgotten");
+        assert!(limit.pending().connections.is_empty(), "closed connections are removed");
     }
 
     #[tokio::test]
@@ -359,7 +380,7 @@ mod tests {
         let (own, _caller) = duplex(1);
         let mut connection = limit.accept(own, Known::default());
         connection.write_u8(0).await.expect("there is room for a byte");
-        let (written, ()) = tokio::join!(connection.write_u8(0), async { limit.make_room() });
+        let (written, ()) = tokio::join!(connection.write_u8(0), async { limit.evict_one() });
         let error = written.expect_err("nobody reads");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
     }

@@ -1,4 +1,4 @@
-//! Accepts TCP connections, each of which costs the process an open file.
+//! Accepts a node's TCP connections in production builds.
 
 use std::future::Future;
 use std::io::{self, ErrorKind};
@@ -11,41 +11,43 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::server::{Router, TcpIncoming};
 
 use super::KEEPALIVE_INTERVAL;
+use super::authenticator::{Authenticated, Authenticator, Known};
 use super::direct::{Streams, others};
-use super::door::{Door, Greeted, Known};
 use super::guard::Guarded;
+use super::handshake::HANDSHAKE_MAX;
 use super::limit::{Connection, ConnectionLimit, admit_client, admit_operator, admit_peer};
 use crate::env::caller::Caller;
 use crate::env::timers::{Clock, Moment};
 use crate::service::node::NodeError;
 use crate::types::NodeId;
 
-/// After [`KEEPALIVE_INTERVAL`] without data, TCP probes the other host at this interval.
+/// The interval between TCP keepalive probes, which start after [`KEEPALIVE_INTERVAL`] without data.
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// A connection is closed after this many probes without an answer. This finds hosts that vanished before they spoke
-/// HTTP/2.
+/// A connection is closed after this many unanswered probes. This detects a dead host where HTTP/2 pings are not in
+/// use.
 const TCP_KEEPALIVE_RETRIES: u32 = 3;
 
-/// The pause after a connection could not be accepted.
+/// The delay before retrying after `accept` has failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The failure to accept connections is logged at most this often.
+/// The minimum interval between log lines about failures of `accept`.
 const ACCEPT_SILENCE: Duration = Duration::from_secs(60);
 
 pub struct Listener {
     tcp: TcpListener,
-    door: Option<Arc<dyn Door>>,
+    authenticator: Option<Arc<dyn Authenticator>>,
+    handshake_max: Duration,
 }
 
 impl Listener {
-    /// Lets `door` greet the callers. Without one they are trusted.
-    pub fn behind(self, door: Option<Arc<dyn Door>>) -> Self {
-        Self { door, ..self }
+    /// Sets the authenticator for incoming connections. Without one, every caller is trusted.
+    pub fn with_authenticator(self, authenticator: Option<Arc<dyn Authenticator>>) -> Self {
+        Self { authenticator, ..self }
     }
 }
 
 pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
     match TcpListener::bind(address).await {
-        Ok(tcp) => Ok(Listener { tcp, door: None }),
+        Ok(tcp) => Ok(Listener { tcp, authenticator: None, handshake_max: HANDSHAKE_MAX }),
         Err(error) => Err(NodeError::Listen { address, reason: error.to_string() }),
     }
 }
@@ -55,12 +57,12 @@ pub fn for_peers<S>(service: S) -> Guarded<S> {
     Guarded::new(service, admit_peer)
 }
 
-/// Wraps a service that clients use. A client's connection may last as long as the client wants.
+/// Wraps a service that clients use. A client's connection may stay open indefinitely.
 pub fn for_clients<S>(service: S) -> Guarded<S> {
     Guarded::new(service, admit_client)
 }
 
-/// Wraps a service for single calls of operators.
+/// Wraps a service for short operator calls.
 pub fn for_operators<S>(service: S) -> Guarded<S> {
     Guarded::new(service, admit_operator)
 }
@@ -73,24 +75,30 @@ pub async fn serve_router(
     streams: Arc<dyn Streams>,
     stopped: impl Future<Output = ()> + Send,
 ) {
-    // If the limit cannot be read, assume the default of Linux.
+    // If the limit cannot be read, assume the Linux default.
     let files_max = rlimit::Resource::NOFILE.get_soft().unwrap_or(1024);
-    let Listener { tcp, door } = listener;
+    let Listener { tcp, authenticator, handshake_max } = listener;
     let accepted = TcpIncoming::from(tcp)
         .with_nodelay(Some(true))
         .with_keepalive(Some(KEEPALIVE_INTERVAL))
         .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
         .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
     let limit = ConnectionLimit::new(node, files_max);
-    let served = match door {
+    let served = match authenticator {
         None => {
             let accepted = accepted.map(|stream| stream.and_then(trusted));
-            let accepted = connections(accepted, limit, node, clock.clone());
+            let accepted = connections(accepted, limit, handshake_max, node, clock.clone());
             router.serve_with_incoming_shutdown(others(accepted, streams, clock), stopped).await
         }
-        Some(door) => {
-            let accepted = accepted.map(move |stream| stream.and_then(|stream| greeted(&*door, stream)));
-            router.serve_with_incoming_shutdown(connections(accepted, limit, node, clock), stopped).await
+        Some(authenticator) => {
+            let accepted =
+                accepted.map(move |stream| stream.and_then(|stream| authenticated(&*authenticator, stream)));
+            router
+                .serve_with_incoming_shutdown(
+                    connections(accepted, limit, handshake_max, node, clock),
+                    stopped,
+                )
+                .await
         }
     };
     if let Err(error) = served {
@@ -98,7 +106,7 @@ pub async fn serve_router(
     }
 }
 
-/// The address of the other end. Fails if the caller has gone again.
+/// Returns the caller's address. Fails if the caller has already disconnected.
 fn from(stream: &TcpStream) -> io::Result<SocketAddr> {
     stream.peer_addr().map_err(|_| ErrorKind::ConnectionAborted.into())
 }
@@ -108,16 +116,17 @@ fn trusted(stream: TcpStream) -> io::Result<(TcpStream, Known)> {
     Ok((stream, Known::new(caller.into())))
 }
 
-fn greeted(door: &dyn Door, stream: TcpStream) -> io::Result<(Greeted, Known)> {
+fn authenticated(authenticator: &dyn Authenticator, stream: TcpStream) -> io::Result<(Authenticated, Known)> {
     let (from, known) = (from(&stream)?, Known::default());
-    Ok((Greeted::new(door.greet(stream, from), known.clone()), known))
+    Ok((Authenticated::new(authenticator.authenticate(stream, from), known.clone()), known))
 }
 
-/// Accepts connections for ever. Pauses after an error, because tonic would try again at once even if the system has no
-/// file left for another connection.
+/// Registers accepted connections with `limit` and starts their handshake deadline. Pauses after an error, because
+/// tonic would retry immediately even if the process has no free file descriptor.
 fn connections<S: Send>(
     accepted: impl Stream<Item = io::Result<(S, Known)>> + Send,
     limit: Arc<ConnectionLimit>,
+    handshake_max: Duration,
     node: NodeId,
     clock: Clock,
 ) -> impl Stream<Item = io::Result<Connection<S>>> + Send {
@@ -126,16 +135,16 @@ fn connections<S: Send>(
         let mut said: Option<Moment> = None;
         while let Some(next) = accepted.next().await {
             match next {
-                Ok((stream, known)) => yield Ok(limit.accept(stream, known)),
+                Ok((stream, known)) => yield Ok(limit.accept(stream, known).with_deadline(clock.sleep(handshake_max))),
                 // The other side closed the connection before it was accepted.
                 Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
                 Err(error) => {
                     let now = clock.now();
                     if said.is_none_or(|said| now.since(said) >= ACCEPT_SILENCE) {
                         said = Some(now);
-                        tracing::error!(%node, %error, "no connection can be accepted; trying again and again");
+                        tracing::error!(%node, %error, "cannot accept connections; retrying");
                     }
-                    limit.make_room();
+                    limit.evict_one();
                     clock.sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -154,8 +163,10 @@ mod tests {
     use super::super::direct::Echo;
     use super::super::{server, with_keepalive};
     use super::*;
+    use crate::env::BoxFuture;
     use crate::env::direct::{self, Opened};
     use crate::env::link::Link;
+    use crate::env::wire::BoxWire;
 
     #[tokio::test]
     async fn a_failed_accept_is_followed_by_a_pause_and_by_the_next_connection() {
@@ -163,7 +174,8 @@ mod tests {
         let accepted = futures_util::stream::iter([full(), full(), Ok((duplex(1).0, Known::default()))]);
         let limit = ConnectionLimit::new(NodeId(1), 1024);
         let begun = Instant::now();
-        let mut connections = Box::pin(connections(accepted, limit, NodeId(1), Clock::default()));
+        let mut connections =
+            Box::pin(connections(accepted, limit, HANDSHAKE_MAX, NodeId(1), Clock::default()));
         assert!(matches!(connections.next().await, Some(Ok(_))));
         assert!(begun.elapsed() >= 2 * ACCEPT_PAUSE);
     }
@@ -183,6 +195,59 @@ mod tests {
         let mut said = Vec::new();
         let ended = tokio::time::timeout(Duration::from_secs(20), client.read_to_end(&mut said)).await;
         assert!(ended.is_ok_and(|end| end.is_ok()), "{said:?}");
+    }
+
+    /// Waits for the caller's first byte, as TLS detection does, and then trusts the caller.
+    struct AfterFirstByte;
+
+    impl Authenticator for AfterFirstByte {
+        fn authenticate(
+            &self,
+            stream: TcpStream,
+            from: SocketAddr,
+        ) -> BoxFuture<io::Result<(BoxWire, Caller)>> {
+            Box::pin(async move {
+                stream.peek(&mut [0]).await?;
+                Ok((Box::new(stream) as BoxWire, Caller::trusted(from)))
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn listener_closes_exactly_the_connections_that_miss_the_handshake_deadline() {
+        const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        let session = [&direct::PREFACE[..], b"\0\0\0\x01a"].concat();
+        for authenticator in [None, Some(Arc::new(AfterFirstByte) as Arc<dyn Authenticator>)] {
+            let complete: &[&[u8]] = if authenticator.is_none() { &[HTTP2, &session] } else { &[HTTP2] };
+            let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+            let listener = Listener { authenticator, handshake_max: Duration::from_millis(200), ..listener };
+            let address = listener.tcp.local_addr().expect("its address");
+            let send = async |bytes: &[u8]| {
+                let mut caller = TcpStream::connect(address).await.expect("the port is open");
+                caller.write_all(bytes).await.expect("the bytes are sent");
+                caller
+            };
+            let (mut kept, mut closed) = (Vec::new(), Vec::new());
+            for bytes in complete {
+                kept.push(send(bytes).await);
+            }
+            let (preface, messages) = (&direct::PREFACE[..], &direct::MESSAGES[..]);
+            for bytes in [&[][..], b"e", b"P", &HTTP2[..24], &HTTP2[..32], preface, messages, &session[..28]]
+            {
+                closed.push((bytes, send(bytes).await));
+            }
+            let (router, never) = (server().add_routes(Routes::default()), std::future::pending());
+            tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+            let is_closed = async |caller: &mut TcpStream, within| {
+                tokio::time::timeout(within, caller.read_to_end(&mut Vec::new())).await.is_ok()
+            };
+            for (bytes, caller) in &mut closed {
+                assert!(is_closed(caller, Duration::from_secs(8)).await, "{}", bytes.escape_ascii());
+            }
+            for caller in &mut kept {
+                assert!(!is_closed(caller, Duration::from_millis(100)).await);
+            }
+        }
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! The first exchange on an incoming connection, which identifies the caller.
+//! Authenticates the caller of an incoming connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,36 +13,37 @@ use crate::env::BoxFuture;
 use crate::env::caller::Caller;
 use crate::env::wire::BoxWire;
 
-/// Receives incoming connections and identifies their callers.
-pub trait Door: Send + Sync + 'static {
-    /// Greets the caller at `from`. Returns the stream to go on with. An error ends the connection.
-    fn greet(&self, stream: TcpStream, from: SocketAddr) -> BoxFuture<io::Result<(BoxWire, Caller)>>;
+/// Identifies the callers of incoming connections, for example with a TLS handshake.
+pub trait Authenticator: Send + Sync + 'static {
+    /// Authenticates the caller at `from`. Returns the stream to use from then on and the caller's identity. An error
+    /// closes the connection. The listener enforces the handshake deadline.
+    fn authenticate(&self, stream: TcpStream, from: SocketAddr) -> BoxFuture<io::Result<(BoxWire, Caller)>>;
 }
 
-/// The caller of a connection, once it is known.
+/// The caller of a connection, set when authentication has finished.
 pub type Known = Arc<OnceLock<Caller>>;
 
-/// A stream that first greets the caller. The connection's own task does that when it first reads or writes, so a slow caller
-/// holds up no other.
-pub struct Greeted {
+/// A stream that authenticates its caller on the first read or write. This runs in the connection's own task, so a
+/// slow caller does not delay others.
+pub struct Authenticated {
     stage: Stage,
     known: Known,
 }
 
 enum Stage {
-    Greeting(BoxFuture<io::Result<(BoxWire, Caller)>>),
+    Authenticating(BoxFuture<io::Result<(BoxWire, Caller)>>),
     Open(BoxWire),
     Failed,
 }
 
-impl Greeted {
-    pub fn new(greeting: BoxFuture<io::Result<(BoxWire, Caller)>>, known: Known) -> Self {
-        Self { stage: Stage::Greeting(greeting), known }
+impl Authenticated {
+    pub fn new(handshake: BoxFuture<io::Result<(BoxWire, Caller)>>, known: Known) -> Self {
+        Self { stage: Stage::Authenticating(handshake), known }
     }
 
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut BoxWire>>> {
-        if let Stage::Greeting(greeting) = &mut self.stage {
-            match ready!(greeting.as_mut().poll(context)) {
+        if let Stage::Authenticating(handshake) = &mut self.stage {
+            match ready!(handshake.as_mut().poll(context)) {
                 Ok((stream, caller)) => {
                     let _ = self.known.set(caller);
                     self.stage = Stage::Open(stream);
@@ -60,7 +61,7 @@ impl Greeted {
     }
 }
 
-impl AsyncRead for Greeted {
+impl AsyncRead for Authenticated {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -70,7 +71,7 @@ impl AsyncRead for Greeted {
     }
 }
 
-impl AsyncWrite for Greeted {
+impl AsyncWrite for Authenticated {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
