@@ -1,4 +1,5 @@
-# TLS, with the certificates in the Secret `eraft-tls` (docs/DEPLOYMENT.md says how to make it). Add to a size:
+# Enables mutual TLS with the certificates in the Secret `eraft-tls`. Create the Secret as described in docs/DEPLOYMENT.md,
+# or let cert-manager create it (see ./cert-manager). Add this line to a size's kustomization.yaml:
 #   components: [../tls]
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
