@@ -6,7 +6,7 @@
 //! falls back to gRPC. Connections with TLS always use gRPC.
 //!
 //! After the preface, both sides send frames, each a four-byte big-endian length followed by the payload. The node's
-//! first frame is empty and confirms that the stream is open. The node ends a stream by sending a status instead of a
+//! first frame is empty and confirms that the stream is open. The node closes a stream by sending a status instead of a
 //! frame: [`STATUS`], the status code, and the length-prefixed message.
 
 use std::io;
