@@ -1,8 +1,11 @@
-//! Decides whether a node is alive, and whether clients should use it.
+//! Liveness and readiness checks.
 //!
-//! A node is alive as long as its own loop answers. That never depends on other nodes, or a supervisor would restart a
-//! cluster without a majority over and over. A node is ready when it can serve: its stores are open, it knows a leader,
-//! and it is neither drained nor about to stop.
+//! A node is live as long as its event loop responds. Liveness never depends on other nodes, because a supervisor would
+//! otherwise keep restarting a cluster that has lost its majority.
+//!
+//! A node is ready when its stores are open, it knows a leader, it has caught up with the group, and it is neither
+//! drained nor shutting down. A rolling update stops the next node once this one is ready, so a ready node must be able
+//! to acknowledge new writes.
 
 pub(super) mod grpc;
 
@@ -11,39 +14,39 @@ use std::time::Duration;
 
 use crate::proto::admin::Status;
 
-/// A node that has not answered within this time does not count as alive.
+/// A node that does not respond within this time fails the liveness check.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// A node's answer to the question how it is.
+/// The outcome of asking a node for its status.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Said {
-    /// The node is still opening its stores, which may take long.
+    /// The node is still opening its stores, which can take a long time.
     Opening,
-    /// The node has answered with its status.
+    /// The node responded with its status.
     Status(Box<Status>),
-    /// The node has not answered in time.
+    /// The node did not respond in time.
     Nothing,
     /// The node has stopped.
     Stopped,
 }
 
-/// A question about a node's health.
+/// The kind of health probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
-    /// Whether the node is alive. If not, it should be restarted.
+    /// Liveness: a node that fails should be restarted.
     Lives,
-    /// Whether clients should use the node.
+    /// Readiness: a node that fails should receive no client traffic.
     Ready,
 }
 
-/// The name of a check, and what is wrong if it fails.
+/// The name of a check and its result, with the reason for a failure.
 pub(crate) type Check = (&'static str, Result<(), String>);
 
-/// Returns the checks that answer `question`, for a node that has `said` this.
+/// Runs the checks of the probe `question` on a node's response.
 pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<Check> {
     let answers = match said {
         Said::Opening | Said::Status(_) => Ok(()),
-        Said::Nothing => Err("the node does not answer".to_owned()),
+        Said::Nothing => Err("the node is not responding".to_owned()),
         Said::Stopped => Err("the node has stopped".to_owned()),
     };
     if question == Question::Lives {
@@ -52,23 +55,31 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
     let of_status = |check: fn(&Status) -> Result<(), String>| match said {
         Said::Status(status) => check(status),
         Said::Opening => Err("the stores are being opened".to_owned()),
-        Said::Nothing | Said::Stopped => Err("not known".to_owned()),
+        Said::Nothing | Said::Stopped => Err("the status of the node is unavailable".to_owned()),
     };
-    let is_draining = if is_draining { Err("it is drained, or about to stop".to_owned()) } else { Ok(()) };
+    let is_draining =
+        if is_draining { Err("the node is drained or shutting down".to_owned()) } else { Ok(()) };
     vec![
         ("answers", answers),
         (
             "member",
             of_status(|status| match status.role.as_str() {
-                "waiting" => Err(format!("it belongs to no group yet: {}", status.notice)),
+                "waiting" => Err(format!("the node has not joined a group yet: {}", status.notice)),
                 _ => Ok(()),
             }),
         ),
         (
             "leader",
             of_status(|status| match status.leader {
-                0 => Err("it knows no leader".to_owned()),
+                0 => Err("the node has no leader".to_owned()),
                 _ => Ok(()),
+            }),
+        ),
+        (
+            "caught_up",
+            of_status(|status| match status.behind.as_str() {
+                "" => Ok(()),
+                reason => Err(reason.to_owned()),
             }),
         ),
         (
@@ -82,8 +93,8 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
     ]
 }
 
-/// Returns whether all checks have passed, and a page that says so. The page lists each check if `verbose` or if one
-/// has failed.
+/// Returns whether all checks passed, and the response body. The body lists every check if `verbose` is set or if any
+/// check failed.
 pub(crate) fn told(checks: &[Check], verbose: bool) -> (bool, String) {
     let is_well = checks.iter().all(|(_, result)| result.is_ok());
     if is_well && !verbose {
@@ -117,7 +128,10 @@ mod tests {
         let said = status(0, "pre-candidate");
         assert!(is_well(Question::Lives, &said, false) && !is_well(Question::Ready, &said, false));
         let (_, page) = told(&checks(Question::Ready, &said, false), false);
-        assert!(page.contains("[-] leader: it knows no leader\n") && page.ends_with("failed\n"), "{page}");
+        assert!(
+            page.contains("[-] leader: the node has no leader\n") && page.ends_with("failed\n"),
+            "{page}"
+        );
     }
 
     #[test]
@@ -127,6 +141,15 @@ mod tests {
             assert!(!is_well(Question::Ready, &said, is_draining), "{said:?}");
         }
         assert!(is_well(Question::Ready, &status(2, "follower"), false));
+    }
+
+    #[test]
+    fn readiness_fails_while_the_node_is_behind() {
+        let said =
+            Said::Status(Box::new(Status { leader: 2, behind: "40 behind".into(), ..Status::default() }));
+        assert!(is_well(Question::Lives, &said, false));
+        let (is_ready, page) = told(&checks(Question::Ready, &said, false), false);
+        assert!(!is_ready && page.contains("[-] caught_up: 40 behind\n"), "{page}");
     }
 
     #[test]

@@ -106,7 +106,7 @@ fn a_node_without_its_group_lives_and_is_not_ready() {
         assert_eq!(get(admin, path), (200, "ok\n".to_owned()), "{path}");
     }
     let (code, said) = get(admin, "/readyz");
-    assert!(code == 503 && said.contains("[-] member: it belongs to no group yet"), "{said}");
+    assert!(code == 503 && said.contains("[-] member: the node has not joined a group yet"), "{said}");
     let taken = run(with_admin(&mut serve(2, &cluster, directory.path()), admin));
     taken.failed(3, &["--admin 127.0.0.1:", "cannot listen there"]);
 }

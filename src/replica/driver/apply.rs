@@ -217,6 +217,7 @@ impl<M: StateMachine> Driver<M> {
             notice: self.notice(),
             full: self.full().map(|full| full.why).unwrap_or_default(),
             no_room: self.condition.told().unwrap_or_default().no_room,
+            behind: self.behind(),
             quota_bytes: self.options.quota_bytes,
             compared: self.compared(),
             members: self.members(),

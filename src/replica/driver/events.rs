@@ -246,8 +246,10 @@ impl<M: StateMachine> Driver<M> {
         let before = self.effects.len();
         let led = self.raft.is_leader();
         let copy = self.observer.wants_inputs().then(|| input.clone());
+        self.track_catch_up(&input);
         self.raft.step(input, &mut self.effects);
         if !led && self.raft.is_leader() {
+            self.announce_commit();
             self.heard.clear();
             self.outdated.clear();
             self.forgetful = Default::default();

@@ -10,6 +10,7 @@
 mod afresh;
 mod apply;
 mod capacity;
+mod catch_up;
 mod compaction;
 mod compare;
 mod damaged;
@@ -123,6 +124,7 @@ pub(super) struct Driver<M: StateMachine> {
     condition: Arc<Condition>,
     conditions: BTreeMap<NodeId, (StoreId, crate::proto::raft::Condition)>,
     comparison: compare::Comparison,
+    catch_up: catch_up::CatchUp,
     /// The time at which this leader last had an empty data directory recorded for each member.
     let_in: BTreeMap<NodeId, Moment>,
     inbox: mpsc::Receiver<Event<M>>,
@@ -238,6 +240,7 @@ impl<M: StateMachine> Driver<M> {
             condition,
             conditions: BTreeMap::new(),
             comparison: compare::Comparison::default(),
+            catch_up: catch_up::CatchUp::default(),
             let_in: BTreeMap::new(),
             inbox,
             events,

@@ -1,5 +1,5 @@
-//! gRPC's own health service, `grpc.health.v1`, for supervisors and load balancers that speak it. It says what the admin
-//! port says at `/readyz` and `/livez`.
+//! The standard gRPC health service, `grpc.health.v1`, for supervisors and load balancers. It reports the same results
+//! as `/readyz` and `/livez` on the admin port.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use crate::env::timers::Clock;
 use crate::machine::StateMachine;
 use crate::replica::Handle;
 
-/// The time between two looks at a node that callers watch.
+/// How often a `Watch` call polls the node's status.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The names that may be asked for. The first one stands for the whole node.
+/// The service names that report readiness. The empty name refers to the whole node.
 const READY: [&str; 4] = ["", "readyz", "eraft.kv.v1.Kv", "eraft.admin.v1.Admin"];
 const LIVES: &str = "livez";
 
-/// Answers for one node.
+/// The health service of one node.
 pub(crate) struct HealthService<M: StateMachine> {
     pub handle: Handle<M>,
     pub clock: Clock,
-    /// Set while the node is drained, or about to stop.
+    /// Set while the node is drained or shutting down.
     pub is_draining: Arc<AtomicBool>,
 }
 
@@ -73,7 +73,7 @@ impl<M: StateMachine> Health for HealthService<M> {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         let question = question(&service).ok_or_else(|| {
-            Status::not_found(format!("there is no service {service:?}; there are {READY:?} and {LIVES:?}"))
+            Status::not_found(format!("unknown service {service:?}; use one of {READY:?} or {LIVES:?}"))
         })?;
         Ok(Response::new(HealthCheckResponse { status: self.answer(question, &self.ask().await).into() }))
     }
@@ -91,7 +91,7 @@ impl<M: StateMachine> Health for HealthService<M> {
                 let said = node.ask().await;
                 let now = match question {
                     Some(question) => node.answer(question, &said),
-                    None => ServingStatus::ServiceUnknown, // and the call goes on, as the protocol wants
+                    None => ServingStatus::ServiceUnknown, // the protocol requires the call to stay open
                 };
                 if last != Some(now) {
                     last = Some(now);
