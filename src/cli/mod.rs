@@ -55,7 +55,7 @@ use clap::{ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcomma
 
 use crate::process::logging::{self, LogFormat};
 use crate::process::panics;
-use crate::process::shutdown::outlive_file_limit;
+use crate::process::shutdown::{exit_on_signals_as_init, outlive_file_limit};
 use failure::{Code, Failure};
 use output::{Format, Output};
 
@@ -277,6 +277,7 @@ const THREADS_MIN: usize = 2;
 pub fn main() -> ExitCode {
     panics::exit_on_panic();
     outlive_file_limit();
+    exit_on_signals_as_init();
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

@@ -1,19 +1,38 @@
-//! What the process tells systemd, or another service manager that has set `NOTIFY_SOCKET`. Without one nothing is sent.
+//! Notifications to systemd or another service manager (`sd_notify(3)`). Nothing is sent unless `NOTIFY_SOCKET` is set.
+
+use std::io;
 
 use sd_notify::NotifyState;
 
-/// Tells that the node serves, so that units which are ordered after it start. `systemctl status` shows `line`.
+/// Reports that the node has started, so that units ordered after it can start. `systemctl status` shows `line`.
 pub fn is_up(line: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(line)]);
+    // A line break would start another assignment in the message.
+    notify(&[NotifyState::Ready, NotifyState::Status(&line.replace(char::is_control, " "))]);
 }
 
-/// Tells that the node is stopping, which takes a moment because a leader transfers its leadership first.
+/// Reports that the node is shutting down. This can take a few seconds, because a leader transfers leadership first.
 pub fn stops() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+    notify(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-fn tell(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(target: "eraft::node", %error, "the service manager cannot be told how the node is (NOTIFY_SOCKET)");
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = send(states) {
+        tracing::warn!(target: "eraft::node", %error, "cannot notify the service manager through NOTIFY_SOCKET");
     }
+}
+
+fn send(states: &[NotifyState<'_>]) -> io::Result<()> {
+    // A leading `@` denotes Linux's abstract socket namespace. The `sd-notify` crate would treat the name as a path.
+    #[cfg(target_os = "linux")]
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
+        && let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@")
+    {
+        use std::os::linux::net::SocketAddrExt as _;
+        use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+        let lines: Vec<String> = states.iter().map(|state| format!("{state}\n")).collect();
+        let address = SocketAddr::from_abstract_name(name)?;
+        return UnixDatagram::unbound()?.send_to_addr(lines.concat().as_bytes(), &address).map(drop);
+    }
+    sd_notify::notify(states)
 }
