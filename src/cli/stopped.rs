@@ -48,7 +48,7 @@ data is damaged.")]
   eraft data verify /var/lib/eraft/n1
 
 It reads log and state with their checksums, compares the state with its own sum, and the log with the state. Small files are
-copied to the temporary directory (TMPDIR) for that.
+copied to TMPDIR for that; without it to /tmp or, if that is not writable, next to the data directory.
 Exit codes: 2 there is no such directory, 3 the node runs, 5 the data is damaged.")]
     Verify(Stopped),
     /// Print what is there: members, term and vote, the log, and all keys; changes nothing.

@@ -1,4 +1,4 @@
-//! `data verify` and `data dump`: look at the data of a stopped node without changing it.
+//! `data verify` and `data dump`: read a stopped node's data without modifying it.
 
 use std::path::PathBuf;
 
@@ -6,10 +6,12 @@ use bytesize::ByteSize;
 use prost::Message as _;
 use serde_json::{Value, json};
 
+use super::client::signals;
 use super::data::Text;
 use super::failure::{Code, Failure, from_directory};
 use super::output::{Output, note};
 use super::values::to_hex;
+use crate::process::panics::exit_now;
 use crate::proto::kv::command::Operation;
 use crate::proto::kv::mutation::Operation as Mutation;
 use crate::proto::raft::Identity;
@@ -30,7 +32,7 @@ pub(super) struct Stopped {
     directory: PathBuf,
 }
 
-/// A directory that was opened.
+/// A data directory that was opened through a scratch copy.
 struct Opened {
     identity: Identity,
     found: Inspection,
@@ -41,18 +43,26 @@ impl Stopped {
     async fn open(&self) -> Result<Opened, Failure> {
         let directory = &self.directory;
         if !directory.is_dir() {
-            return Err(Failure::usage(format!("{}: there is no such directory", directory.display())));
+            return Err(Failure::usage(format!("{}: no such directory", directory.display())));
         }
+        let mut signals = signals()?;
         let copy = Copy::of(directory).map_err(|error| match error {
             StorageError::InUse { .. } => from_directory(&error.into(), directory),
             StorageError::Io { ref reason, .. } if reason.contains("Permission denied") => Failure::usage(
-                format!("{}: {error}; work as the user that the node runs as", directory.display()),
+                format!("{}: {error}; run this command as the user that runs the node", directory.display()),
             ),
             error => Failure::usage(format!(
-                "{}: it cannot be copied to look at it: {error}; TMPDIR may name another place for the copy",
+                "{}: cannot create a scratch copy: {error}; set TMPDIR to a writable directory with enough free space",
                 directory.display()
             )),
         })?;
+        // The copy may be on the data volume, where nothing else would clean it up after an interruption.
+        let scratch = copy.path().to_owned();
+        tokio::spawn(async move {
+            let signal = signals.next().await;
+            let _ = std::fs::remove_dir_all(scratch);
+            exit_now(128 + signal);
+        });
         let opening = async { inspect(&LevelDbVolume::open(copy.path())?).await };
         match opening.await {
             Ok((identity, found)) => Ok(Opened { identity, found, copy }),
@@ -64,7 +74,7 @@ impl Stopped {
         }
     }
 
-    /// Names the original instead of its copy.
+    /// Replaces the path of the scratch copy in `message` with the path of the original.
     fn in_place(&self, copy: &Copy, message: &str) -> String {
         message.replace(&copy.path().display().to_string(), &self.directory.display().to_string())
     }
@@ -106,7 +116,7 @@ impl Stopped {
         let (applied, content) =
             state.map(|state| (state.base.position.index, state.content)).unwrap_or_default();
         output.line(&format!(
-            "OK: {} of cluster {:?}: the log has entries {} to {}; the state ends with entry {applied} and has {} keys, {}",
+            "OK: {} of cluster {:?}: the log has entries {} to {}; the state is applied up to entry {applied} and has {} keys, {}",
             NodeId(identity.node_id),
             identity.cluster_id,
             log["first"],
@@ -161,7 +171,7 @@ impl Stopped {
         match &found.log {
             Err(error) => Err(damaged(error)),
             Ok(_) if found.has_pairs() => Ok(()),
-            Ok(_) => Err(damaged(&"the state cannot be read; `eraft data verify` says why")),
+            Ok(_) => Err(damaged(&"the state cannot be read; run `eraft data verify` for details")),
         }
     }
 }
@@ -180,7 +190,7 @@ fn entry(service: &str, entry: &Entry) -> Value {
     json!({ "what": "entry", "index": entry.index.0, "term": entry.term.0, "kind": kind, "content": content })
 }
 
-/// Says what a client's command does. Returns `None` for other commands.
+/// Describes a client command. Returns `None` for other commands.
 fn does(service: &str, command: &[u8]) -> Option<String> {
     let decoded = match service.starts_with("shard") {
         false => kv::Command::decode(command).ok()?,
@@ -204,7 +214,7 @@ fn does(service: &str, command: &[u8]) -> Option<String> {
     Some(format!("{does} {}", key.escape_ascii()))
 }
 
-/// Prints one line for each value. Returns false if the reader has gone away.
+/// Prints one line for each value. Returns false if standard output was closed.
 fn print(output: Output, lines: &[Value]) -> Result<bool, Failure> {
     let mut text = String::new();
     for line in lines {

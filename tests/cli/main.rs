@@ -10,6 +10,7 @@ mod common;
 mod compare;
 mod config;
 mod connections;
+mod container;
 mod dashboard;
 mod data;
 mod deploy;
