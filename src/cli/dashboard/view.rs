@@ -131,7 +131,11 @@ pub(super) fn shards(found: &Gathered) -> Vec<Shard> {
     let requests = super::super::inspect::requests(found);
     let of = |group: Option<GroupId>, shard: ShardId, states: &[&str]| {
         let all = told.get(&(group?.0, shard.0))?;
-        all.iter().find(|status| states.contains(&status.state.as_str())).copied()
+        // A group that was restored from old disks may also list obsolete tenures.
+        all.iter()
+            .filter(|status| states.contains(&status.state.as_str()))
+            .max_by_key(|status| status.epoch)
+            .copied()
     };
     let shard = |(shard, placement): (ShardId, &crate::machine::ctrler::Placement)| {
         let last = placement.source.map(|source| source.group);
@@ -154,4 +158,26 @@ pub(super) fn shards(found: &Gathered) -> Vec<Shard> {
         }
     };
     config.placements().map(shard).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::ctrler::{Change, Config};
+    use crate::replica::Service;
+    use crate::types::NodeId;
+
+    #[test]
+    fn shards_show_the_latest_tenure_of_their_owner() {
+        let (group, address) = (GroupId(100), "127.0.0.1:1");
+        let join = Change::Join([(group, address.parse().unwrap())].into());
+        let tenure =
+            |epoch, state: &str| ShardStatus { epoch, state: state.into(), ..ShardStatus::default() };
+        let held = vec![tenure(2, "Pulling"), tenure(4, "Serving")];
+        let status = Status { role: "leader".into(), group: group.0, shards: held, ..Status::default() };
+        let nodes =
+            vec![Node::new(Service::Shard(group), NodeId(1), address.parse().unwrap(), Ok(status), 0)];
+        let found = Gathered { config: join.apply(&Config::empty(1)).ok(), without_config: None, nodes };
+        assert_eq!(shards(&found)[0].state.as_deref(), Some("Serving"));
+    }
 }

@@ -1,4 +1,4 @@
-//! Shards that get more requests than others, and the move that would help.
+//! Detects uneven load between groups and suggests a shard to move.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use super::finding::Severity::Advice;
 use super::groups::{RaftGroup, placement};
 use crate::types::{GroupId, ShardId};
 
-/// A cluster with fewer requests of users in a minute has no load worth spreading.
+/// Below this many client requests per minute, the load is not worth balancing.
 const REQUESTS_MIN: u64 = 6_000;
-/// The busiest group has to serve at least so many times as much as another one.
+/// The minimum ratio between the load of the busiest and the least busy group.
 const TIMES_MIN: u64 = 2;
-/// A move is worth it if it takes at least this part of its requests off the busiest group.
+/// A move is suggested only if it lowers the peak load by at least this fraction.
 const PART_MIN: f64 = 0.1;
 
-/// How many requests of users were served for each shard within the last minute, by all nodes.
+/// Returns the client requests for each shard in the last minute, summed over all nodes.
 pub(in crate::cli) fn requests(found: &Gathered) -> BTreeMap<ShardId, u64> {
     let mut all = BTreeMap::new();
     for shard in found.nodes.iter().filter_map(Node::status).flat_map(|status| &status.shards) {
@@ -40,18 +40,24 @@ pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Option<Findin
     if requests.values().sum::<u64>() < REQUESTS_MIN || most < TIMES_MIN * least {
         return None;
     }
-    // What the busier of the two has to serve after the move.
+    // The load of the busier of the two groups after the move.
     let after = |moved: u64| (most - moved).max(least + moved);
     let (shard, moved) = shards.iter().copied().min_by_key(|(_, requests)| after(*requests))?;
     if (most.saturating_sub(after(moved)) as f64) < PART_MIN * most as f64 {
         return None;
     }
     let ctrlers = groups.iter().find(|group| group.id == Some(*busiest)).map(|group| &group.ctrlers[..])?;
-    let what =
-        format!("group {busiest} serves {} requests a second, and group {idlest} {}", most / 60, least / 60);
-    let why =
-        format!("shards are shared out by number, not by load; shard {shard} gets {} a second", moved / 60);
-    let remedy = format!("if it stays so, move shard {shard}; it is not served until its data is there");
+    let what = format!(
+        "group {busiest} serves {} requests per second, but group {idlest} only {}",
+        most / 60,
+        least / 60
+    );
+    let why = format!(
+        "shards are balanced by count, not by load; shard {shard} receives {} requests per second",
+        moved / 60
+    );
+    let remedy =
+        format!("if the imbalance persists, move shard {shard}; it is unavailable while it is copied");
     let command = placement(&["move", &shard.to_string(), &idlest.to_string()], ctrlers);
     Some(Finding::new(Advice, "hot", what, why, remedy).command(command))
 }

@@ -1,4 +1,4 @@
-//! Checks of the machines and processes that the nodes run on: disks, versions, logs, clocks.
+//! Checks of hosts and processes: disk space, certificates, clocks, log levels and versions.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,15 @@ use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::listed;
 use crate::proto::admin::Process;
 
-/// A disk should have more than this free, and a file system this many of its files.
+/// Warning thresholds for free disk space and free inodes.
 const FREE_PERCENT_MIN: u64 = 30;
 const FILES_FREE_PERCENT_MIN: u64 = 10;
-/// With less than this free, the nodes on a disk are about to end.
+/// Below this much free disk space, the finding is critical.
 const FREE_PERCENT_CRITICAL: u64 = 5;
-/// Certificates are to be renewed so long before they end.
+/// Certificates that expire within this many days are reported.
 const CERTIFICATE_DAYS_MIN: u64 = 14;
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Clocks that differ by more make logs hard to compare and let sessions expire early.
+/// Greater clock skew makes logs hard to correlate and can expire sessions early.
 const CLOCKS_APART_MS_MAX: i64 = 1_000;
 
 pub(super) fn check(nodes: &[Node]) -> Vec<Finding> {
@@ -42,7 +42,7 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
     listed(nodes.into_iter().map(Node::name))
 }
 
-/// File systems without room. Nodes of one host whose disks have the same size are taken to share one.
+/// Reports file systems that are low on space or inodes. Nodes with the same host and disk size are assumed to share one.
 fn disks(nodes: &[Node]) -> Vec<Finding> {
     let mut disks: BTreeMap<(&str, u64), Vec<(&Node, &Process)>> = BTreeMap::new();
     for (node, process) in processes(nodes).filter(|(_, process)| process.disk_size_bytes > 0) {
@@ -52,14 +52,15 @@ fn disks(nodes: &[Node]) -> Vec<Finding> {
     let mut found = Vec::new();
     for ((host, size), on_it) in disks {
         let names = names(on_it.iter().map(|(node, _)| *node));
-        let remedy = "make room or give it a larger disk; a node whose disk is full ends, and loses nothing";
+        let remedy = "enlarge the disk or free up space outside the data directories; a node exits when its disk is full, without \
+                      losing data";
         let free = on_it.iter().map(|(_, process)| process.disk_free_bytes).min().unwrap_or_default();
         let free_percent = percent(free, size);
         if free_percent < FREE_PERCENT_MIN {
             let severity = if free_percent < FREE_PERCENT_CRITICAL { Critical } else { Warning };
             let what = format!("the disk of {names} at {host} has {free_percent} % free");
             let why = format!(
-                "{} of {} are left; less than {FREE_PERCENT_MIN} % leaves little for logs and snapshots",
+                "{} of {} is free; below {FREE_PERCENT_MIN} % there is little headroom for logs and snapshots",
                 ByteSize(free),
                 ByteSize(size)
             );
@@ -68,15 +69,16 @@ fn disks(nodes: &[Node]) -> Vec<Finding> {
         let files = on_it.iter().filter(|(_, process)| process.files_max > 0);
         let files_percent = files.map(|(_, process)| percent(process.files_free, process.files_max)).min();
         if let Some(percent) = files_percent.filter(|percent| *percent < FILES_FREE_PERCENT_MIN) {
-            let what = format!("the file system of {names} at {host} can have {percent} % more files");
-            let why = "without free inodes no file can be made, however much room there is";
-            found.push(Finding::new(Warning, "inodes", what, why, "delete small files there"));
+            let what = format!("the file system of {names} at {host} has {percent} % of its inodes free");
+            let why = "no file can be created once the inodes run out, regardless of free space";
+            let remedy = "enlarge the file system, or remove unneeded files outside the data directories";
+            found.push(Finding::new(Warning, "inodes", what, why, remedy));
         }
     }
     found
 }
 
-/// The certificates that end next, if that is soon. Those of a cluster were often made on one day.
+/// Reports the certificates that expire next, in one finding because a cluster's are often issued together.
 fn certificates(nodes: &[Node]) -> Option<Finding> {
     let ends = processes(nodes).filter(|(_, process)| process.certificate_ends_ms > 0);
     let days = ends.map(|(node, process)| {
@@ -86,14 +88,15 @@ fn certificates(nodes: &[Node]) -> Option<Finding> {
     let first = days.iter().map(|(days, _)| *days).min()?;
     let next = names(days.iter().filter(|(days, _)| *days == first).map(|(_, node)| *node));
     let (severity, when) = match first {
-        0 => (Critical, "has ended".to_owned()),
-        1 => (Warning, "ends within a day".to_owned()),
-        days => (Warning, format!("ends within {days} days")),
+        0 => (Critical, "has expired".to_owned()),
+        1 => (Warning, "expires within a day".to_owned()),
+        days => (Warning, format!("expires within {days} days")),
     };
     let what = format!("a certificate of {next} {when}");
-    let why = "connections that are open go on then, and new ones fail, also among the nodes: it shows after a restart";
+    let why = "after expiry new connections fail, including those between nodes; open ones keep working, so the outage may \
+               only appear after a restart";
     let remedy =
-        "put new files in the place of the old ones; nodes take them over while they run (docs/SECURITY.md)";
+        "replace the certificate and key files; nodes reload them without a restart (docs/SECURITY.md)";
     Some(Finding::new(severity, "certificate", what, why, remedy))
 }
 
@@ -108,9 +111,15 @@ fn clocks(nodes: &[Node]) -> Option<Finding> {
             apart_ms as f64 / 1e3,
             behind.1.name()
         );
-        let why = "data is safe, but logs are hard to compare, and idle sessions of clients may expire early";
-        Finding::new(Warning, "clocks", what, why, "let NTP set the clocks, and look why it does not")
-            .if_lasting("")
+        let why = "data is safe, but logs are hard to correlate and idle client sessions may expire early";
+        Finding::new(
+            Warning,
+            "clocks",
+            what,
+            why,
+            "check that NTP is running and synchronized on these hosts",
+        )
+        .if_lasting("")
     })
 }
 
@@ -120,14 +129,14 @@ fn log_levels(nodes: &[Node]) -> Option<Finding> {
         processes(nodes).filter(|(_, process)| is_detailed(process)).map(|(node, _)| node).collect();
     (!detailed.is_empty()).then(|| {
         let log = if detailed.len() == 1 { "logs" } else { "log" };
-        let what = format!("{} {log} in detail (debug or trace)", names(detailed));
-        let why = "that slows a node down and fills its disk";
+        let what = format!("{} {log} at debug or trace level", names(detailed));
+        let why = "verbose logging slows a node down and fills its disk";
         Finding::new(
             Warning,
             "log_level",
             what,
             why,
-            "start them with --log-level info, once nobody needs it",
+            "return to --log-level info when you have finished debugging",
         )
     })
 }
@@ -140,7 +149,7 @@ fn versions(nodes: &[Node]) -> Option<Finding> {
     (versions.len() > 1).then(|| {
         let each = versions.into_iter().map(|(version, nodes)| format!("{version} ({})", names(nodes)));
         let what = format!("the nodes run different versions: {}", listed(each));
-        let why = "that is meant for the time of an upgrade";
-        Finding::new(Advice, "versions", what, why, "upgrade the others, one after the other")
+        let why = "mixed versions are intended only for the duration of a rolling upgrade";
+        Finding::new(Advice, "versions", what, why, "upgrade the remaining nodes one at a time")
     })
 }

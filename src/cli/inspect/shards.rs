@@ -1,6 +1,10 @@
-//! Checks of the controllers' config, and of the shards that are on their way.
+//! Checks of the controllers' config and of shard migrations.
+//!
+//! A group reports one entry per *tenure*: a period in which it owned a shard, identified by the number of the config
+//! that began it (its epoch). Data passes from each tenure to the next one. A group can hold several tenures of the same
+//! shard, and after a restore from old disks it can hold one that the rest of the cluster has long moved past.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytesize::ByteSize;
 
@@ -9,37 +13,36 @@ use super::super::status::Gathered;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::RaftGroup;
-use crate::machine::ctrler::Config;
+use crate::machine::ctrler::{Config, Placement};
 use crate::proto::admin::{ShardStatus, Status};
-use crate::types::{ConfigNum, GroupId, ShardId};
+use crate::types::{GroupId, ShardId};
 
 pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
     if let Some(reason) = &found.without_config {
-        let (what, why) = ("the controllers do not say which groups there are", reason.clone());
-        let remedy = "see to the controllers first; the groups were not looked at";
+        let (what, why) = ("cannot read the config from the controllers", reason.clone());
+        let remedy = "restore the controllers first; the shard groups were not checked";
         return vec![Finding::new(Critical, "config", what, why, remedy).if_lasting("")];
     }
     let Some(config) = &found.config else { return Vec::new() };
     if config.groups.is_empty() {
         let (what, why) = ("no group has joined", "no key can be read or written");
-        let remedy = "let groups join: `eraft join GID=HOST:PORT,HOST:PORT,HOST:PORT`; but if there were groups before, the \
-                      controllers have lost their data: see docs/TROUBLESHOOTING.md";
+        let remedy = "in a new cluster, add groups with `eraft join GID=HOST:PORT,HOST:PORT,HOST:PORT`; if the cluster had \
+                      groups before, the controllers have lost their data: see docs/TROUBLESHOOTING.md";
         return vec![Finding::new(Warning, "joined", what, why, remedy)];
     }
-    let of_shards = groups.iter().filter_map(|group| Some((group.id?, group)));
+    let cluster = Shards::new(config, groups);
     let mut all = Vec::new();
-    for (id, group) in of_shards {
-        let Some(leader) = group.leader() else { continue };
-        all.extend(on_their_way(config, id, leader, groups));
-        all.extend(old_copies(config, id, leader, groups));
-        if group.has_left && leader.shards.is_empty() {
-            let (what, why) = (format!("group {id} has left and has no shard any more"), "nobody needs it");
-            all.push(Finding::new(Advice, "left", what, why, "stop its nodes"));
+    for group in groups {
+        let Some((id, leader)) = group.id.zip(group.leader()) else { continue };
+        all.extend(cluster.migrations(id, group, leader));
+        all.extend(cluster.old_copies(id, leader));
+        if group.has_left && leader.shards.is_empty() && !cluster.waits_for(id) {
+            let what = format!("group {id} has left and holds no shards");
+            all.push(Finding::new(Advice, "left", what, "the cluster no longer needs it", "stop its nodes"));
         } else if !group.has_left && leader.config < config.num.0 {
-            let what =
-                format!("group {id} follows config {}, and the latest is {}", leader.config, config.num);
-            let why = "it does not know yet which shards it has to serve or to give away";
-            let remedy = "look whether its leader reaches the controllers, and what it logs";
+            let what = format!("group {id} is at config {}, but the latest is {}", leader.config, config.num);
+            let why = "the group does not know yet which shards to serve or hand over";
+            let remedy = "check that its leader can reach the controllers, and read the leader's log";
             let standstill = format!("{id} {}", leader.config);
             all.push(Finding::new(Warning, "config", what, why, remedy).if_lasting(standstill));
         }
@@ -47,143 +50,280 @@ pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Vec<Finding> 
     all
 }
 
-fn leader_of<'a>(group: GroupId, groups: &[RaftGroup<'a>]) -> Option<&'a Status> {
-    groups.iter().find(|known| known.id == Some(group)).and_then(RaftGroup::leader)
+/// The reason why a tenure has not reached a final state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    /// The source has not started the handover and still serves the shard.
+    Leaving,
+    /// The data is being copied from the source, and the shard is unavailable.
+    Pulling,
+    /// The source is still waiting for the data itself.
+    Queued,
+    /// The shard has been reassigned since, and no group that responds has the data for this earlier tenure.
+    Untraced,
+    /// The source has deleted its copy, so the data had arrived here once and is gone.
+    Lost,
+    /// A later tenure already has the data, so this migration was completed before the group's disks were rolled back.
+    Stale,
+    /// The shard is served, and the source has not confirmed the handover.
+    GCing,
+    /// The old copy is being deleted.
+    Deleting,
 }
 
-/// The state of a shard in `leader`'s group.
-fn state_of(shard: u64, leader: &Status) -> impl Iterator<Item = &str> {
-    leader.shards.iter().filter(move |here| here.shard == shard).map(|here| &here.state[..])
+/// The tenures of all shards, as reported by the groups that respond.
+struct Shards<'a> {
+    config: &'a Config,
+    groups: &'a [RaftGroup<'a>],
+    tenures: BTreeMap<u64, Vec<(GroupId, &'a ShardStatus)>>,
 }
 
-/// Stands for the state of a shard whose source has given all of it away and deleted its copy.
-const LOST: &str = "lost";
-
-/// Shards of group `id` that have not arrived, or whose last owner has not let go of them.
-fn on_their_way(config: &Config, id: GroupId, leader: &Status, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
-    let leaves = |group: GroupId, shard: u64| {
-        leader_of(group, groups).is_some_and(|leader| state_of(shard, leader).any(|state| state == "Leaving"))
-    };
-    // A group that has not adopted config `given` yet does not know that it had the shard before.
-    let has_nothing = |group: GroupId, shard: u64, given: ConfigNum| {
-        leader_of(group, groups).is_some_and(|leader| {
-            leader.config >= given.0 && state_of(shard, leader).all(|state| state == "Deleting")
-        })
-    };
-    let mut waiting: BTreeMap<(&str, Option<GroupId>), Vec<&ShardStatus>> = BTreeMap::new();
-    for shard in &leader.shards {
-        let placement = config.placement(ShardId(shard.shard)).copied().unwrap_or_default();
-        let source = placement.source.map(|source| source.group).filter(|_| shard.state != "Deleting");
-        if ["Pulling", "GCing", "Deleting"].contains(&shard.state.as_str()) {
-            // A shard that came back before it was pulled is still served here.
-            let is_served =
-                source.is_some_and(|source| leaves(source, shard.shard) || leaves(id, shard.shard));
-            let is_lost = shard.state == "Pulling"
-                && placement.owner == Some(id)
-                && source.is_some_and(|source| has_nothing(source, shard.shard, placement.epoch));
-            let state = match (is_served, is_lost) {
-                (true, _) => "Leaving",
-                (false, true) => LOST,
-                (false, false) => &shard.state[..],
-            };
-            waiting.entry((state, source)).or_default().push(shard);
-        }
-    }
-    let finding = |((state, source), shards): ((&str, Option<GroupId>), Vec<&ShardStatus>)| {
-        if state == LOST {
-            return lost(id, groups, &shards);
-        }
-        let which = ranges(shards.iter().map(|shard| ShardId(shard.shard)));
-        let one = shards.len() == 1;
-        let (shard, stay, are) = if one { ("shard", "stays", "is") } else { ("shards", "stay", "are") };
-        let what = format!("{shard} {which} of group {id} {stay} in {state}");
-        let (severity, effect) = match state {
-            "Pulling" => (Critical, format!("{shard} {which} {are} not served until the data is there")),
-            "Leaving" => (Warning, "all is served, by the last owner".to_owned()),
-            "GCing" => (Warning, "all is served, but the last owner keeps its copy".to_owned()),
-            _ => (Warning, "all is served, but what is left takes room".to_owned()),
-        };
-        let from = source.and_then(|source| groups.iter().find(|group| group.id == Some(source)));
-        let silent = from.map(RaftGroup::silent).unwrap_or_default();
-        let cause = from.map(|from| match (from.answers().next().is_some(), from.leader().is_some()) {
-            (false, _) => format!("; no node of {}, which has the data, answers", from.name()),
-            (true, false) => format!("; {}, which has the data, has no leader", from.name()),
-            (true, true) => format!("; {}, which had them before, answers", from.name()),
-        });
-        let is_lost = |from: &&RaftGroup<'_>| from.has_left && from.answers().next().is_none();
-        let remedy = match (silent.is_empty(), from.filter(is_lost).and_then(|from| from.id)) {
-            (true, _) => "look at what the leaders of both groups log; the move goes on by itself".to_owned(),
-            (false, None) => "start the nodes there again; the move goes on by itself".to_owned(),
-            (false, Some(from)) => format!(
-                "start the nodes there, even if they never ran; if their addresses were wrong, let the group join again at \
-                 the right ones first: `eraft join {from}=HOST:PORT,…`"
-            ),
-        };
-        let bytes: u64 = shards.iter().map(|shard| shard.bytes).sum();
-        // What the last owner has frozen is all that there is to come.
-        let there = from.and_then(RaftGroup::leader).map_or(&[][..], |leader| &leader.shards[..]);
-        let there = there.iter().filter(|there| {
-            there.state == "BePulling" && shards.iter().any(|shard| shard.shard == there.shard)
-        });
-        let whole: u64 = there.map(|there| there.bytes).sum();
-        let progress = if state == "Pulling" && whole > 0 {
-            format!(" ({} of {} are)", ByteSize(bytes), ByteSize(whole))
-        } else {
-            String::new()
-        };
-        let why = effect + &progress + &cause.unwrap_or_default();
-        let finding = Finding::new(severity, "shards", what, why, remedy);
-        let finding = finding.if_lasting(format!("{id} {state} {source:?} {which} {bytes}"));
-        match from.zip(silent.first()) {
-            Some((from, node)) => finding.command(from.start(node.id)),
-            None => finding,
-        }
-    };
-    waiting.into_iter().map(finding).collect()
+/// Formats shard numbers as `shard 3` or `shards 3-5`, and returns whether there is just one.
+fn named<'a>(shards: impl IntoIterator<Item = &'a ShardStatus>) -> (String, bool) {
+    let numbers: BTreeSet<ShardId> = shards.into_iter().map(|shard| ShardId(shard.shard)).collect();
+    let is_one = numbers.len() == 1;
+    (format!("{} {}", if is_one { "shard" } else { "shards" }, ranges(numbers)), is_one)
 }
 
-/// Shards that had arrived at group `id` and are gone there. Their source has deleted its copy since.
-fn lost(id: GroupId, groups: &[RaftGroup<'_>], shards: &[&ShardStatus]) -> Finding {
-    let which = ranges(shards.iter().map(|shard| ShardId(shard.shard)));
-    let (shard, begin) = if shards.len() == 1 { ("shard", "it begins") } else { ("shards", "they begin") };
-    let what = format!("group {id} has lost the data of {shard} {which}");
-    let why = "it had all of it, so nobody else kept a copy; clients wait for it";
-    let remedy = format!(
-        "start its nodes with the disks that they had last; if these are gone for good, start all of them with --data-lost: \
-         {begin} empty then"
-    );
-    let finding = Finding::new(Critical, "lost", what, why, remedy).if_lasting(format!("{id} {which}"));
-    let group = groups.iter().find(|group| group.id == Some(id));
-    match group.and_then(|group| Some((group, group.nodes.first()?))) {
-        Some((group, node)) => finding.command(group.start(node.id) + " --data-lost"),
+/// Adds the command that starts the first node of `group` with `--data-lost`.
+fn with_data_lost(finding: Finding, group: &RaftGroup<'_>) -> Finding {
+    match group.nodes.first() {
+        Some(node) => finding.command(group.start(node.id) + " --data-lost"),
         None => finding,
     }
 }
 
-/// Copies at group `id` that no group will pull any more, because the next owners have long had the shards.
-fn old_copies(config: &Config, id: GroupId, leader: &Status, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
-    let is_elsewhere = |shard: &&ShardStatus| {
-        let placement = config.placement(ShardId(shard.shard)).copied().unwrap_or_default();
-        let next = placement.owner.filter(|owner| *owner != id).and_then(|owner| leader_of(owner, groups));
-        placement.source.is_some_and(|source| source.group == id)
-            && next.is_some_and(|next| state_of(shard.shard, next).any(|state| state == "Serving"))
+impl<'a> Shards<'a> {
+    fn new(config: &'a Config, groups: &'a [RaftGroup<'a>]) -> Self {
+        let mut tenures: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for group in groups {
+            let newest = || group.answers().map(|(_, status)| status).max_by_key(|status| status.applied);
+            let Some((id, status)) = group.id.zip(group.leader().or_else(newest)) else { continue };
+            for shard in &status.shards {
+                tenures.entry(shard.shard).or_default().push((id, shard));
+            }
+        }
+        Self { config, groups, tenures }
+    }
+
+    fn group(&self, id: GroupId) -> Option<&'a RaftGroup<'a>> {
+        self.groups.iter().find(|group| group.id == Some(id))
+    }
+
+    fn placement(&self, shard: u64) -> Placement {
+        self.config.placement(ShardId(shard)).copied().unwrap_or_default()
+    }
+
+    fn tenures_of(&self, shard: u64) -> impl Iterator<Item = (GroupId, &'a ShardStatus)> {
+        self.tenures.get(&shard).into_iter().flatten().copied()
+    }
+
+    /// Whether the owner of some shard still needs the data or a confirmation from group `source`.
+    fn waits_for(&self, source: GroupId) -> bool {
+        self.config.placements().any(|(shard, placement)| {
+            let is_settled = |(group, tenure): (GroupId, &ShardStatus)| {
+                Some(group) == placement.owner && tenure.state == "Serving"
+            };
+            placement.source.is_some_and(|from| from.group == source)
+                && !self.tenures_of(shard.0).any(is_settled)
+        })
+    }
+
+    /// Returns what a tenure of group `id` waits for and its source group, or `None` if the tenure needs nothing.
+    fn diagnose(&self, id: GroupId, tenure: &ShardStatus) -> Option<(Wait, Option<GroupId>)> {
+        let placement = self.placement(tenure.shard);
+        match tenure.state.as_str() {
+            "Pulling" => Some(self.diagnose_pull(id, tenure, &placement)),
+            "GCing" => Some((Wait::GCing, placement.source.map(|source| source.group))),
+            "Deleting" => Some((Wait::Deleting, None)),
+            _ => None,
+        }
+    }
+
+    fn diagnose_pull(
+        &self,
+        id: GroupId,
+        tenure: &ShardStatus,
+        placement: &Placement,
+    ) -> (Wait, Option<GroupId>) {
+        let all = || self.tenures_of(tenure.shard);
+        if all().any(|(_, other)| other.epoch > tenure.epoch && other.state != "Pulling") {
+            return (Wait::Stale, None);
+        }
+        // The config names only the source of the latest tenure. For an earlier one, look for its predecessor.
+        let is_latest = placement.owner == Some(id) && tenure.epoch >= placement.epoch.0;
+        let source = match placement.source.filter(|_| is_latest) {
+            Some(source) => Some((source.group, source.epoch.0)),
+            None => all()
+                .filter(|(_, other)| other.epoch < tenure.epoch && other.state != "Deleting")
+                .map(|(group, other)| (group, other.epoch))
+                .max_by_key(|(_, epoch)| *epoch),
+        };
+        let Some((source, epoch)) = source else { return (Wait::Untraced, None) };
+        // A shard that was moved back before it was pulled is still served by this group.
+        if all().any(|(group, other)| (group == source || group == id) && other.state == "Leaving") {
+            return (Wait::Leaving, Some(source));
+        }
+        let at_source = all().find(|(group, other)| *group == source && other.epoch == epoch);
+        // A source that has not adopted the config of this tenure may not have received the shard yet.
+        let is_current = self
+            .group(source)
+            .and_then(RaftGroup::leader)
+            .is_some_and(|leader| leader.config >= tenure.epoch);
+        match at_source.map(|(_, other)| other.state.as_str()) {
+            Some("Pulling") => (Wait::Queued, Some(source)),
+            None | Some("Deleting") if is_current => (Wait::Lost, None),
+            _ => (Wait::Pulling, Some(source)),
+        }
+    }
+
+    /// Reports the unfinished migrations of a group, with one finding per cause and source.
+    fn migrations(&self, id: GroupId, group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
+        let mut waiting: BTreeMap<(Wait, Option<GroupId>), Vec<&ShardStatus>> = BTreeMap::new();
+        for tenure in &leader.shards {
+            if let Some(cause) = self.diagnose(id, tenure) {
+                waiting.entry(cause).or_default().push(tenure);
+            }
+        }
+        let finding = |((wait, source), shards): ((Wait, Option<GroupId>), Vec<&ShardStatus>)| {
+            let (which, is_one) = named(shards.iter().copied());
+            let is = if is_one { "is" } else { "are" };
+            let stuck = |severity, state: &str, why: String, remedy: String| {
+                Finding::new(
+                    severity,
+                    "shards",
+                    format!("{which} of group {id} {is} stuck in {state}"),
+                    why,
+                    remedy,
+                )
+            };
+            let from = source.and_then(|source| self.group(source));
+            let on_source = |severity, state: &str, effect: String| {
+                let (cause, remedy) = source_status(from);
+                let finding = stuck(severity, state, effect + &cause, remedy);
+                match from.and_then(|from| Some(from.start(from.silent().first()?.id))) {
+                    Some(command) => finding.command(command),
+                    None => finding,
+                }
+            };
+            let bytes: u64 = shards.iter().map(|shard| shard.bytes).sum();
+            let unavailable = format!("{which} {is} not served until the data has arrived");
+            let finding = match wait {
+                Wait::Leaving => {
+                    on_source(Warning, "Leaving", "the previous owner still serves the data".to_owned())
+                }
+                Wait::Pulling => {
+                    on_source(Critical, "Pulling", unavailable + &self.progress(source, &shards, bytes))
+                }
+                Wait::GCing => on_source(
+                    Warning,
+                    "GCing",
+                    "the data is served, but the previous owner still keeps a copy".to_owned(),
+                ),
+                Wait::Queued => {
+                    let from = from.map_or_else(|| "the previous owner".to_owned(), RaftGroup::name);
+                    let why = format!("the data comes from {from}, which has not received it yet");
+                    stuck(Warning, "Pulling", why, format!("resolve the finding for {from} first"))
+                }
+                Wait::Untraced => {
+                    let why = format!("{unavailable}, and no group that responds has the data");
+                    let remedy = format!(
+                        "`eraft status` names the source group; start it if it is down. If it has deleted its copy, group \
+                         {id} is running on old disks: see docs/TROUBLESHOOTING.md"
+                    );
+                    stuck(Critical, "Pulling", why, remedy)
+                }
+                Wait::Deleting => {
+                    let why = "the handover is complete, but the old copy still uses disk space".to_owned();
+                    stuck(Warning, "Deleting", why, format!("read the log of the leader of group {id}"))
+                }
+                Wait::Lost => with_data_lost(lost(id, &which), group),
+                Wait::Stale => with_data_lost(stale(id, &which), group),
+            };
+            finding.if_lasting(format!("{id} {wait:?} {source:?} {which} {bytes}"))
+        };
+        waiting.into_iter().map(finding).collect()
+    }
+
+    /// Describes how much of `shards` has been copied. The frozen copy at the source gives the total.
+    fn progress(&self, source: Option<GroupId>, shards: &[&ShardStatus], bytes: u64) -> String {
+        let frozen = shards.iter().flat_map(|shard| self.tenures_of(shard.shard));
+        let frozen = frozen.filter(|(group, tenure)| Some(*group) == source && tenure.state == "BePulling");
+        match frozen.map(|(_, tenure)| tenure.bytes).sum() {
+            0 => String::new(),
+            total => format!(" ({} of {} copied)", ByteSize(bytes), ByteSize(total)),
+        }
+    }
+
+    /// Reports copies at group `id` that will never be pulled, because the next owner already serves the shard.
+    fn old_copies(&self, id: GroupId, leader: &Status) -> Vec<Finding> {
+        let is_served_elsewhere = |shard: &&ShardStatus| {
+            let placement = self.placement(shard.shard);
+            let serves = |(group, tenure): (GroupId, &ShardStatus)| {
+                group != id && Some(group) == placement.owner && tenure.state == "Serving"
+            };
+            placement.source.is_some_and(|source| source.group == id)
+                && self.tenures_of(shard.shard).any(serves)
+        };
+        let copies = |state: &str| {
+            let copies = leader.shards.iter().filter(|shard| shard.state == state);
+            let copies: Vec<_> = copies.filter(is_served_elsewhere).collect();
+            (!copies.is_empty()).then(|| named(copies).0)
+        };
+        let served = copies("Leaving").map(|which| {
+            let what = format!("group {id} still serves an old copy of {which}, which another group owns");
+            let why = "the group has lost its latest writes; clients that use it instead of the owner read stale values, and \
+                       their writes are lost";
+            let remedy = "move each of these shards to a third group with `eraft move SHARD GID`, which freezes the old copy";
+            Finding::new(Critical, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
+        });
+        let kept = copies("BePulling").map(|which| {
+            let what = format!("group {id} keeps an old copy of {which}, which another group serves");
+            let why = "the group was restored from older disks; the copy will never be pulled and only uses disk space";
+            let remedy = "no action is needed; if the group leaves, this copy is no reason to keep its nodes running";
+            Finding::new(Advice, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
+        });
+        served.into_iter().chain(kept).collect()
+    }
+}
+
+/// Returns a clause that describes the source group of a stuck migration, and the remedy.
+fn source_status(source: Option<&RaftGroup<'_>>) -> (String, String) {
+    let read_logs =
+        "read the logs of both groups' leaders to see what the migration is waiting for".to_owned();
+    let Some(source) = source else { return (String::new(), read_logs) };
+    let (name, responds) = (source.name(), source.answers().next().is_some());
+    let cause = match (responds, source.leader().is_some()) {
+        (false, _) => format!("; no node of the source, {name}, responds"),
+        (true, false) => format!("; the source, {name}, has no leader"),
+        (true, true) => format!("; the source, {name}, is up"),
     };
-    let copies = |state: &str| {
-        let copies = leader.shards.iter().filter(|shard| shard.state == state).filter(is_elsewhere);
-        let which = ranges(copies.map(|shard| ShardId(shard.shard)));
-        (which != "-").then_some(which)
+    let remedy = match source.id.filter(|_| source.has_left && !responds) {
+        _ if source.silent().is_empty() => read_logs,
+        None => {
+            format!("restart the nodes of {name} with their data; the migration then resumes automatically")
+        }
+        Some(id) => format!(
+            "start the nodes of {name}, even if they never ran; if their addresses were wrong, first rejoin the group with \
+             the correct ones: `eraft join {id}=HOST:PORT,…`"
+        ),
     };
-    let served = copies("Leaving").map(|which| {
-        let what = format!("group {id} still serves old copies of shards that others serve: {which}");
-        let why = "it has lost what it wrote last; clients that do not reach the owner read old values, and lose writes";
-        let remedy = "have each shard go on to a third group, `eraft move SHARD GID`: that ends it here";
-        Finding::new(Critical, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
-    });
-    let kept = copies("BePulling").map(|which| {
-        let what = format!("group {id} keeps old copies of shards that others serve: {which}");
-        let why = "its disks were put back from an older copy; nobody will fetch these, and they take room";
-        let remedy = "nothing has to be done; if the group leaves, its nodes may be stopped with them";
-        Finding::new(Advice, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
-    });
-    served.into_iter().chain(kept).collect()
+    (cause, remedy)
+}
+
+fn lost(id: GroupId, which: &str) -> Finding {
+    let what = format!("group {id} has lost the data of {which}");
+    let why = "the group had received all of the data, so the previous owner deleted its copy; requests for it time out";
+    let remedy = "start the group's nodes on their most recent disks. Only if those are permanently gone, restart all of its \
+                  nodes with --data-lost, which gives up the missing keys";
+    Finding::new(Critical, "lost", what, why, remedy)
+}
+
+fn stale(id: GroupId, which: &str) -> Finding {
+    let what = format!("group {id} is repeating an obsolete migration of {which}");
+    let why = "the group was restored from older disks and waits in Pulling for data that has already moved on; this cannot \
+               complete, but it does not affect the current owner";
+    let remedy = "start the group's nodes on their most recent disks. If those are permanently gone, restart all of its nodes \
+                  once with --data-lost on their current directories; that also gives up any shard reported as lost";
+    Finding::new(Warning, "stale", what, why, remedy)
 }

@@ -66,6 +66,9 @@ fn sharded(change: impl Fn(u64, u64, &mut Option<Status>)) -> Gathered {
         all.extend(nodes(Service::Shard(GroupId(group)), 3, |id, status| {
             status.as_mut().unwrap().config = config.num.0;
             change(group, id, status);
+            // Unless a test says otherwise, group 100 got its shards in config 1 and group 101 in config 2.
+            let shards = status.iter_mut().flat_map(|status| &mut status.shards);
+            shards.filter(|shard| shard.epoch == 0).for_each(|shard| shard.epoch = group - 99);
         }));
     }
     Gathered { config: Some(config), without_config: None, nodes: all }
@@ -210,7 +213,11 @@ fn machines_and_processes_are_looked_at() {
         "one disk, one finding: {disk:?}"
     );
     assert_eq!(process(|_, process| process.disk_free_bytes = 4).severity, Severity::Critical);
-    assert_eq!(process(|_, process| (process.files_free, process.files_max) = (9, 100)).check, "inodes");
+    let inodes = process(|_, process| (process.files_free, process.files_max) = (9, 100));
+    assert_eq!(inodes.check, "inodes");
+    for finding in [disk, inodes] {
+        assert!(finding.remedy.contains("outside the data directories"), "{finding:?}");
+    }
     assert_eq!(
         process(|id, process| process.log_level = ["info", "trace"][usize::from(id == 2)].into()).check,
         "log_level"
@@ -223,8 +230,8 @@ fn machines_and_processes_are_looked_at() {
             process.certificate_ends_ms = process.clock_ms + if id == 1 { 0 } else { days * 86_400_000 };
         }))
     };
-    assert_eq!(certificate(15).what, "a certificate of n1 has ended");
-    assert_eq!(certificate(0).what, "a certificate of n1, n2 and n3 has ended");
+    assert_eq!(certificate(15).what, "a certificate of n1 has expired");
+    assert_eq!(certificate(0).what, "a certificate of n1, n2 and n3 has expired");
     let versions = kv(|id, status| status.version = format!("0.{}", id / 3));
     assert_eq!(only(&versions).what, "the nodes run different versions: 0.0 (n1 and n2) and 0.1 (n3)");
     let mut clocks = kv(|_, _| {});
@@ -254,13 +261,14 @@ fn a_shard_that_does_not_arrive_names_the_group_that_has_it() {
         })
     };
     let stuck = only(&found(true));
-    assert_eq!(stuck.what, "shard 0 of group 101 stays in Pulling");
+    assert_eq!(stuck.what, "shard 0 of group 101 is stuck in Pulling");
     assert!(stuck.severity == Severity::Critical && stuck.standstill.is_some(), "{stuck:?}");
-    let progress = "is not served until the data is there (12.0 MiB of 96.0 MiB are); group 100";
+    let progress =
+        "is not served until the data has arrived (12.0 MiB of 96.0 MiB copied); the source, group 100";
     assert!(stuck.why.contains(progress), "{stuck:?}");
     let all = check(&found(false));
     assert_eq!(all.iter().map(|finding| finding.check).collect::<Vec<_>>(), ["majority", "shards"]);
-    assert!(all[1].why.contains("no node of group 100, which has the data, answers"), "{all:?}");
+    assert!(all[1].why.contains("no node of the source, group 100, responds"), "{all:?}");
     assert!(all[1].command.as_ref().unwrap().contains("--gid 100") && !all[1].remedy.contains("eraft join"));
     let served = only(&sharded(|group, id, status| {
         if let Some(status) = status.as_mut().filter(|_| id == 1) {
@@ -268,7 +276,7 @@ fn a_shard_that_does_not_arrive_names_the_group_that_has_it() {
             status.shards = vec![ShardStatus { state, ..ShardStatus::default() }];
         }
     }));
-    assert!(served.severity == Severity::Warning && served.why.starts_with("all is served"), "{served:?}");
+    assert!(served.severity == Severity::Warning && served.why.contains("still serves"), "{served:?}");
     let back = only(&sharded(|group, id, status| {
         if let Some(status) = status.as_mut().filter(|_| (group, id) == (101, 1)) {
             let states = ["Leaving", "Pulling"].map(str::to_owned);
@@ -307,7 +315,7 @@ fn shards_on_disks_that_are_older_than_they_were_are_found() {
         assert!(command.contains("--gid 101") && command.ends_with(" --data-lost"), "{command}");
     }
     let copy = only(&states(&["BePulling"], &["Serving"]));
-    assert_eq!(copy.what, "group 100 keeps old copies of shards that others serve: 0");
+    assert_eq!(copy.what, "group 100 keeps an old copy of shard 0, which another group serves");
     let served = only(&states(&["Leaving"], &["Serving"]));
     assert!(served.what.contains("still serves") && served.severity == Severity::Critical, "{served:?}");
     assert_eq!(names(&states(&["BePulling"], &["GCing"])), ["shards"], "it has yet to confirm");
@@ -319,6 +327,80 @@ fn shards_on_disks_that_are_older_than_they_were_are_found() {
         _ => {}
     });
     assert!(!names(&behind).contains(&"lost"), "the source may have yet to hear that it is one");
+}
+
+/// A cluster in which shard 0 went from group 100 to 101 in config 2, and then to each of `moves`. `tenures` are its
+/// entries in the status of the groups, as `(group, epoch, state)`.
+fn after_moves(moves: &[u64], tenures: &[(u64, u64, &str)]) -> Gathered {
+    let mut found = sharded(|group, _, status| {
+        let status = status.as_mut().unwrap();
+        status.config += moves.len() as u64;
+        let own = tenures.iter().filter(|tenure| tenure.0 == group);
+        let shard = |&(_, epoch, state): &(u64, u64, &str)| ShardStatus {
+            epoch,
+            state: state.to_owned(),
+            ..ShardStatus::default()
+        };
+        status.shards = own.map(shard).collect();
+    });
+    for to in moves {
+        let change = Change::Move { shard: ShardId(0), group: GroupId(*to) };
+        found.config = found.config.map(|config| change.apply(&config).unwrap());
+    }
+    found
+}
+
+#[test]
+fn inspect_calls_a_pull_stale_if_a_later_owner_has_the_shard() {
+    let served_elsewhere = after_moves(&[100], &[(101, 2, "Pulling"), (100, 3, "Serving")]);
+    let served_here = after_moves(&[100, 101], &[(101, 2, "Pulling"), (101, 4, "Serving")]);
+    for found in [served_elsewhere, served_here] {
+        let stale = only(&found);
+        assert_eq!((stale.check, stale.severity), ("stale", Severity::Warning));
+        assert_eq!(stale.what, "group 101 is repeating an obsolete migration of shard 0");
+        assert!(!stale.why.contains("not served") && stale.command.unwrap().ends_with(" --data-lost"));
+    }
+}
+
+#[test]
+fn inspect_finds_the_source_of_a_shard_that_was_reassigned_during_its_migration() {
+    let found = after_moves(&[100], &[(100, 1, "BePulling"), (101, 2, "Pulling"), (100, 3, "Pulling")]);
+    let [queued, pulling] = &check(&found)[..] else { panic!("{:?}", check(&found)) };
+    assert_eq!(queued.remedy, "resolve the finding for group 101 first");
+    assert!(pulling.why.ends_with("the source, group 100, is up"), "{pulling:?}");
+}
+
+#[test]
+fn inspect_does_not_promise_progress_when_no_group_has_the_data() {
+    let all = check(&after_moves(&[100], &[(101, 2, "Pulling"), (100, 3, "Pulling")]));
+    assert!(all.iter().all(|finding| !finding.remedy.contains("automatically")), "{all:?}");
+    assert!(
+        all[1].severity == Severity::Critical && all[1].why.contains("no group that responds"),
+        "{all:?}"
+    );
+}
+
+#[test]
+fn inspect_reports_a_lost_shard_although_its_source_holds_an_older_tenure() {
+    let found = after_moves(&[100, 101], &[(100, 1, "BePulling"), (101, 4, "Pulling")]);
+    assert_eq!(names(&found), ["lost"]);
+}
+
+#[test]
+fn inspect_advises_stopping_a_departed_group_only_once_its_shards_have_arrived() {
+    for (state, may_stop) in [("Pulling", false), ("GCing", false), ("Serving", true)] {
+        let shard =
+            |shard| ShardStatus { shard, state: state.to_owned(), epoch: 3, ..ShardStatus::default() };
+        // Group 100 reports no shards, as it does before it has adopted a config.
+        let mut found = sharded(|group, _, status| {
+            let status = status.as_mut().unwrap();
+            (status.config, status.shards) =
+                if group == 101 { (3, (0..4).map(shard).collect()) } else { (0, vec![]) };
+        });
+        found.config =
+            found.config.map(|config| Change::Leave([GroupId(100)].into()).apply(&config).unwrap());
+        assert_eq!(names(&found).contains(&"left"), may_stop, "{state}");
+    }
 }
 
 #[test]
@@ -353,7 +435,7 @@ fn a_shard_is_to_move_if_that_evens_out_the_requests() {
     }
     let hot = &with([60_000, 30_000, 6_000, 0])[0];
     assert_eq!((hot.check, hot.severity), ("hot", Severity::Advice));
-    assert_eq!(hot.what, "group 100 serves 1500 requests a second, and group 101 100");
+    assert_eq!(hot.what, "group 100 serves 1500 requests per second, but group 101 only 100");
     let command = format!("eraft move {} 101 --ctrlers 127.0.0.1:5001,", shards[1].1);
     assert!(hot.command.as_ref().unwrap().starts_with(&command), "{hot:?}");
 }
@@ -361,7 +443,7 @@ fn a_shard_is_to_move_if_that_evens_out_the_requests() {
 #[test]
 fn groups_that_are_behind_or_missing_are_found() {
     let behind = sharded(|group, _, status| status.as_mut().unwrap().config -= u64::from(group == 100));
-    assert_eq!(only(&behind).what, "group 100 follows config 1, and the latest is 2");
+    assert_eq!(only(&behind).what, "group 100 is at config 1, but the latest is 2");
     let mut none = gathered(nodes(Service::Ctrler, 3, |_, _| {}));
     none.config = Some(Config::empty(10));
     assert_eq!(names(&none), ["joined"]);
