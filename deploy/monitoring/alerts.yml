@@ -1,5 +1,5 @@
-# Alerts for Prometheus. `critical`: somebody waits for an answer. `warning`: nobody does yet. `manual` names the section
-# that says what to do. The labels `job` and `group` come from prometheus.yml.
+# Prometheus alert rules. `critical` means that clients or data are affected now or imminently, and `warning` that they are not
+# affected yet. The `manual` annotation names the runbook section. The `job` and `group` labels come from prometheus.yml.
 groups:
   - name: eraft-availability
     rules:
@@ -9,8 +9,34 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Group {{ $labels.group }} has lost its majority
-          description: Only {{ $value }} of its nodes can be asked, so it answers nobody. Start the others again.
+          description: >-
+            Only {{ $value }} of its nodes can be scraped, so the group cannot serve requests. Restart the other nodes.
           manual: TROUBLESHOOTING.md#no-majority
+      # A Pending pod has no address and is not a scrape target, so its `up` series ends instead of dropping to 0. A shard group
+      # that had handed over all of its shards was removed on purpose.
+      - alert: EraftGroupMissing
+        expr: >-
+          group by (job, group) (last_over_time(up{job=~"eraft.*"}[1d]))
+          unless group by (job, group) (up{job=~"eraft.*"})
+          unless max by (job, group) (last_over_time(eraft_shards_held[1d])) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Group {{ $labels.group }} has disappeared
+          description: >-
+            Prometheus scraped this group within the last day but now finds none of its nodes. On Kubernetes, check whether
+            its pods are Pending or were deleted.
+          manual: MONITORING.md#missing-targets
+      - alert: EraftNoTargets
+        expr: absent(up{job=~"eraft.*"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus finds no eraft nodes
+          description: >-
+            No job whose name starts with "eraft" has a target. Either no pod is running or the scrape configuration is
+            wrong.
+          manual: MONITORING.md#missing-targets
       - alert: EraftNoLeader
         expr: max by (job, group) (eraft_raft_has_leader) == 0
         for: 30s
@@ -18,7 +44,7 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} has no leader
           description: >-
-            Its nodes run, but a majority of them does not reach each other. `eraft status` says what each one waits for.
+            No running node knows a leader. A majority is down, still starting or partitioned. Run `eraft inspect`.
           manual: TROUBLESHOOTING.md#no-majority
       - alert: EraftCommitStalled
         expr: >-
@@ -28,10 +54,10 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: Group {{ $labels.group }} commits nothing
+          summary: Group {{ $labels.group }} is not committing writes
           description: >-
-            The leader {{ $labels.instance }} has writes that no majority has stored for a minute and more. Look for disks
-            that hang: eraft_log_sync_seconds stands still there.
+            The leader {{ $labels.instance }} has had uncommitted entries for over a minute without progress. Look for
+            stalled disks, on which eraft_log_sync_seconds_count stops increasing.
           manual: TROUBLESHOOTING.md#where-to-look
       - alert: EraftNodeDown
         expr: up{job=~"eraft.*"} == 0
@@ -40,16 +66,38 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of group {{ $labels.group }} is down
           description: >-
-            Its admin port does not answer. The last line of its log says why it ended. One node more, and a group of three
-            answers nobody.
+            Its admin port does not respond. If the node exited, its last log line gives the reason. A group of three
+            becomes unavailable if another node fails.
           manual: TROUBLESHOOTING.md#a-node-is-down
+      - alert: EraftNodeUnresponsive
+        expr: eraft_node_responsive == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} of group {{ $labels.group }} is running but not serving
+          description: >-
+            The node is still opening its stores, or its event loop is stuck. `/readyz?verbose` on its admin port shows
+            which. Check its log and its disk.
+          manual: MONITORING.md#readiness
+      - alert: EraftNodeCatchingUp
+        expr: eraft_raft_caught_up == 0 and eraft_raft_has_leader == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} of group {{ $labels.group }} has not caught up
+          description: >-
+            The node is not ready, and a rolling update waits for it. Do not stop another member of the group until it has
+            caught up.
+          manual: MONITORING.md#readiness
       - alert: EraftMemberSilent
         expr: eraft_raft_follower_answers == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: Member {{ $labels.peer }} of group {{ $labels.group }} does not answer its leader
-          description: If the node is up, look at the network between it and {{ $labels.instance }}.
+          summary: Member {{ $labels.peer }} of group {{ $labels.group }} does not respond to the leader
+          description: >-
+            If the node is running, check the network between it and {{ $labels.instance }}. On Kubernetes, check whether
+            its pod is Pending.
           manual: TROUBLESHOOTING.md#a-node-is-cut-off
       - alert: EraftMemberBehind
         expr: eraft_raft_follower_lag_entries > 10000
@@ -58,9 +106,10 @@ groups:
         annotations:
           summary: Member {{ $labels.peer }} of group {{ $labels.group }} is {{ $value }} entries behind
           description: >-
-            It does not catch up, so it is no help if another one fails. Compare its eraft_log_sync_seconds with the others'.
+            The member is not catching up, so the group may stall if another member fails. Compare its
+            eraft_log_sync_seconds with that of the other members.
           manual: METRICS.md#what-to-look-at
-      # The middle one of the nodes: one that is new applies the whole log, with all the leaders of the past.
+      # Use the median, because a new node replays the whole log, including the no-op entries of all past leaders.
       - alert: EraftLeaderUnsteady
         expr: >-
           quantile by (job, group) (0.5, increase(eraft_raft_empty_entries_applied_total[15m])) > 4
@@ -68,16 +117,17 @@ groups:
         annotations:
           summary: Group {{ $labels.group }} had {{ $value | humanize }} leaders in 15 minutes
           description: >-
-            Each change is a pause. The network loses messages, or a node is too busy to send its heartbeats in time.
+            Each leader change pauses requests. Look for packet loss, or for a node that is too busy to send heartbeats on
+            time.
           manual: METRICS.md#what-to-look-at
       - alert: EraftCertificateEnds
         expr: 0 < eraft_tls_certificate_ends_seconds < time() + 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: A certificate of {{ $labels.instance }} ends within two weeks
+          summary: A certificate of {{ $labels.instance }} expires within two weeks
           description: >-
-            Connections that are open go on after that, and new ones fail, also among the nodes. Put new files in the place of the old
-            ones.
+            After expiry, new connections fail, including those between nodes. Open connections keep working. Replace the
+            certificate and key files.
           manual: SECURITY.md#renewal
 
   - name: eraft-shards
@@ -87,66 +137,73 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: Shards of group {{ $labels.group }} stay in {{ $labels.state }}
+          summary: Shards of group {{ $labels.group }} are stuck in {{ $labels.state }}
           description: >-
-            Shards that are Pulling are not served, unless another group has them in Leaving. `eraft status --list-shards` names
-            them, `eraft query` the group that they come from: it lacks nodes.
+            A shard in Pulling is unavailable unless another group still serves it. Run `eraft inspect` to see which shards
+            are affected and which group they are waiting for.
           manual: TROUBLESHOOTING.md#a-shard-is-not-served
 
   - name: eraft-disks
     rules:
+      # Only the leader knows. Older versions also report 0 while they open their stores.
       - alert: EraftGroupFull
-        expr: min by (job, group) (eraft_store_takes_writes) == 0
+        expr: min by (job, group) (eraft_store_takes_writes unless eraft_raft_is_leader == 0) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Group {{ $labels.group }} takes only deletes
+          summary: Group {{ $labels.group }} accepts only deletes
           description: >-
-            It has reached its `--quota`, or the disks of its nodes are short of room; `eraft status` says which. It goes on by itself
-            once there is room.
+            The group has reached its `--quota` or is low on disk space; `eraft status` shows which. Writes resume
+            automatically once there is space.
           manual: TROUBLESHOOTING.md#a-full-disk
       - alert: EraftReplicaDiffered
         expr: eraft_store_differed == 1
         labels: { severity: critical }
         annotations:
-          summary: The state of {{ $labels.instance }} was not that of its group
+          summary: The state of {{ $labels.instance }} diverged from its group
           description: >-
-            Something has changed what was written there: look at the disk and the memory of the machine. In a group of three the state
-            is replaced by the majority's.
+            The stored data was corrupted, so check the host's disk and memory. If a majority agrees, the node replaces its
+            state automatically.
           manual: TROUBLESHOOTING.md#replicas-that-differ
       - alert: EraftDiskFilling
         expr: eraft_disk_free_bytes / eraft_disk_size_bytes < 0.3
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left
-          description: A node whose disk is full ends. Enlarge the disk, or let a group more join, which takes over shards.
+          summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free
+          description: >-
+            A node exits when its disk is full. Enlarge the disk, or add a group to take over some shards.
           manual: TROUBLESHOOTING.md#a-full-disk
       - alert: EraftDiskFull
         expr: eraft_disk_free_bytes / eraft_disk_size_bytes < 0.1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left
+          summary: The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free
           description: >-
-            Make room at once. Below `--disk-reserve` the group takes only deletes, and a node whose disk is full ends.
+            Enlarge the disk or free up space outside the data directory now. Below `--disk-reserve` the group accepts only
+            deletes, and a node exits when its disk is full.
           manual: TROUBLESHOOTING.md#a-full-disk
       - alert: EraftDiskFullSoon
         expr: predict_linear(eraft_disk_free_bytes[6h], 4 * 86400) < 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} is full within four days
-          description: It fills as fast as that since six hours. eraft_store_disk_bytes says whether it is the node's data.
+          summary: The disk of {{ $labels.instance }} will be full within four days
+          description: >-
+            The estimate extrapolates the last six hours. eraft_store_disk_bytes shows whether the node's own data is
+            growing.
           manual: METRICS.md#what-to-look-at
-      # File systems that make inodes as they need them report 0.
+      # File systems that allocate inodes dynamically report 0.
       - alert: EraftInodesLow
         expr: 0 < eraft_disk_free_inodes < 10000
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} can have only {{ $value }} files more
-          description: Without one a node cannot write. It has a few hundred files itself; look for what makes the others.
+          summary: The disk of {{ $labels.instance }} has only {{ $value }} free inodes
+          description: >-
+            A node cannot write without free inodes. It needs only a few hundred files itself, so find out what is creating
+            the others.
           manual: TROUBLESHOOTING.md#a-full-disk
 
   - name: eraft-requests
@@ -158,8 +215,9 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Group {{ $labels.group }} takes {{ $value | humanizeDuration }} for a {{ $labels.operation }}
-          description: One request of a hundred takes that long or longer. If eraft_log_sync_seconds is high, too, it is a disk.
+          summary: Group {{ $labels.group }} has a p99 {{ $labels.operation }} latency of {{ $value | humanizeDuration }}
+          description: >-
+            If eraft_log_sync_seconds is also high, the cause is a slow disk.
           manual: METRICS.md#what-to-look-at
       - alert: EraftRequestsFail
         expr: >-
@@ -169,14 +227,16 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Group {{ $labels.group }} fails {{ $value | humanizePercentage }} of its requests
-          description: eraft_requests_total counts them by `code`. Clients that look for the leader are not among them.
+          summary: Group {{ $labels.group }} is failing {{ $value | humanizePercentage }} of requests
+          description: >-
+            The `code` label of eraft_requests_total shows the causes. Redirects to the leader do not count as failures.
           manual: METRICS.md#what-to-look-at
       - alert: EraftDiskSlow
         expr: histogram_quantile(0.99, rate(eraft_log_sync_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write
-          description: Every write of users waits for the disks of a majority. Look for what else uses this one.
+          summary: The disk of {{ $labels.instance }} has a p99 fsync latency of {{ $value | humanizeDuration }}
+          description: >-
+            Every write waits for an fsync on a majority of the nodes. Check what else is using this disk.
           manual: METRICS.md#what-to-look-at

@@ -1,11 +1,11 @@
 # promtool test rules deploy/monitoring/alerts_test.yml
 #
-# Each test shows a condition that an alert is for, and beside it one that is none. What `ALERTS` holds is everything that
-# fires.
+# Each test pairs a condition that must alert with a similar one that must not. Querying `ALERTS` checks that nothing else
+# fires. The `scraped` series keeps EraftNoTargets quiet in tests that have no other target.
 rule_files: [alerts.yml]
 evaluation_interval: 30s
 tests:
-  - name: two nodes of three are down, and one of another group
+  - name: one group has two of three nodes down, another only one
     interval: 30s
     input_series:
       - { series: 'up{job="eraft",group="100",instance="a"}', values: "1x20" }
@@ -26,9 +26,10 @@ tests:
           - { labels: '{alertname="EraftNoMajority"}', value: 1 }
           - { labels: '{alertname="EraftNodeDown"}', value: 3 }
 
-  - name: nobody leads one group; in the other a node is cut off, which its leader says
+  - name: one group has no leader; the leader of another reports a partitioned follower
     interval: 30s
     input_series:
+      - &scraped { series: 'up{job="eraft",group="healthy"}', values: "1x100" }
       - { series: 'eraft_raft_has_leader{job="eraft",group="100",instance="a"}', values: "0x20" }
       - { series: 'eraft_raft_has_leader{job="eraft",group="100",instance="b"}', values: "0x20" }
       - { series: 'eraft_raft_has_leader{job="eraft",group="101",instance="c"}', values: "1x20" }
@@ -43,7 +44,7 @@ tests:
             exp_annotations:
               summary: Group 100 has no leader
               description: >-
-                Its nodes run, but a majority of them does not reach each other. `eraft status` says what each one waits for.
+                No running node knows a leader. A majority is down, still starting or partitioned. Run `eraft inspect`.
               manual: TROUBLESHOOTING.md#no-majority
     promql_expr_test:
       - expr: ALERTS{alertstate="firing",alertname!="EraftNoLeader"}
@@ -51,9 +52,10 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="EraftMemberSilent",alertstate="firing",severity="warning",job="eraft",group="101",instance="c",peer="n2"}', value: 1 }
 
-  - name: a leader that commits nothing, one that commits, and one that nobody writes to
+  - name: a stalled leader, a leader that commits, and an idle leader
     interval: 30s
     input_series:
+      - *scraped
       - { series: 'eraft_raft_is_leader{instance="a"}', values: "1x20" }
       - { series: 'eraft_raft_log_last_index{instance="a"}', values: "50+5x20" }
       - { series: 'eraft_raft_commit_index{instance="a"}', values: "50x20" }
@@ -69,9 +71,10 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="EraftCommitStalled",alertstate="firing",severity="critical",instance="a"}', value: 1 }
 
-  - name: a leader every minute; a new node beside a calm group, which applies the leaders of the past
+  - name: one group changes its leader every minute; in a stable group, a new node replays old terms
     interval: 30s
     input_series:
+      - *scraped
       - { series: 'eraft_raft_empty_entries_applied_total{group="100",instance="a"}', values: "0+0.5x40" }
       - { series: 'eraft_raft_empty_entries_applied_total{group="100",instance="b"}', values: "0+0.5x40" }
       - { series: 'eraft_raft_empty_entries_applied_total{group="100",instance="c"}', values: "0+0.5x40" }
@@ -87,9 +90,10 @@ tests:
           - { labels: 'ALERTS{alertname="EraftLeaderUnsteady",alertstate="firing",severity="warning",group="100"}', value: 1 }
           - { labels: 'ALERTS{alertname="EraftMemberBehind",alertstate="firing",severity="warning",group="101",instance="d",peer="n3"}', value: 1 }
 
-  - name: a shard that does not arrive, and one that did
+  - name: a stuck migration and a completed one
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'eraft_shards{group="100",instance="a",state="Serving"}', values: "5x30" }
       - { series: 'eraft_shards{group="100",instance="a",state="Pulling"}', values: "2x30" }
       - { series: 'eraft_shards{group="101",instance="b",state="Pulling"}', values: "2x5 _x24" }
@@ -99,9 +103,10 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="EraftShardStuck",alertstate="firing",severity="warning",group="100",state="Pulling"}', value: 1 }
 
-  - name: disks that are half full, two thirds, full, and one that fills within days; few inodes, and a disk that counts none
+  - name: disks at several fill levels, one that fills within days, one low on inodes, and one without an inode limit
     interval: 5m
     input_series:
+      - *scraped
       - { series: 'eraft_disk_size_bytes{instance="half"}', values: "1000x100" }
       - { series: 'eraft_disk_free_bytes{instance="half"}', values: "500x100" }
       - { series: 'eraft_disk_size_bytes{instance="thirds"}', values: "1000x100" }
@@ -122,9 +127,10 @@ tests:
           - { labels: '{alertname="EraftDiskFullSoon",instance="soon"}', value: 1 }
           - { labels: '{alertname="EraftInodesLow",instance="few"}', value: 1 }
 
-  - name: a certificate that ends in a week, one that ends in a month, and a node without TLS
+  - name: a certificate that expires in a week, one that expires in a month, and a node without TLS
     interval: 30s
     input_series:
+      - *scraped
       - { series: 'eraft_tls_certificate_ends_seconds{instance="a"}', values: "604800x20" }
       - { series: 'eraft_tls_certificate_ends_seconds{instance="b"}', values: "2592000x20" }
       - { series: 'eraft_tls_certificate_ends_seconds{instance="c"}', values: "0x20" }
@@ -134,10 +140,12 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="EraftCertificateEnds",alertstate="firing",severity="warning",instance="a"}', value: 1 }
 
-  - name: a full group, and a follower that differed; in the other group all is well
+  - name: a full group with a diverged follower, and a healthy group
     interval: 30s
     input_series:
+      - *scraped
       - { series: 'eraft_store_takes_writes{group="100",instance="a"}', values: "0x20" }
+      - { series: 'eraft_raft_is_leader{group="100",instance="a"}', values: "1x20" }
       - { series: 'eraft_store_takes_writes{group="100",instance="b"}', values: "1x20" }
       - { series: 'eraft_store_takes_writes{group="101",instance="c"}', values: "1x20" }
       - { series: 'eraft_store_differed{group="100",instance="a"}', values: "0x20" }
@@ -149,9 +157,10 @@ tests:
           - { labels: 'ALERTS{alertname="EraftGroupFull",alertstate="firing",severity="critical",group="100"}', value: 1 }
           - { labels: 'ALERTS{alertname="EraftReplicaDiffered",alertstate="firing",severity="critical",group="100",instance="b"}', value: 1 }
 
-  - name: slow puts and quick gets; a tenth of the requests fails, and elsewhere clients only look for the leader
+  - name: slow puts and fast gets; one group fails a tenth of its requests, another only redirects to the leader
     interval: 1m
     input_series:
+      - *scraped
       - { series: 'eraft_request_seconds_bucket{group="100",operation="put",le="0.8192"}', values: "0+10x30" }
       - { series: 'eraft_request_seconds_bucket{group="100",operation="put",le="1.6384"}', values: "0+100x30" }
       - { series: 'eraft_request_seconds_bucket{group="100",operation="put",le="+Inf"}', values: "0+100x30" }
@@ -172,3 +181,80 @@ tests:
           - { labels: 'ALERTS{alertname="EraftRequestsSlow",alertstate="firing",severity="warning",group="100",operation="put"}', value: 1 }
           - { labels: 'ALERTS{alertname="EraftRequestsFail",alertstate="firing",severity="warning",group="100"}', value: 1 }
           - { labels: 'ALERTS{alertname="EraftDiskSlow",alertstate="firing",severity="warning",group="100",instance="a"}', value: 1 }
+
+  - name: all pods of a group are Pending for ten minutes, while another cluster has a group of the same name
+    interval: 1m
+    input_series:
+      - { series: 'up{job="eraft-staging",group="100",instance="a"}', values: "1x5 stale _x9 1x10" }
+      - { series: 'eraft_shards_held{job="eraft-staging",group="100",instance="a"}', values: "5x5 stale _x9 5x10" }
+      - { series: 'up{job="eraft-production",group="100",instance="a"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="EraftGroupMissing",job="eraft-staging",group="100"}', value: 1 }
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: the controllers disappear, and a group is removed after it has handed over its shards
+    interval: 1m
+    input_series:
+      - { series: 'up{job="eraft",group="ctrler",instance="a"}', values: "1x5 stale" }
+      - { series: 'up{job="eraft",group="100",instance="b"}', values: "1x5 stale" }
+      - { series: 'eraft_shards_held{job="eraft",group="100",instance="b"}', values: "5x2 0x2 stale" }
+      - { series: 'up{job="eraft",group="101",instance="c"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="EraftGroupMissing",job="eraft",group="ctrler"}', value: 1 }
+
+  - name: two pods of group 100 and one pod of group 101 are Pending
+    interval: 1m
+    input_series:
+      - { series: 'up{job="eraft",group="100",instance="a"}', values: "1x30" }
+      - { series: 'up{job="eraft",group="100",instance="b"}', values: "1x5 stale" }
+      - { series: 'up{job="eraft",group="100",instance="c"}', values: "1x5 stale" }
+      - { series: 'eraft_raft_has_leader{job="eraft",group="100",instance="a"}', values: "1x5 0x24" }
+      - { series: 'up{job="eraft",group="101",instance="d"}', values: "1x30" }
+      - { series: 'up{job="eraft",group="101",instance="e"}', values: "1x30" }
+      - { series: 'up{job="eraft",group="101",instance="f"}', values: "1x5 stale" }
+      - { series: 'eraft_raft_follower_answers{job="eraft",group="101",instance="d",peer="n3"}', values: "1x5 0x24" }
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="EraftNoLeader",job="eraft",group="100"}', value: 1 }
+          - { labels: '{alertname="EraftMemberSilent",job="eraft",group="101"}', value: 1 }
+
+  - name: no pod was ever scheduled
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="EraftNoTargets"}', value: 1 }
+
+  - name: a node is opening its stores, in this version and in an older one, and another node is catching up
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'eraft_node_responsive{job="eraft",group="100",instance="a"}', values: "0x30" }
+      - { series: 'eraft_store_takes_writes{job="eraft",group="100",instance="b"}', values: "0x30" }
+      - { series: 'eraft_raft_is_leader{job="eraft",group="100",instance="b"}', values: "0x30" }
+      - { series: 'eraft_raft_caught_up{job="eraft",group="101",instance="c"}', values: "0x30" }
+      - { series: 'eraft_raft_has_leader{job="eraft",group="101",instance="c"}', values: "1x30" }
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="EraftNodeUnresponsive",job="eraft",group="100"}', value: 1 }
+          - { labels: '{alertname="EraftNodeCatchingUp",job="eraft",group="101"}', value: 1 }

@@ -1,4 +1,4 @@
-//! What the files in `deploy/` say of the program and of its manual.
+//! Checks that the files in `deploy/` agree with the binary and with the manual.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +14,7 @@ fn read(file: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// A scrape with all metrics. Those with labels exist only once they have a value.
+/// A scrape that contains every metric. Most appear only once they have a value.
 fn scrape() -> String {
     let directory = tempfile::tempdir().unwrap();
     let metrics = Metrics::new(directory.path());
@@ -24,6 +24,7 @@ fn scrape() -> String {
     let status = Status {
         node_id: 1,
         role: "leader".into(),
+        config: 1,
         members: vec![MemberStatus { id: 2, ..MemberStatus::default() }],
         shards: vec![ShardStatus { state: "Serving".into(), ..ShardStatus::default() }],
         ..Status::default()
@@ -65,7 +66,7 @@ fn rules_dashboard_and_manual_know_the_metrics() {
 /// The table of all metrics, with their labels.
 fn table_of_metrics() -> String {
     let text = scrape();
-    let mut table = "| metric | type | what it is |\n|---|---|---|\n".to_owned();
+    let mut table = "| metric | type | description |\n|---|---|---|\n".to_owned();
     for metric in text.split("# HELP ").skip(1) {
         let mut lines = metric.lines();
         let (name, what) = lines.next().and_then(|line| line.split_once(' ')).expect("a description");
@@ -82,15 +83,15 @@ fn table_of_metrics() -> String {
     table
 }
 
-/// The table of all alerts. What a summary takes from the metrics is left open.
+/// The table of all alerts. Template expressions in a summary become an ellipsis.
 fn table_of_alerts() -> String {
     let rules = read("deploy/monitoring/alerts.yml");
-    let mut table = "| alert | severity | after | says |\n|---|---|---|---|\n".to_owned();
+    let mut table = "| alert | severity | for | summary |\n|---|---|---|---|\n".to_owned();
     for alert in rules.split("- alert: ").skip(1) {
         let field = |name: &str| alert.lines().find_map(|line| line.trim().strip_prefix(name));
         let severity = field("labels: { severity: ").expect("a severity").trim_end_matches(" }");
-        let after = field("for: ").unwrap_or("at once");
-        let summary = field("summary: ").expect("a summary").split("{{");
+        let after = field("for: ").unwrap_or("0s");
+        let summary = field("summary: ").expect("a summary").trim_matches('"').split("{{");
         let summary = summary.map(|part| part.split_once("}}").map_or(part, |(_, rest)| rest));
         let summary = summary.collect::<Vec<_>>().join("…");
         let (name, manual) = (alert.lines().next().expect("a name"), field("manual: ").expect("a section"));
@@ -99,7 +100,7 @@ fn table_of_alerts() -> String {
     table
 }
 
-/// With `WRITE_DOCS=1` the page is brought up to date instead.
+/// With `WRITE_DOCS=1` the test rewrites the tables instead.
 #[test]
 fn the_page_of_metrics_has_all_of_them_and_all_alerts() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/METRICS.md");

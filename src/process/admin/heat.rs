@@ -1,7 +1,7 @@
-//! How many requests a node serves for each shard: in all, and within the last minute.
+//! Per-shard request counts, in total and over the last minute.
 //!
-//! A shard counts once a request for it was served. The store of one group serves a request whatever shard it names,
-//! so only the numbers that a shard can have are counted.
+//! A shard gets a counter when its first request is served. An unsharded store accepts any shard number in a request,
+//! so numbers outside the valid range are ignored to keep memory bounded.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,16 +10,16 @@ use std::time::Duration;
 use crate::machine::ctrler::SHARDS_MAX;
 use crate::types::ShardId;
 
-/// The length of a window: requests of this last span of time count as recent.
+/// The length of the sliding window.
 const OF_LATE: Duration = Duration::from_secs(60);
 
-/// The requests for each shard; see the module. Times are those since the process began.
+/// Per-shard request counters. All times are measured from process start.
 #[derive(Default)]
 pub(super) struct Heat(Mutex<Counts>);
 
 #[derive(Default)]
 struct Counts {
-    /// The number of the present window: how many times [`OF_LATE`] had passed when it began.
+    /// The index of the current window, in multiples of [`OF_LATE`] since process start.
     window: u64,
     shards: BTreeMap<ShardId, Shard>,
 }
@@ -27,13 +27,13 @@ struct Counts {
 #[derive(Clone, Copy, Default)]
 struct Shard {
     all: u64,
-    /// Those of the present window, and of the one before.
+    /// The counts of the current and the previous window.
     now: u64,
     before: u64,
 }
 
 impl Counts {
-    /// Begins another window if it is time for one.
+    /// Advances to the window that contains `time`.
     fn at(&mut self, time: Duration) {
         let window = time.as_secs() / OF_LATE.as_secs();
         if window == self.window {
@@ -49,7 +49,7 @@ impl Counts {
 }
 
 impl Heat {
-    /// Counts a request for `shard`, `time` after the process began.
+    /// Counts a request for `shard` at `time`.
     pub(super) fn count(&self, shard: ShardId, time: Duration) {
         if shard.0 >= SHARDS_MAX as u64 {
             return;
@@ -61,13 +61,13 @@ impl Heat {
         shard.now += 1;
     }
 
-    /// The requests for each shard since the process began.
+    /// Returns the total number of requests for each shard.
     pub(super) fn in_all(&self) -> Vec<(ShardId, u64)> {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.shards.iter().map(|(shard, counts)| (*shard, counts.all)).collect()
     }
 
-    /// The requests for each shard within the last minute, as if those of the window before were spread evenly over it.
+    /// Estimates the requests for each shard in the last minute, assuming an even rate during the previous window.
     pub(super) fn of_late(&self, time: Duration) -> BTreeMap<ShardId, u64> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.at(time);

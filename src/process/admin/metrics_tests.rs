@@ -64,6 +64,9 @@ fn a_scrape_says_what_the_status_says_and_what_was_observed() {
         (r#"eraft_raft_follower_lag_entries{peer="n2"}"#, "7.0"),
         ("eraft_raft_has_leader", "1.0"),
         ("eraft_raft_is_leader", "1.0"),
+        ("eraft_node_responsive", "1.0"),
+        ("eraft_raft_caught_up", "1.0"),
+        ("eraft_shards_held", "3.0"),
         ("eraft_raft_term", "3.0"),
         ("eraft_raft_commit_index", "11.0"),
         ("eraft_raft_applied_index", "10.0"),
@@ -86,10 +89,47 @@ fn a_scrape_says_what_the_status_says_and_what_was_observed() {
     }
     assert!(sample(&text, "process_resident_memory_bytes").unwrap().parse::<f64>().unwrap() > 1e5);
     assert!(sample(&text, "eraft_disk_size_bytes").unwrap().parse::<f64>().unwrap() > 0.0);
-    // Values that do not apply any more are left out.
+    // Series that no longer apply are omitted.
     let follower = Status { role: "follower".into(), shards: Vec::new(), ..status };
     let text = metrics.scrape(Some(&follower));
     assert!(!text.contains("peer=") && !text.contains("shard_keys{"), "{text}");
+}
+
+#[test]
+fn scrape_without_a_status_reports_neither_zeros_nor_stale_values() {
+    let directory = tempfile::tempdir().unwrap();
+    let metrics = Metrics::new(directory.path());
+    let opening = metrics.scrape(None);
+    let members = vec![MemberStatus { id: 2, ..MemberStatus::default() }];
+    metrics.scrape(Some(&Status { role: "leader".into(), leader: 1, members, ..Status::default() }));
+    let hanging = metrics.scrape(None);
+    for text in [opening, hanging] {
+        for name in
+            ["store_takes_writes", "store_has_room", "store_healthy", "store_keys", "raft_commit_index"]
+        {
+            assert_eq!(sample(&text, &format!("eraft_{name}")), None, "{name}");
+        }
+        for name in ["eraft_node_responsive", "eraft_raft_has_leader", "eraft_raft_is_leader"] {
+            assert_eq!(sample(&text, name), Some("0.0"), "{name}");
+        }
+        assert!(!text.contains("peer="), "{text}");
+    }
+}
+
+#[test]
+fn scrape_omits_disk_gauges_until_the_data_directory_exists() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = Metrics::new(&directory.path().join("n1")).scrape(None);
+    assert!(!text.contains("eraft_disk_"), "{text}");
+}
+
+#[test]
+fn scrape_reports_zero_shards_only_for_a_shard_group_that_holds_none() {
+    let metrics = Metrics::new(Path::new("."));
+    for (config, expected) in [(3, Some("0.0")), (0, None)] {
+        let text = metrics.scrape(Some(&Status { config, ..Status::default() }));
+        assert_eq!(sample(&text, "eraft_shards_held"), expected);
+    }
 }
 
 #[test]
@@ -99,7 +139,7 @@ fn what_raft_does_is_counted() {
     let base = Base { position: Position::default(), membership: Membership::of([1, 2].map(NodeId)) };
     let (config, log) = (Config::new(NodeId(1)), Log::new(base));
     let mut raft = Raft::new(config, HardState::default(), log, Index(0), &mut Vec::new());
-    // A leader comes, with entries after one that this node does not have. It sends a snapshot to another one.
+    // A new leader sends entries that do not match this log. The effects also include an outgoing snapshot.
     let previous = Position { index: Index(7), term: Term(1) };
     let body = Body::Append { previous, entries: Vec::new(), commit: Index(0) };
     let mut effects = vec![Effect::SendSnapshot { to: NodeId(2), term: Term(1) }];

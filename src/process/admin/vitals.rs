@@ -1,4 +1,4 @@
-//! What a process tells of itself in the status of its node, for `eraft inspect` and the dashboard.
+//! Process statistics that a node includes in its status, for `eraft inspect` and the dashboard.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -15,32 +15,32 @@ use crate::env::timers::Clock;
 use crate::proto::admin::Process;
 use crate::types::ShardId;
 
-/// Leaders that came longer ago than this are forgotten.
+/// The window in which leader changes count as recent.
 const OF_LATE: Duration = Duration::from_secs(600);
-/// The most leaders that are remembered.
+/// The maximum number of leader changes that are recorded.
 const LEADERS_MAX: usize = 64;
 
-/// The limit of the first bucket of times; each other one is twice the one before.
+/// The upper bound of the first latency bucket. Each further bucket doubles it.
 const SHORTEST: Duration = Duration::from_micros(100);
 const BUCKETS: usize = 20;
 
-/// The operations of users. Others wait for something, or serve the cluster itself.
+/// The operations that count as client load. All others are long polls or internal to the cluster.
 pub(super) const OF_USERS: [&str; 8] = ["get", "put", "append", "delete", "cas", "scan", "read", "apply"];
 
-/// A process, as it sees itself.
+/// The statistics of this process.
 pub(super) struct Vitals {
     begun: Instant,
     directory: PathBuf,
     leaders: Mutex<VecDeque<Instant>>,
     served: [AtomicU64; BUCKETS],
-    /// Set while the node is drained, or about to stop.
+    /// Set while the node is drained or shutting down.
     pub is_draining: Arc<AtomicBool>,
-    /// When the first one of the node's certificates ends, since 1970. 0 stands for none.
+    /// The earliest expiry of the node's certificates, in Unix milliseconds; 0 without TLS.
     pub certificate_ends_ms: AtomicU64,
     pub heat: Heat,
 }
 
-/// The first bucket whose limit `time` does not exceed.
+/// Returns the index of the first bucket whose upper bound is at least `time`.
 fn bucket(time: Duration) -> usize {
     let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let shortest = nanos.div_ceil(SHORTEST.as_nanos() as u64);
@@ -48,7 +48,7 @@ fn bucket(time: Duration) -> usize {
 }
 
 impl Vitals {
-    /// Those of this process, whose node has its data in `directory`.
+    /// Starts collecting statistics for a node whose data is in `directory`.
     pub(super) fn new(directory: &Path) -> Self {
         Self {
             begun: Instant::now(),
@@ -61,31 +61,31 @@ impl Vitals {
         }
     }
 
-    /// The file system of the data directory.
+    /// Returns the statistics of the file system that holds the data directory.
     pub(super) fn disk(&self) -> io::Result<StatVfs> {
         Ok(statvfs(&self.directory)?)
     }
 
-    /// Notes that the group has another leader.
+    /// Records a leader change.
     pub(super) fn leader_came(&self) {
         let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
         leaders.truncate(LEADERS_MAX - 1);
         leaders.push_front(Instant::now());
     }
 
-    /// Notes that a request of a user was served.
+    /// Records the latency of a successful client request.
     pub(super) fn served(&self, time: Duration) {
         self.served[bucket(time)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes that a request was served for a shard.
+    /// Counts a request for `shard` if `operation` is a client operation.
     pub(super) fn served_for(&self, shard: ShardId, operation: &str) {
         if OF_USERS.contains(&operation) {
             self.heat.count(shard, self.begun.elapsed());
         }
     }
 
-    /// How many requests of users were served for each shard of late.
+    /// Returns the number of client requests for each shard in the last minute.
     pub(super) fn of_late(&self) -> BTreeMap<ShardId, u64> {
         self.heat.of_late(self.begun.elapsed())
     }
