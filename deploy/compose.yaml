@@ -1,18 +1,18 @@
-# Three controllers and two groups of three, on one machine.
+# A sharded cluster on one host: three controllers and two groups of three nodes.
 #
 #   docker build -f deploy/Dockerfile -t eraft .
 #   docker compose -f deploy/compose.yaml up -d
-#   docker compose -f deploy/compose.yaml run --rm join       # once: the groups get their shards
+#   docker compose -f deploy/compose.yaml run --rm join       # once, to assign shards to the groups
 #   docker compose -f deploy/compose.yaml exec ctrler1 eraft put greeting hello
 #
-# Each group has a network of its own; on `shared` the groups meet each other, the controllers and clients.
+# Each group has its own network. The `shared` network connects the groups, the controllers and clients.
 name: eraft
 
 x-node: &node
   image: eraft
   pull_policy: never
   restart: unless-stopped
-  # More than --drain (5s) and the 5s that the stores get to close.
+  # Must exceed --drain (5s) plus the 5s allowed for closing the stores.
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
@@ -21,7 +21,7 @@ x-node: &node
     ERAFT_CTRLERS: "ctrler1:5001,ctrler2:5001,ctrler3:5001"
     ERAFT_LISTEN: "0.0.0.0:5001"
     ERAFT_ADMIN: "0.0.0.0:9001"
-    # Only containers on these networks reach the nodes, so they have no TLS.
+    # TLS is off because only containers on these networks can reach the nodes.
     ERAFT_INSECURE: "true"
 x-ctrler: &ctrler
   <<: *node

@@ -1,5 +1,5 @@
-# A backup every hour, for seven days. Fill in the image, the controllers' addresses and the volume. With TLS `save` needs
-# ERAFT_TLS_CA, ERAFT_TLS_CERT and ERAFT_TLS_KEY besides, with the certificate of an operator.
+# Takes a backup every hour and retains backups for seven days. Set the image and the controller addresses, and create the claim
+# `eraft-backups`. With TLS, `save` also needs ERAFT_TLS_CA, ERAFT_TLS_CERT and ERAFT_TLS_KEY for an operator certificate.
 apiVersion: batch/v1
 kind: CronJob
 metadata:

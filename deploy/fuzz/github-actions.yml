@@ -1,14 +1,13 @@
-# A fuzzing campaign on GitHub Actions: copy it to .github/workflows/fuzz.yml.
+# A nightly fuzzing campaign for GitHub Actions. Copy this file to .github/workflows/fuzz.yml.
 #
-# Eight jobs each take a disjoint part of the night's seeds; the nights are disjoint too, by date. A failure is an
-# annotation with the commands that show it again, and its artifact is kept; so are the JUnit file and the summary of the
-# whole night.
+# The date determines the seed range, so no two nights overlap, and eight jobs split that range. Each failure becomes an
+# annotation with the commands that reproduce it. Failure artifacts, the merged JUnit report and the summary are uploaded.
 name: fuzz
 on:
   schedule: [{ cron: "17 1 * * *" }]
   workflow_dispatch:
     inputs:
-      seeds: { description: "seeds of the night", default: "20000" }
+      seeds: { description: "number of seeds per scenario", default: "20000" }
 concurrency: fuzz
 jobs:
   shard:
@@ -26,7 +25,7 @@ jobs:
         env:
           SEEDS: ${{ inputs.seeds || '20000' }}
         run: |
-          # Nights since 1970, a million seeds apart.
+          # Each day since the Unix epoch has its own range of a million seeds.
           first=$(( $(date -u +%s) / 86400 * 1000000 ))
           cargo sim fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
             --check-determinism 1 --keep-going --out out --junit out/junit-${{ matrix.part }}.xml \

@@ -1,10 +1,9 @@
-# A nightly fuzzing campaign: each night an Indexed Job, whose pods each take the part of the seeds that their completion
-# index names.
+# A nightly fuzzing campaign. Each night runs an Indexed Job whose pods split the seeds by completion index.
 #
-# The nights' seeds are disjoint: a CronJob names its jobs after the minute that they were due at, counted from 1970, so
-# all pods of a night compute the same range from that name, however late they start and however often. A pod that was
-# evicted goes on where it was (--resume), because its results are on the shared volume. `fuzz-merge` puts the latest
-# night together; to do it at once: kubectl create job --from=cronjob/fuzz-merge merge-now
+# A CronJob names each job after its scheduled time in minutes since the Unix epoch. The pods derive their seed range from that
+# name, so they agree on it even after a delay or restart, and no two nights overlap. An evicted pod resumes from its results on
+# the shared volume (--resume). `fuzz-merge` merges the results of the latest night. To run it immediately:
+#   kubectl create job --from=cronjob/fuzz-merge merge-now
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -18,7 +17,7 @@ spec:
       completions: 16
       parallelism: 16
       backoffLimitPerIndex: 2
-      # A finding ends its pod with 1; that is a result and no reason to try again.
+      # Exit code 1 (a failing seed) and 2 (a usage error) are final, so do not retry them.
       podFailurePolicy:
         rules:
           - action: FailIndex
@@ -26,7 +25,7 @@ spec:
       template:
         spec:
           restartPolicy: Never
-          # Ctrl-C and SIGTERM end a campaign with a summary; a second one ends the process.
+          # On SIGTERM the campaign stops and writes its summary. A second signal exits immediately.
           terminationGracePeriodSeconds: 60
           containers:
             - name: fuzz
@@ -34,12 +33,12 @@ spec:
               env:
                 - name: JOB_NAME
                   valueFrom: { fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-name']" } }
-                # Seeds of a night, in each scenario; a million at most.
+                # Seeds per scenario and night; at most a million.
                 - { name: SEEDS, value: "20000" }
-              command: ["/bin/sh", "-c"]
+              command: ["tini", "--", "/bin/sh", "-c"]
               args:
                 - |
-                  # Nights since 1970, a million seeds apart.
+                  # Each day since the Unix epoch has its own range of a million seeds.
                   first=$(( ${JOB_NAME##*-} / 1440 * 1000000 ))
                   exec eraft-sim fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" \
                     --shard "$((JOB_COMPLETION_INDEX + 1))/16" --jobs 2 --check-determinism 1 --keep-going --resume \
@@ -75,10 +74,10 @@ spec:
           containers:
             - name: merge
               image: eraft-sim:latest
-              command: ["/bin/sh", "-c"]
+              command: ["tini", "--", "/bin/sh", "-c"]
               args:
                 - |
-                  # The names have the same length, so the latest one is the last.
+                  # The job names have equal length, so the latest one sorts last.
                   night=$(ls -d /out/fuzz-*/ | tail -n 1)
                   exec eraft-sim merge "$night"[0-9]*/ --junit "$night"fuzz.xml --summary "$night"summary.json
               volumeMounts: [{ name: out, mountPath: /out }]

@@ -1,6 +1,6 @@
-# Fluent Bit (3.2 or later) sends the logs of all nodes of a machine from systemd's journal to Elasticsearch:
+# Ships the logs of all nodes on a host from the systemd journal to Elasticsearch. Needs Fluent Bit 3.2 or later.
 #   ELASTIC=logs.example fluent-bit -c fluent-bit.yaml
-# With log-format = "json" in /etc/eraft/*.toml each field of a line becomes one there; other lines go as they are.
+# With log-format = "json" in /etc/eraft/*.toml each log field becomes a document field. Other lines are sent unparsed.
 service:
   flush: 5
 
@@ -16,7 +16,7 @@ pipeline:
       tag: eraft.*
       systemd_filter: SYSLOG_IDENTIFIER=eraft
       strip_underscores: on
-      # What was read last, so that a restart repeats nothing. The folder has to exist.
+      # Stores the journal cursor, so that a restart sends no duplicates. The directory must exist.
       db: /var/lib/fluent-bit/eraft.db
   filters:
     - name: parser

@@ -1,5 +1,5 @@
-# What the controllers and each group have in common: three nodes that know each other by name. `../ctrler` and `../g100`
-# give the names, and say what the nodes serve.
+# The base for the controllers and for each shard group: three nodes with stable DNS names. Overlays such as `../ctrler` and
+# `../g100` set the names and the command line, and add the group's label to every selector.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -7,14 +7,14 @@ metadata:
 spec:
   serviceName: eraft
   replicas: 3
-  # The number of a pod is the id of its node.
+  # A pod's ordinal is its node ID.
   ordinals: { start: 1 }
-  # None is ready before a majority is there.
+  # No pod becomes ready until a majority is running, so they cannot start one by one.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   template:
     spec:
-      # More than --drain (5s) and the 5s that the stores get to close.
+      # Must exceed --drain (5s) plus the 5s allowed for closing the stores.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       securityContext:
@@ -26,7 +26,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
-          # A pod rather waits than that two nodes of a group are on one machine.
+          # A pod stays Pending rather than share a host with another member of its group.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector: { matchLabels: { app.kubernetes.io/name: eraft } }
@@ -70,7 +70,7 @@ metadata:
   name: eraft
 spec:
   clusterIP: None
-  # Nodes look for each other before they are ready.
+  # Nodes must resolve each other before they are ready.
   publishNotReadyAddresses: true
   ports:
     - { name: grpc, port: 5001 }
@@ -82,3 +82,5 @@ metadata:
   name: eraft
 spec:
   maxUnavailable: 1
+  # Kustomize adds labels only to a selector that already exists, and a budget without a selector protects no pod.
+  selector: { matchLabels: { app.kubernetes.io/name: eraft } }

@@ -1,4 +1,4 @@
-# The group 100. For another one copy this folder and replace each 100.
+# Shard group 100. To add a group, copy this directory and replace every 100.
 resources: [../base]
 nameSuffix: -g100
 labels:

@@ -1,4 +1,4 @@
-# The group 101. For another one copy this folder and replace each 101.
+# Shard group 101. To add a group, copy this directory and replace every 101.
 resources: [../base]
 nameSuffix: -g101
 labels:

@@ -1,4 +1,4 @@
-# The group 102. For another one copy this folder and replace each 102.
+# Shard group 102. To add a group, copy this directory and replace every 102.
 resources: [../base]
 nameSuffix: -g102
 labels:

@@ -1,4 +1,4 @@
-# The group 103. For another one copy this folder and replace each 103.
+# Shard group 103. To add a group, copy this directory and replace every 103.
 resources: [../base]
 nameSuffix: -g103
 labels:

@@ -1,6 +1,6 @@
-# Controllers and two groups on three machines: kubectl apply -k deploy/kubernetes/medium
+# Controllers and two groups on at least three hosts: kubectl apply -k deploy/kubernetes/medium
 resources: [../ctrler, ../g100, ../g101]
-# Where you have pushed the image.
+# Set newName and newTag to the image in your registry.
 images: [{ name: eraft, newName: eraft, newTag: latest }]
 patches:
   - target: { kind: StatefulSet, name: eraft-g.* }

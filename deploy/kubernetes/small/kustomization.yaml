@@ -1,6 +1,6 @@
-# Controllers and one group, also on a single machine: kubectl apply -k deploy/kubernetes/small
+# Controllers and one group, without anti-affinity, so one host is enough: kubectl apply -k deploy/kubernetes/small
 resources: [../ctrler, ../g100]
-# Where you have pushed the image.
+# Set newName and newTag to the image in your registry.
 images: [{ name: eraft, newName: eraft, newTag: latest }]
 patches:
   - target: { kind: StatefulSet }
