@@ -4,6 +4,7 @@
 mod admin;
 mod alerts;
 mod backup;
+mod backup_origin;
 mod bench;
 #[path = "../common/mod.rs"]
 mod common;

@@ -153,6 +153,11 @@ pub(super) fn is_in_series(path: &Path) -> bool {
         && (name.ends_with(FULL) || name.ends_with(INCREMENT))
 }
 
+/// Whether `path` has the name that `save` gives to an incremental backup.
+pub(super) fn is_named_incremental(path: &Path) -> bool {
+    is_in_series(path) && path.as_os_str().as_encoded_bytes().ends_with(INCREMENT.as_bytes())
+}
+
 /// Formats a time as in the names of backups, so that the names sort by time.
 fn stamp(ms: u64) -> String {
     time(ms).replace(['-', ':'], "")

@@ -1,8 +1,7 @@
 //! `backup list`, `verify` and `prune`: what there is, whether it is whole, and what may go.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
@@ -12,7 +11,7 @@ use super::super::output::{Output, note};
 use super::super::values::duration;
 use super::chain::{self, Chain};
 use super::reader::Backup;
-use super::{progress_bar, size};
+use super::{progress_bar, retention, size};
 
 const HEADER: [&str; 7] = ["FILE", "KIND", "SAVED", "KEYS", "CHANGED", "SIZE", "CLUSTER"];
 
@@ -128,49 +127,30 @@ impl Prune {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let _lock = chain::lock(&self.path)?;
         let oldest = SystemTime::now().checked_sub(self.keep).unwrap_or(UNIX_EPOCH);
-        let (gone, failures) = to_remove(&self.path, oldest)?;
-        // An increment goes before what it builds on, so an interruption leaves only whole chains.
-        for path in gone.iter().rev().filter(|_| !self.dry_run) {
-            let removed = fs::remove_file(path);
-            removed.map_err(|error| Failure::from_io(format_args!("backup: {}", path.display()), &error))?;
+        let retention::Plan { mut remove, spared, mut failures } = retention::plan(&self.path, oldest)?;
+        // Deleting the newest file first means that an interruption leaves only complete chains.
+        for at in (0..remove.len()).rev().filter(|_| !self.dry_run) {
+            if let Err(error) = fs::remove_file(&remove[at]) {
+                failures.push(Failure::from_io(
+                    format_args!("backup: cannot delete {}", remove[at].display()),
+                    &error,
+                ));
+                remove.drain(..=at);
+                break;
+            }
         }
         if output.is_json() {
-            output.json(&json!({ "removed": gone, "dry_run": self.dry_run }))?;
+            output.json(&json!({ "removed": remove, "spared": spared, "dry_run": self.dry_run }))?;
             return all_whole(failures);
         }
-        for path in &gone {
-            let what = if self.dry_run { "would remove" } else { "removed" };
-            output.line(&format!("{what} {}", path.display()))?;
+        for path in &remove {
+            let action = if self.dry_run { "would remove" } else { "removed" };
+            output.line(&format!("{action} {}", path.display()))?;
+        }
+        for path in &spared {
+            let reason = "it has expired, but no newer backup of the same cluster is restorable";
+            output.line(&format!("kept {}: {reason}", path.display()))?;
         }
         all_whole(failures)
     }
-}
-
-/// Returns the backups, oldest first, that neither the newest one nor any since `oldest` builds on. Those that cannot be
-/// read are not among them, because their age is unknown; the failures name them.
-pub(super) fn to_remove(
-    directory: &Path,
-    oldest: SystemTime,
-) -> Result<(Vec<PathBuf>, Vec<Failure>), Failure> {
-    let paths = chain::backups(directory)?;
-    let (mut needed, mut failures) = (BTreeSet::new(), Vec::new());
-    let mut readable = Vec::new();
-    for path in paths.into_iter().rev() {
-        let backup = match Backup::open(&path) {
-            Ok(backup) => backup,
-            Err(failure) => {
-                failures.push(failure);
-                continue;
-            }
-        };
-        readable.push(path);
-        let saved = UNIX_EPOCH + Duration::from_millis(backup.manifest.saved_ms);
-        if needed.is_empty() || saved >= oldest || needed.contains(&backup.name()) {
-            needed.insert(backup.name());
-            needed.extend(backup.manifest.base.map(|base| base.file));
-        }
-    }
-    let is_needed =
-        |path: &PathBuf| path.file_name().is_some_and(|name| needed.contains(&*name.to_string_lossy()));
-    Ok((readable.into_iter().rev().filter(|path| !is_needed(path)).collect(), failures))
 }

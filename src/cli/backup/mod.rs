@@ -10,7 +10,8 @@
 //! | `source.rs`, `difference.rs`, `save.rs` | from the cluster to a file |
 //! | `before.rs`, `rest.rs` | what need not come from the cluster, because it is in files already |
 //! | `restore.rs` | from files to a cluster |
-//! | `keep.rs` | what there is, whether it is whole, and what may go |
+//! | `keep.rs`, `retention.rs` | listing, verifying and pruning backups |
+//! | `origin.rs` | telling the backups of different clusters apart |
 
 mod before;
 mod chain;
@@ -18,9 +19,11 @@ mod difference;
 mod frames;
 mod keep;
 mod manifest;
+mod origin;
 mod reader;
 mod rest;
 mod restore;
+mod retention;
 mod save;
 mod source;
 #[cfg(test)]
@@ -71,7 +74,8 @@ First the backup is read and compared with its checksums. A cluster that has key
   eraft backup prune /backup                     keep those of 7 days, and what they build on
   eraft backup prune /backup --keep 30d --dry-run
 
-The newest backup stays, however old it is.")]
+A backup is deleted only if a newer backup of the same cluster remains and passes verification, so the latest
+restorable backup is always kept. Exits with code 5 if a remaining backup is corrupt.")]
     Prune(keep::Prune),
 }
 

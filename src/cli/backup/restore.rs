@@ -14,6 +14,8 @@ use super::super::output::{Output, command_line, note};
 use super::super::status::ANSWER_MAX;
 use super::super::target::Target;
 use super::chain::{self, Chain, State};
+use super::origin::{Origin, discontinuity};
+use super::reader::Backup;
 use super::{keep, progress_bar, size};
 use crate::machine::ctrler::Config;
 use crate::proto::admin::StatusRequest;
@@ -45,32 +47,32 @@ impl Restore {
     pub(in crate::cli) async fn run(self, output: Output) -> Result<(), Failure> {
         let chain = Chain::open(&chain::newest(&self.path)?)?;
         let manifest = &chain.newest().manifest;
-        keep::verify(&chain)?;
-        let mut loader = Loader::new(&self.client)?;
-        if !self.into_existing && self.skip == 0 {
-            let found = loader.client().scan("".into(), None, 1).await;
-            if !outcome("restore", found, "scan")?.pairs.is_empty() {
-                let message = "restore: refused: the cluster has keys; restore into a new one, or add --into-existing: \
-                               then keys of the backup replace those of the same name";
-                return Err(Failure::new(Code::Refused, message));
-            }
-            self.compare_names(&manifest.cluster_id).await?;
+        if self.skip > manifest.keys() {
+            let message =
+                format!("restore: --skip {}: the backup has only {} keys", self.skip, manifest.keys());
+            return Err(Failure::usage(message));
         }
+        keep::verify(&chain)?;
+        if self.path.is_dir() {
+            self.check_latest(chain.newest())?;
+        }
+        let mut loader = Loader::new(&self.client)?;
+        self.check_destination(&loader, &manifest.cluster_id).await?;
         let config = self.config(&loader).await?;
         let is_wanted =
             |key: &Bytes| config.as_ref().is_none_or(|config| self.shards.contains(&config.shard_of(key).0));
         let mut signals = signals()?;
-        if self.skip > manifest.keys() {
-            let message = format!("restore: --skip {}: the backup has {} keys", self.skip, manifest.keys());
-            return Err(Failure::usage(message));
-        }
         let bar = progress_bar(manifest.keys());
         bar.set_position(self.skip);
         let skip = usize::try_from(self.skip).unwrap_or(usize::MAX);
         let mut bytes = 0;
         let loading = async {
-            for pair in Interleaved::new(&chain).skip(skip) {
+            // `Iterator::skip` would discard read errors along with the skipped keys.
+            for (number, pair) in Interleaved::new(&chain).enumerate() {
                 let (key, value) = pair?;
+                if number < skip {
+                    continue;
+                }
                 if is_wanted(&key) {
                     bytes += (key.len() + value.len()) as u64;
                     loader.put(key, value, String::new()).await?;
@@ -85,7 +87,7 @@ impl Restore {
             loaded = loading => loaded,
         };
         bar.finish_and_clear();
-        let written = self.skip + loader.done();
+        let written = self.skip + loader.written_in_order();
         if let Err(failure) = loaded {
             let path = command_line([&*chain.newest().path.to_string_lossy()]);
             // Keys behind one that was refused may be there already.
@@ -96,19 +98,80 @@ impl Restore {
                 format!("--skip {written}")
             };
             let message = format!(
-                "restore: {}; after {written} of {} keys; this goes on: eraft backup restore {path} {how}",
+                "restore: {}; {}; to resume, run: eraft backup restore {path} {how}",
                 failure.message,
-                manifest.keys()
+                loader.progress()
             );
             return Err(Failure::new(failure.code, message));
         }
         loader.close().await;
-        let bytes = if config.is_none() { manifest.bytes() } else { bytes };
+        let file = &chain.newest().path;
         if output.is_json() {
-            return output.json(&json!({ "file": chain.newest().path, "keys": written, "bytes": bytes }));
+            // The totals include the keys of the run that this one resumes.
+            let bytes = if config.is_none() { manifest.bytes() } else { bytes };
+            return output
+                .json(&json!({ "file": file, "keys": written, "bytes": bytes, "skipped": self.skip }));
         }
-        let file = chain.newest().path.display();
-        output.line(&format!("restored {written} keys, {}, from {file}", size(bytes)))
+        let skipped =
+            if self.skip == 0 { String::new() } else { format!("; skipped the first {}", self.skip) };
+        output.line(&format!(
+            "restored {} keys, {}, from {}{skipped}",
+            loader.written(),
+            size(bytes),
+            file.display()
+        ))
+    }
+
+    /// Checks that `latest`, the latest backup in the directory, does not hide the backup that the user probably wants.
+    fn check_latest(&self, latest: &Backup) -> Result<(), Failure> {
+        let paths = chain::backups(&self.path)?;
+        let mut earlier = paths.iter().rev().filter_map(|path| Backup::open(path).ok());
+        let Some(earlier) = earlier.find(|backup| backup.path != latest.path && backup.manifest.keys() > 0)
+        else {
+            return Ok(());
+        };
+        let is_empty = latest.manifest.keys() == 0;
+        let evidence = discontinuity(&Origin::of(&earlier.manifest), &Origin::of(&latest.manifest));
+        let problem = match &evidence {
+            Some(evidence) => {
+                format!("has {} keys and is from a different cluster ({evidence})", latest.manifest.keys())
+            }
+            None if is_empty => "has no keys".to_owned(),
+            None => return Ok(()),
+        };
+        let message = format!(
+            "restore: the latest backup, {}, {problem}; to restore the {} keys of the earlier backup, run: {}",
+            latest.path.display(),
+            earlier.manifest.keys(),
+            command_line(["eraft", "backup", "restore", &earlier.path.to_string_lossy()])
+        );
+        if is_empty && evidence.is_some() {
+            return Err(Failure::new(Code::Refused, message));
+        }
+        note(&message);
+        Ok(())
+    }
+
+    /// Checks that the cluster is empty for a new restore, and not empty for a resumed one.
+    async fn check_destination(&self, loader: &Loader, saved_name: &str) -> Result<(), Failure> {
+        if self.into_existing && self.skip == 0 {
+            return Ok(());
+        }
+        let found = loader.client().scan("".into(), None, 1).await;
+        let is_empty = outcome("restore", found, "scan")?.pairs.is_empty();
+        let message = match (is_empty, self.skip) {
+            (true, 0) => return self.compare_names(saved_name).await,
+            (false, 1..) => return Ok(()),
+            (true, 1..) => {
+                "restore: refused: --skip resumes an interrupted restore, but the cluster has no keys; run the command \
+                 without --skip"
+            }
+            (false, 0) => {
+                "restore: refused: the cluster has keys; restore into an empty cluster, or add --into-existing to \
+                 overwrite the keys that are also in the backup"
+            }
+        };
+        Err(Failure::new(Code::Refused, message))
     }
 
     /// Returns the config that tells which keys are in the shards of `--shard`; `None` without that flag.

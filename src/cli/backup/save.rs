@@ -20,18 +20,20 @@ use super::super::failure::{Code, Failure, outcome};
 use super::super::output::{Output, note};
 use super::super::placement::config_as_json;
 use super::super::target::Target;
-use super::super::values::{Cluster, duration};
+use super::super::values::{Cluster, duration, shown};
 use super::before::Before;
 use super::chain::{self, Chain, is_in_series, name_in_series};
 use super::difference::{Difference, Trouble};
 use super::manifest::{Base, FORMAT, Manifest};
+use super::origin::{Origin, discontinuity};
+use super::reader::Backup;
 use super::rest::{self, Rest};
 use super::source::Source;
 use super::writer::Writer;
 use super::{progress_bar, size, time};
 use crate::client::{Client, Which};
 use crate::env::Surroundings;
-use crate::proto::backup::{Range, ReadRequest};
+use crate::proto::backup::{Opened, Range, ReadRequest};
 
 /// The most increments to one full backup. Each is an open file and some hundred KiB of memory at the next save.
 const INCREMENTS_MAX: usize = 200;
@@ -52,6 +54,9 @@ pub(in crate::cli) struct Save {
     /// Save everything if the last full backup is older than this.
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
     full_every: Duration,
+    /// Save a full backup even though the directory holds backups of a different cluster, for example after a restore.
+    #[arg(long)]
+    new_cluster: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -74,23 +79,29 @@ impl Save {
                 let message = format!("backup: {} exists; give the name of a new file", self.path.display());
                 return Err(Failure::usage(message));
             }
-            let saved = self.save(&self.path, None, around.clock.wall_ms(), &around).await.map_err(plain)?;
+            let saved =
+                self.save(&self.path, None, None, around.clock.wall_ms(), &around).await.map_err(plain)?;
             return report(&self.path, &saved, around.clock.now().since(begun), output);
         }
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
         made.map_err(|error| Failure::from_io(format_args!("backup: {}", self.path.display()), &error))?;
         let _lock = chain::lock(&self.path)?;
-        let base = self.base()?;
-        let last_ms = base.as_ref().map_or(0, |base| base.newest().manifest.saved_ms);
+        let mut series = chain::backups(&self.path)?;
+        series.retain(|path| is_in_series(path));
+        let base = series.last().and_then(|latest| Self::base(latest));
+        // Any readable manifest identifies the directory's cluster, even if its chain is corrupt.
+        let previous = series.iter().rev().find_map(|path| Backup::open(path).ok());
+        let last_ms = previous.as_ref().map_or(0, |previous| previous.manifest.saved_ms);
+        let previous = previous.as_ref().filter(|_| !self.new_cluster);
         // Later backups have later names, even if the clock was set back.
         let saved_ms = around.clock.wall_ms().max(last_ms + 1);
         let base = base.filter(|base| self.goes_on(base, saved_ms));
         let path = self.path.join(name_in_series(saved_ms, base.is_some()));
-        let saved = match self.save(&path, base.as_ref(), saved_ms, &around).await {
+        let saved = match self.save(&path, base.as_ref(), previous, saved_ms, &around).await {
             Err(Trouble::Base(failure)) => {
                 note(&format!("{}; saving everything instead", failure.message));
                 let path = self.path.join(name_in_series(saved_ms, false));
-                self.save(&path, None, saved_ms, &around).await.map(|saved| (path, saved))
+                self.save(&path, None, previous, saved_ms, &around).await.map(|saved| (path, saved))
             }
             saved => saved.map(|saved| (path, saved)),
         };
@@ -102,24 +113,16 @@ impl Save {
         self.path.is_dir() || self.path.extension().is_none_or(|extension| extension != chain::EXTENSION)
     }
 
-    /// Opens the newest backup that a save to the directory has made. One that cannot be used must not keep the next from
-    /// being made.
-    fn base(&self) -> Result<Option<Chain>, Failure> {
-        let newest = chain::backups(&self.path)?.into_iter().rfind(|path| is_in_series(path));
-        let Some(newest) = newest else { return Ok(None) };
-        match Chain::open(&newest) {
-            Ok(base) => Ok(Some(base)),
-            Err(failure) => {
-                note(&format!("{}; saving everything instead", failure.message));
-                Ok(None)
-            }
-        }
+    /// Opens the chain that ends at `latest`. An unusable chain is reported but must not prevent the next backup.
+    fn base(latest: &Path) -> Option<Chain> {
+        let opened = Chain::open(latest);
+        opened.inspect_err(|failure| note(&format!("{}; saving everything instead", failure.message))).ok()
     }
 
     /// Whether an increment to `base` is wanted.
     fn goes_on(&self, base: &Chain, saved_ms: u64) -> bool {
         let age = Duration::from_millis(saved_ms.saturating_sub(base.backups[0].manifest.saved_ms));
-        !self.full && age < self.full_every && base.backups.len() <= INCREMENTS_MAX
+        !self.full && !self.new_cluster && age < self.full_every && base.backups.len() <= INCREMENTS_MAX
     }
 
     /// Saves to the new file `path`. Goes on from what an interrupted save has left, unless it makes an increment.
@@ -127,17 +130,18 @@ impl Save {
         &self,
         path: &Path,
         base: Option<&Chain>,
+        previous: Option<&Backup>,
         saved_ms: u64,
         around: &Surroundings,
     ) -> Result<Saved, Trouble> {
         if let Some(base) = base {
             rest::remove_all(&self.path);
-            return self.save_once(path, &Before::Base(base), saved_ms, around).await;
+            return self.save_once(path, &Before::Base(base), previous, saved_ms, around).await;
         }
         for _ in 0..RESUMED_MAX {
             let rest = Rest::take(path, path != self.path);
             let before = rest.as_ref().map_or(Before::Nothing, Before::Rest);
-            let saved = self.save_once(path, &before, saved_ms, around).await;
+            let saved = self.save_once(path, &before, previous, saved_ms, around).await;
             match saved {
                 Err(Trouble::Halfway(reason)) => note(&format!("backup: {reason}; going on from there")),
                 Err(Trouble::Base(failure)) => {
@@ -165,6 +169,7 @@ impl Save {
         &self,
         path: &Path,
         before: &Before<'_>,
+        previous: Option<&Backup>,
         saved_ms: u64,
         around: &Surroundings,
     ) -> Result<Saved, Trouble> {
@@ -179,10 +184,6 @@ impl Save {
             None => None,
         };
         let base = if let Before::Base(base) = before { Some(*base) } else { None };
-        if let Some(base) = base.filter(|base| base.newest().manifest.shards != shards) {
-            let reason = "it is of a cluster with another number of shards";
-            return Err(Trouble::Base(super::reader::damaged(&base.newest().path, reason)));
-        }
         let known = before.ranges(shards.unwrap_or(1)).map_err(Trouble::Base)?;
         let mut writer = Writer::create(path)?;
         if base.is_none() {
@@ -194,7 +195,8 @@ impl Save {
             before,
             known,
             missing: (0..shards.unwrap_or(1)).collect(),
-            cluster_id: String::new(),
+            previous,
+            origin: Origin { shards, ..Origin::default() },
             received: 0,
             bar,
         };
@@ -205,7 +207,9 @@ impl Save {
                 Some(ctrlers) => {
                     let latest = latest(ctrlers).await?;
                     let owners = owners(&latest, &copy.missing);
-                    config = Some(config_as_json(&latest));
+                    let json = config_as_json(&latest);
+                    copy.origin.config = json["config"].as_u64();
+                    config = Some(json);
                     owners
                 }
                 None => vec![self.one_group()],
@@ -239,7 +243,7 @@ impl Save {
             saved_at: time(saved_ms),
             saved_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster_id: copy.cluster_id,
+            cluster_id: copy.origin.cluster_name,
             shards,
             config,
             parts: Vec::new(),
@@ -278,6 +282,7 @@ impl Save {
                 "backup: refused: these nodes keep no keys by themselves; give the controllers, --ctrlers";
             return Err(Failure::new(Code::Refused, message).into());
         }
+        copy.check_origin(&source.opened, group)?;
         let copied = copy.shards(source, group, &request.known).await;
         if let Err(Trouble::Lost(reason)) = &copied
             && group.is_none()
@@ -301,13 +306,42 @@ struct Copy<'a> {
     known: Vec<Range>,
     /// The shards that are not saved yet.
     missing: BTreeSet<u64>,
-    cluster_id: String,
+    /// The backup whose history the cluster must continue.
+    previous: Option<&'a Backup>,
+    /// The origin of the data that has been read so far.
+    origin: Origin,
     /// The bytes of keys and values that came from the nodes.
     received: u64,
     bar: ProgressBar,
 }
 
 impl Copy<'_> {
+    /// Records the origin of a newly opened stream, and rejects the stream if it comes from the wrong cluster.
+    fn check_origin(&mut self, opened: &Opened, group: Option<u64>) -> Result<(), Failure> {
+        if !self.origin.indexes.is_empty() && self.origin.cluster_name != opened.cluster_id {
+            let [first, second] =
+                [&self.origin.cluster_name, &opened.cluster_id].map(|name| shown(name.as_bytes()));
+            let message = format!(
+                "backup: the groups belong to different clusters, {first} and {second}; check their addresses with \
+                 `eraft status`"
+            );
+            return Err(Failure::new(Code::Refused, message));
+        }
+        self.origin.cluster_name.clone_from(&opened.cluster_id);
+        self.origin.indexes.insert(group, opened.index);
+        let Some(previous) = self.previous else { return Ok(()) };
+        let Some(evidence) = discontinuity(&Origin::of(&previous.manifest), &self.origin) else {
+            return Ok(());
+        };
+        let message = format!(
+            "backup: nothing was saved: this is not the cluster that {} was saved from, or it has lost data since \
+             ({evidence}); check the cluster's address, or save to another directory; if this cluster replaces the old \
+             one, restore it first and then save once with --new-cluster",
+            previous.path.display()
+        );
+        Err(Failure::new(Code::Refused, message))
+    }
+
     /// Writes the shards of `source`, which knows that the command has the ranges in `known`.
     async fn shards(
         &mut self,
@@ -316,7 +350,6 @@ impl Copy<'_> {
         known: &[Range],
     ) -> Result<(), Trouble> {
         self.bar.inc_length(source.opened.keys);
-        self.cluster_id.clone_from(&source.opened.cluster_id);
         for shard in source.opened.shards.clone() {
             if !self.missing.contains(&shard) {
                 return Err(Trouble::Lost(format!("shard {shard} came without being asked for")));

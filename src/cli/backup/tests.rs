@@ -12,9 +12,9 @@ use super::super::failure::{Code, Failure};
 use super::before::Before;
 use super::chain::{self, Chain};
 use super::difference::Difference;
-use super::keep;
 use super::manifest::{Base, FORMAT, Manifest};
 use super::rest::{self, Rest};
+use super::retention::{self, Plan};
 use super::writer::Writer;
 use crate::machine::Content;
 
@@ -188,7 +188,7 @@ fn what_is_needed_stays() {
     let increment = save(4, Some(&full));
     let newest = save(5, Some(&increment));
     let since = |ms| std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms);
-    let removed = |ms| keep::to_remove(directory.path(), since(ms)).unwrap().0;
+    let removed = |ms| retention::plan(directory.path(), since(ms)).unwrap().remove;
     assert_eq!(removed(1), [] as [PathBuf; 0]);
     assert_eq!(removed(2), [] as [PathBuf; 0]);
     assert_eq!(removed(3), [old.clone(), old_increment.clone()]);
@@ -199,9 +199,88 @@ fn what_is_needed_stays() {
     );
     // A damaged backup stays, since its age and content are unknown. It does not keep the others from being removed.
     fs::write(&old, "damaged").unwrap();
-    let (removed, failures) = keep::to_remove(directory.path(), since(1_000)).unwrap();
+    let Plan { remove: removed, failures, .. } = retention::plan(directory.path(), since(1_000)).unwrap();
     assert_eq!(removed, [old_increment]);
     assert!(failures.len() == 1 && failures[0].message.contains(old.to_str().unwrap()), "{failures:?}");
+}
+
+/// Saves one key to the file `number`, as an incremental backup if there is a `base`.
+fn save_key(directory: &Path, number: u64, base: Option<&Path>) -> PathBuf {
+    let keys = Keys::from([(b"key".to_vec(), number.to_string().into_bytes())]);
+    save_to(directory, number, base.map(|base| Chain::open(base).unwrap()).as_ref(), &[keys])
+}
+
+/// Corrupts the first data frame and leaves the manifest readable.
+fn corrupt_data(path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[28] ^= 1;
+    fs::write(path, bytes).unwrap();
+    assert!(Chain::open(path).is_ok() && load(path).is_err());
+}
+
+fn plan_with_all_expired(directory: &Path) -> Plan {
+    retention::plan(directory, std::time::SystemTime::now()).unwrap()
+}
+
+#[test]
+fn retention_keeps_the_last_restorable_backup_when_newer_ones_are_corrupt() {
+    let directory = tempfile::tempdir().unwrap();
+    let [oldest, good, bad, latest] = [1, 2, 3, 4].map(|number| save_key(directory.path(), number, None));
+    corrupt_data(&bad);
+    corrupt_data(&latest);
+    let plan = plan_with_all_expired(directory.path());
+    assert_eq!((plan.remove, plan.spared), (vec![oldest], vec![bad, good]));
+    assert_eq!(plan.failures.len(), 2);
+    assert!(plan.failures[0].message.contains(latest.to_str().unwrap()), "{:?}", plan.failures);
+}
+
+#[test]
+fn retention_keeps_the_previous_chain_when_the_latest_has_lost_its_base() {
+    let directory = tempfile::tempdir().unwrap();
+    let full = save_key(directory.path(), 1, None);
+    let incremental = save_key(directory.path(), 2, Some(&full));
+    let lost = save_key(directory.path(), 3, None);
+    save_key(directory.path(), 4, Some(&lost));
+    fs::remove_file(lost).unwrap();
+    let plan = plan_with_all_expired(directory.path());
+    assert_eq!((plan.remove, plan.spared, plan.failures.len()), (vec![], vec![incremental], 1));
+}
+
+#[test]
+fn retention_relies_on_an_intact_full_backup_and_reports_its_corrupt_incremental() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, full] = [1, 2].map(|number| save_key(directory.path(), number, None));
+    corrupt_data(&save_key(directory.path(), 3, Some(&full)));
+    let plan = plan_with_all_expired(directory.path());
+    assert_eq!((plan.remove, plan.failures.len()), (vec![old], 1));
+}
+
+#[test]
+fn retention_keeps_the_target_of_a_link_to_the_latest_backup() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, target] = [1, 2].map(|number| save_key(directory.path(), number, None));
+    std::os::unix::fs::symlink(target, directory.path().join("latest.eraft")).unwrap();
+    assert_eq!(plan_with_all_expired(directory.path()).remove, [old]);
+}
+
+#[test]
+fn retention_keeps_the_last_backup_of_each_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, last] = [1, 2].map(|number| save_key(directory.path(), number, None));
+    save_to(directory.path(), 3, None, &[Keys::new(), Keys::new()]);
+    let plan = plan_with_all_expired(directory.path());
+    assert_eq!((plan.remove, plan.spared), (vec![old], vec![last]));
+}
+
+#[test]
+fn retention_keeps_the_base_of_an_unreadable_incremental_backup() {
+    let directory = tempfile::tempdir().unwrap();
+    let named = |number, is_incremental| directory.path().join(chain::name_in_series(number, is_incremental));
+    for number in [1, 2, 4] {
+        fs::rename(save_key(directory.path(), number, None), named(number, false)).unwrap();
+    }
+    fs::write(named(3, true), "still being copied").unwrap();
+    assert_eq!(plan_with_all_expired(directory.path()).remove, [named(1, false)]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl Import {
             written = loader.finish().await.and(written);
         }
         bar.finish_and_clear();
-        let done = loader.as_ref().map_or(0, Loader::done);
+        let done = loader.as_ref().map_or(0, Loader::written);
         if let Err(failure) = written {
             let message = format!("{}; {done} keys were written before", failure.message);
             return Err(Failure::new(failure.code, message));

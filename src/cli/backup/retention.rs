@@ -1,0 +1,114 @@
+//! Decides which backups `prune` may delete.
+//!
+//! A backup is deleted only if it has expired, no remaining backup depends on it, and a newer backup of the same cluster
+//! remains and has just passed verification.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::super::failure::Failure;
+use super::chain::{self, Chain};
+use super::keep::verify;
+use super::origin::{Origin, discontinuity};
+use super::reader::Backup;
+
+/// The result of applying the retention period to a directory.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The backups to delete, oldest first.
+    pub remove: Vec<PathBuf>,
+    /// Expired backups, other than the latest one, that remain because no verified backup supersedes them.
+    pub spared: Vec<PathBuf>,
+    /// The files that are unreadable or corrupt. These are never deleted while their age is unknown.
+    pub failures: Vec<Failure>,
+}
+
+/// Plans the deletion of the backups in `directory` that were saved before `oldest`.
+pub(super) fn plan(directory: &Path, oldest: SystemTime) -> Result<Plan, Failure> {
+    let mut plan = Plan::default();
+    let mut remaining = Remaining::default();
+    let mut bases = BTreeSet::new();
+    // An unreadable incremental backup cannot name its base, which is the preceding backup in the series.
+    let mut base_is_next = false;
+    let mut is_latest = true;
+    for path in chain::backups(directory)?.into_iter().rev() {
+        let is_implied_base = chain::is_in_series(&path) && std::mem::take(&mut base_is_next);
+        let backup = match Backup::open(&path) {
+            Ok(backup) => backup,
+            Err(failure) => {
+                base_is_next |= chain::is_named_incremental(&path);
+                plan.failures.push(failure);
+                continue;
+            }
+        };
+        let is_base = bases.contains(&backup.name());
+        let is_expired = UNIX_EPOCH + Duration::from_millis(backup.manifest.saved_ms) < oldest;
+        if !std::mem::take(&mut is_latest) && is_expired && !is_base && !is_implied_base {
+            remaining.verify(&mut plan.failures);
+            if remaining.supersedes(&backup) {
+                plan.remove.push(path);
+                continue;
+            }
+            plan.spared.push(path.clone());
+        }
+        if !is_base {
+            remaining.unverified.push(path);
+        }
+        bases.extend(backup.manifest.base.map(|base| base.file));
+    }
+    // Reading every backup is expensive, so a run that finds nothing to delete skips it.
+    if !plan.remove.is_empty() || !plan.spared.is_empty() {
+        remaining.verify(&mut plan.failures);
+    }
+    plan.remove.reverse();
+    let mut reported = BTreeSet::new();
+    plan.failures.retain(|failure| reported.insert(failure.message.clone()));
+    Ok(plan)
+}
+
+/// The backups that will remain in the directory.
+#[derive(Default)]
+struct Remaining {
+    /// The last backup of each chain that has not been read yet.
+    unverified: Vec<PathBuf>,
+    /// The time and origin of each backup that is known to be restorable.
+    restorable: Vec<(u64, Origin)>,
+}
+
+impl Remaining {
+    fn verify(&mut self, failures: &mut Vec<Failure>) {
+        for path in std::mem::take(&mut self.unverified) {
+            let verified = Chain::open(&path).and_then(|mut chain| {
+                let mut verified = verify(&chain);
+                if chain.backups.len() > 1
+                    && let Err(failure) = verified
+                {
+                    // The full backup is still restorable if only an incremental backup is corrupt.
+                    failures.push(failure);
+                    chain.backups.truncate(1);
+                    verified = verify(&chain);
+                }
+                verified.map(|()| chain)
+            });
+            match verified {
+                Ok(chain) => self.restorable.extend(
+                    chain
+                        .backups
+                        .iter()
+                        .map(|backup| (backup.manifest.saved_ms, Origin::of(&backup.manifest))),
+                ),
+                Err(failure) => failures.push(failure),
+            }
+        }
+    }
+
+    /// Whether a restorable backup of the same cluster is strictly newer than `backup`. A file with the same time does not
+    /// count, because it may be a symbolic link to `backup`.
+    fn supersedes(&self, backup: &Backup) -> bool {
+        let origin = Origin::of(&backup.manifest);
+        self.restorable.iter().any(|(saved_ms, later)| {
+            *saved_ms > backup.manifest.saved_ms && discontinuity(&origin, later).is_none()
+        })
+    }
+}
