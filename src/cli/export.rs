@@ -11,22 +11,22 @@ use super::output::{Output, note};
 use super::values::argument;
 use crate::client::Page;
 
-/// The most pairs in one request.
+/// The maximum number of pairs per request.
 const PAGE_PAIRS_MAX: usize = 1 << 10;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Export {
-    /// Only keys that begin with this.
+    /// Export only the keys that start with this prefix.
     #[arg(long, value_name = "TEXT", default_value = "")]
     prefix: String,
-    /// The prefix is hexadecimal.
+    /// Interpret the prefix as hexadecimal.
     #[arg(long)]
     key_hex: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// One line.
+/// One line of output.
 #[derive(Serialize)]
 pub(super) struct Line<'a> {
     #[serde(serialize_with = "text")]
@@ -35,7 +35,7 @@ pub(super) struct Line<'a> {
     pub value: &'a [u8],
 }
 
-/// Writes bytes as a string if they are UTF-8, otherwise as `{"base64":"/wA="}`. A text is never taken for the other.
+/// Serializes valid UTF-8 as a string and other bytes as `{"base64":"/wA="}`, so the two forms cannot be confused.
 fn text<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => serializer.serialize_str(text),
@@ -54,7 +54,7 @@ impl Export {
                 let page = client.scan_part(part, prefix.clone(), after.take(), PAGE_PAIRS_MAX).await;
                 let page = outcome("export", page, "export again")?;
                 if !output.part(&lines(&page)?)? {
-                    return Ok(()); // the reader wants no more
+                    return Ok(()); // the reader closed the pipe
                 }
                 keys += page.pairs.len();
                 after = page.pairs.into_iter().next_back().map(|(key, _)| key);
@@ -72,7 +72,8 @@ fn lines(page: &Page) -> Result<Vec<u8>, Failure> {
     let mut lines = Vec::new();
     for (key, value) in &page.pairs {
         let written = serde_json::to_writer(&mut lines, &Line { key, value });
-        written.map_err(|error| Failure::new(Code::Internal, format!("making JSON: {error}")))?;
+        written
+            .map_err(|error| Failure::new(Code::Internal, format!("export: cannot encode JSON: {error}")))?;
         lines.push(b'\n');
     }
     Ok(lines)

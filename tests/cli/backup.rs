@@ -112,7 +112,7 @@ fn what_was_acknowledged_is_there_after_everything_was_destroyed_and_in_a_cluste
     let single = Cluster::single(&directory.path().join("single"), 3);
     let said = single.run(&["backup", "restore", backups]);
     assert!(said.text().starts_with("restored ") && said.text().contains(file.to_str().unwrap()), "{said:?}");
-    assert!(said.err.contains("has the name of the one that was saved, \"eraft\""), "{said:?}");
+    assert!(said.err.contains("has the same name as the backed-up cluster, \"eraft\""), "{said:?}");
     assert_eq!(single.export("kept/"), acknowledged);
     let refused = single.run(&["backup", "restore", backups]);
     refused.failed(1, &["the cluster has keys", "--into-existing"]);
@@ -122,7 +122,7 @@ fn what_was_acknowledged_is_there_after_everything_was_destroyed_and_in_a_cluste
     let one = directory.path().join("one.eraft");
     let one = one.to_str().unwrap();
     assert_eq!(single.run(&["backup", "save", one]).code, Some(0));
-    single.run(&["backup", "save", one]).failed(2, &["one.eraft exists"]);
+    single.run(&["backup", "save", one]).failed(2, &["one.eraft already exists"]);
     let all = single.export("");
     drop(single);
     let cluster = Cluster::sharded(&directory.path().join("sharded"), "16");
@@ -152,7 +152,7 @@ fn the_drill_of_the_documentation_works_as_it_stands_there() {
         .fold(drill, |drill, (port, place)| drill.replace(&port.to_string(), &(first + place).to_string()));
     let mut shell = Shell::start(home.path(), &format!("{drill}\ntouch over\n"));
     let said = shell.until_over(home.path(), Duration::from_secs(60));
-    assert!(said.contains("OK: 2 files are whole") && said.ends_with("hello again"), "{said}");
+    assert!(said.contains("OK: 2 files are intact") && said.ends_with("hello again"), "{said}");
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn increments_hold_what_changed_and_a_damaged_backup_is_refused_by_name() {
     assert!(next.err.contains(full.to_str().unwrap()), "{next:?}");
     fs::write(&full, &whole[..whole.len() / 2]).unwrap();
     verify().failed(5, &[full.to_str().unwrap(), "incomplete"]);
-    assert!(verify().text().starts_with("1 files are whole"), "{:?}", verify());
+    assert!(verify().text().starts_with("1 files are intact"), "{:?}", verify());
     let list = run(eraft().args(["backup", "list", path]));
     list.failed(5, &[full.to_str().unwrap()]);
     assert_eq!(list.text().lines().count(), 3, "the others are listed: {list:?}");

@@ -1,7 +1,7 @@
-//! What the command has before it asks the cluster: earlier backups, or the rest of a save that was interrupted.
+//! Data that `save` already has locally, from earlier backups or from an interrupted save.
 //!
-//! It tells a node the sums of ranges of keys, and the node sends only the ranges that are different. The sum of a range
-//! is that by which replicas are compared, so a range that has changed is taken for the same once in 2^64 times.
+//! The command sends a hash for each key range, and the node returns only the ranges that differ. The hash is the one
+//! used to compare replicas, so a changed range is mistaken for an unchanged one with a probability of 2^-64.
 
 use bytes::Bytes;
 
@@ -11,30 +11,30 @@ use super::rest::Rest;
 use crate::machine::Content;
 use crate::proto::backup::Range;
 
-/// The most ranges of a request …
+/// The maximum number of ranges in a request.
 const RANGES_MAX: usize = 32 << 10;
-/// … and the most bytes that they take in it, far below what a node accepts.
+/// The maximum total size of the ranges in a request, well below the message limit of a node.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
-/// What a range takes besides its key.
+/// The encoded size of a range, excluding its key.
 const RANGE_BYTES: usize = 40;
-/// The size of the keys and values of a range, before there are too many ranges.
+/// The initial amount of data per range. It doubles whenever there are too many ranges.
 const SIZE_MIN: u64 = 64 << 10;
 
-/// Pairs of a shard, in the order of their keys.
+/// The key-value pairs of a shard, in key order.
 pub(super) type Pairs = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Failure>> + Send>;
 
-/// What there is before a save.
+/// The local data that a save compares the cluster against.
 pub(super) enum Before<'a> {
-    /// Nothing.
+    /// There is no local data.
     Nothing,
-    /// The backups that the new one is an increment to.
+    /// The chain that the new incremental backup extends.
     Base(&'a Chain),
-    /// What an interrupted save has left. It is no backup, so all of it that still counts is written again.
+    /// The partial file of an interrupted save. It is not a backup, so its unchanged data is copied into the new file.
     Rest(&'a Rest),
 }
 
 impl Before<'_> {
-    /// The pairs that `shard` had.
+    /// Returns the local pairs of `shard`.
     pub(super) fn pairs(&self, shard: u64) -> Option<Pairs> {
         match self {
             Self::Nothing => None,
@@ -47,7 +47,7 @@ impl Before<'_> {
         matches!(self, Self::Base(_))
     }
 
-    /// The sums of all pairs of the shards from 0 to `shards`, by ranges.
+    /// Splits the first `shards` shards into key ranges and hashes each range.
     pub(super) fn ranges(&self, shards: u64) -> Result<Vec<Range>, Failure> {
         let mut ranges = Ranges::default();
         for shard in 0..shards {
@@ -60,14 +60,15 @@ impl Before<'_> {
     }
 }
 
-/// Ranges of similar size, of which there are never too many: then neighbours become one.
+/// Builds ranges of similar size, merging neighbours to stay within the request limits.
 struct Ranges {
     closed: Vec<Range>,
     closed_bytes: usize,
-    /// The range that is being summed up: its shard, its sum and its last key.
+    /// The shard, digest and last key of the range being built.
     open: Option<(u64, Content, Bytes)>,
     size: u64,
-    /// Ranges were left out, and so are all that follow: a range begins where the one before it ends.
+    /// Set once a range has been dropped. All later ranges must be dropped too, because each range starts where the
+    /// previous one ends.
     is_full: bool,
 }
 
@@ -92,7 +93,7 @@ impl Ranges {
         if self.is_full {
             return;
         }
-        // A copy, because the key itself keeps the whole frame that it came from.
+        // Copy the key, because a reference would keep its entire frame in memory.
         let up_to = Bytes::copy_from_slice(&last);
         self.closed_bytes += up_to.len() + RANGE_BYTES;
         self.closed.push(Range { shard, up_to, hash, keys, bytes });
@@ -101,7 +102,7 @@ impl Ranges {
         }
     }
 
-    /// Makes one range of every two neighbours.
+    /// Merges adjacent ranges in pairs.
     fn join(&mut self) {
         self.size = self.size.saturating_mul(2);
         let mut joined: Vec<Range> = Vec::with_capacity(self.closed.len());
@@ -116,7 +117,7 @@ impl Ranges {
                 None => joined.push(range),
             }
         }
-        // Only very many shards leave too much. The last ones are read as if nothing were known of them.
+        // The limits can still be exceeded if there are very many shards. The last shards are then transferred in full.
         self.closed_bytes = 0;
         let count = joined.len();
         joined.truncate(RANGES_MAX);

@@ -1,7 +1,7 @@
-//! Writes one shard to a backup: all of it, or what differs from the backups before.
+//! Writes one shard to a backup, either in full or as the difference from earlier backups.
 //!
-//! The node sends pairs, or says of a range that it is as it was before. Then an increment has nothing to write, and a
-//! full backup takes the range from what there was before.
+//! For each key range, the node either sends the pairs or reports that the range is unchanged. An incremental backup
+//! writes nothing for an unchanged range, and a full backup copies the range from the local data.
 
 use std::iter::Peekable;
 
@@ -12,16 +12,16 @@ use super::before::{Before, Pairs};
 use super::writer::Writer;
 use crate::machine::Content;
 
-/// Why a save cannot go on.
+/// The reason why a save attempt failed.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// The stream from the cluster broke. What is missing may be asked for again.
+    /// The stream from the cluster failed. The missing shards can be requested again.
     Lost(String),
-    /// An earlier backup, with which the state is compared, is damaged.
+    /// The local data that the cluster is compared against is corrupt.
     Base(Failure),
-    /// The stream broke in the middle of the only part. What has come is on the disk, and the save can go on from there.
+    /// The stream of an unsharded cluster failed partway. The save can resume from the data that is already on disk.
     Halfway(String),
-    /// Anything else.
+    /// Any other error.
     Here(Failure),
 }
 
@@ -31,19 +31,19 @@ impl From<Failure> for Trouble {
     }
 }
 
-/// Takes the pairs of a shard in order, next to those that the shard had before. Neither is in memory as a whole.
+/// Merges the incoming pairs of a shard with its previous pairs in key order, without holding either set in memory.
 pub(super) struct Difference<'a> {
     writer: &'a mut Writer,
     before: Option<Peekable<Pairs>>,
-    /// Only what differs from the state before is written.
+    /// Whether only differences from the previous state are written.
     is_increment: bool,
-    /// The sum of what was taken.
+    /// The digest of the pairs processed so far.
     pub content: Content,
     last: Option<Bytes>,
 }
 
 impl<'a> Difference<'a> {
-    /// Begins the part of `shard`.
+    /// Starts the part for `shard`.
     pub(super) fn begin(writer: &'a mut Writer, shard: u64, before: &Before<'_>) -> Self {
         writer.begin(shard);
         let (is_increment, before) = (before.is_base(), before.pairs(shard).map(Iterator::peekable));
@@ -60,8 +60,8 @@ impl<'a> Difference<'a> {
         Ok(())
     }
 
-    /// Takes the pairs after the key `after` (or from the first one) up to the key `up_to` unchanged from the state before.
-    /// Earlier keys of that state that were not taken yet count as deleted.
+    /// Carries over the previous pairs with keys greater than `after` (if given) and up to `up_to`. Earlier keys of the
+    /// previous state that have not been seen are treated as deleted.
     pub(super) fn same(&mut self, after: Option<&Bytes>, up_to: &Bytes) -> Result<(), Trouble> {
         if let Some(after) = after {
             self.leave_while(|old| old <= after)?;
@@ -77,21 +77,20 @@ impl<'a> Difference<'a> {
 
     fn take(&mut self, key: &Bytes, value: &Bytes) -> Result<(), Trouble> {
         if self.last.as_ref().is_some_and(|last| last >= key) {
-            return Err(Trouble::Lost("keys came out of order".to_owned()));
+            return Err(Trouble::Lost("the node sent keys out of order".to_owned()));
         }
         self.last = Some(key.clone());
         self.content = self.content.with(key, value);
         Ok(())
     }
 
-    /// Completes the part. `index` is the last entry of the log of `group` that it reflects.
+    /// Completes the part. `index` is the last log entry of `group` that the data reflects.
     pub(super) fn end(mut self, group: Option<u64>, index: u64) -> Result<(), Trouble> {
         self.leave_while(|_| true)?;
         Ok(self.writer.end(group, index, self.content)?)
     }
 
-    /// Passes over the keys that come next in the state before, while they are `gone`. An increment says that they were
-    /// deleted.
+    /// Skips keys of the previous state while `gone` is true for them. An incremental backup records them as deleted.
     fn leave_while(&mut self, gone: impl Fn(&Bytes) -> bool) -> Result<(), Trouble> {
         while let Some((key, _)) = self.next_before(&gone)? {
             if self.is_increment {
@@ -101,7 +100,7 @@ impl<'a> Difference<'a> {
         Ok(())
     }
 
-    /// Takes the next pair of the state before, if its key is `wanted`.
+    /// Consumes the next pair of the previous state if `wanted` is true for its key.
     fn next_before(&mut self, wanted: impl Fn(&Bytes) -> bool) -> Result<Option<(Bytes, Bytes)>, Trouble> {
         let Some(before) = &mut self.before else { return Ok(None) };
         let next = before.next_if(|pair| pair.as_ref().map_or(true, |(key, _)| wanted(key)));

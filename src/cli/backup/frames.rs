@@ -1,8 +1,8 @@
-//! Frames: the checksummed pieces of a backup's file.
+//! Frames, the checksummed units of a backup file.
 //!
-//! A frame is a header (kind, packing, stored length, length, checksum; little endian) and its content, deflated if that
-//! makes it smaller. The checksum covers both and the frame's place in the file, so no frame can be changed, moved or
-//! left out unseen.
+//! A frame consists of a little-endian header (kind, compression, stored length, uncompressed length, checksum) and its
+//! content, which is deflated if that makes it smaller. The checksum covers the header, the content and the frame's
+//! file offset, so a modified, moved or missing frame is detected.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -13,7 +13,7 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use xxhash_rust::xxh3::Xxh3;
 
-/// What a frame holds.
+/// The type of a frame's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
@@ -24,32 +24,32 @@ pub(super) enum Kind {
 }
 
 const HEADER_BYTES: usize = 18;
-/// The part of the header before the checksum.
+/// The length of the header up to the checksum.
 const SUMMED_BYTES: usize = 10;
-/// The largest content of a frame. A chunk ends with the pair that reaches a much lower bound.
+/// The maximum content size of a frame. The writer ends chunks at a much smaller size.
 const CONTENT_BYTES_MAX: usize = 64 << 20;
 
 const PLAIN: u8 = 0;
 const DEFLATED: u8 = 1;
 
-/// A frame that was read.
+/// A decoded frame.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub kind: Kind,
     pub content: Vec<u8>,
     pub checksum: u64,
-    /// The offset of the byte after it.
+    /// The offset of the first byte after the frame.
     pub end: u64,
 }
 
-/// Packs `content` into a frame that is written at `offset`. Also returns its checksum.
+/// Encodes `content` as a frame to be written at `offset`. Returns the frame and its checksum.
 pub(super) fn pack(kind: Kind, content: &[u8], offset: u64) -> std::io::Result<(Vec<u8>, u64)> {
     let mut encoder = DeflateEncoder::new(Vec::with_capacity(content.len() / 2), Compression::fast());
     encoder.write_all(content)?;
     let deflated = encoder.finish()?;
     let (packing, stored) =
         if deflated.len() < content.len() { (DEFLATED, &deflated[..]) } else { (PLAIN, content) };
-    let too_large = |_| std::io::Error::other("a frame of more than 4 GiB");
+    let too_large = |_| std::io::Error::other("a frame exceeds 4 GiB");
     let length = u32::try_from(content.len()).map_err(too_large)?;
     let stored_length = u32::try_from(stored.len()).map_err(too_large)?;
     let mut frame = Vec::with_capacity(HEADER_BYTES + stored.len());
@@ -62,11 +62,11 @@ pub(super) fn pack(kind: Kind, content: &[u8], offset: u64) -> std::io::Result<(
     Ok((frame, checksum))
 }
 
-/// Reads the frame at `offset`, which must end at `limit` or before. Returns the reason if it is not as it was written.
+/// Reads the frame at `offset`, which must not extend past `limit`. The error describes the corruption.
 pub(super) fn read(file: &File, offset: u64, limit: u64) -> Result<Frame, String> {
     let left = limit.saturating_sub(offset);
     if left < HEADER_BYTES as u64 {
-        return Err("it is cut off".to_owned());
+        return Err("the frame is truncated".to_owned());
     }
     let mut header = [0; HEADER_BYTES];
     file.read_exact_at(&mut header, offset).map_err(|error| error.to_string())?;
@@ -74,31 +74,31 @@ pub(super) fn read(file: &File, offset: u64, limit: u64) -> Result<Frame, String
     let (stored_length, length) = (number(2), number(6));
     let is_bounded = stored_length <= length && length <= CONTENT_BYTES_MAX;
     if !is_bounded || stored_length as u64 > left - HEADER_BYTES as u64 {
-        return Err("a frame's length makes no sense".to_owned());
+        return Err("the frame has an invalid length".to_owned());
     }
     let mut stored = vec![0; stored_length];
     file.read_exact_at(&mut stored, offset + HEADER_BYTES as u64).map_err(|error| error.to_string())?;
     let checksum = u64::from_le_bytes(header[SUMMED_BYTES..].try_into().expect("eight bytes"));
     if checksum != sum(offset, &header[..SUMMED_BYTES], &stored) {
-        return Err("a checksum does not match".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     let kind = match header[0] {
         1 => Kind::Chunk,
         2 => Kind::Manifest,
-        other => return Err(format!("a frame of the unknown kind {other}")),
+        other => return Err(format!("unknown frame kind {other}")),
     };
     let content = match header[1] {
         PLAIN => stored,
         DEFLATED => {
             let mut content = Vec::with_capacity(length);
             let inflated = DeflateDecoder::new(&stored[..]).take(length as u64 + 1).read_to_end(&mut content);
-            inflated.map_err(|error| format!("a frame cannot be unpacked: {error}"))?;
+            inflated.map_err(|error| format!("cannot decompress the frame: {error}"))?;
             content
         }
-        other => return Err(format!("a frame is packed in the unknown way {other}")),
+        other => return Err(format!("unknown compression method {other}")),
     };
     if content.len() != length {
-        return Err("a frame has another length than it says".to_owned());
+        return Err("the length of the frame does not match its header".to_owned());
     }
     Ok(Frame { kind, content, checksum, end: offset + (HEADER_BYTES + stored_length) as u64 })
 }

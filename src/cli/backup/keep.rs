@@ -1,4 +1,4 @@
-//! `backup list`, `verify` and `prune`: what there is, whether it is whole, and what may go.
+//! The `backup list`, `backup verify` and `backup prune` commands.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,24 +17,24 @@ const HEADER: [&str; 7] = ["FILE", "KIND", "SAVED", "KEYS", "CHANGED", "SIZE", "
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct List {
-    /// The directory, or one backup.
+    /// A backup directory or a single backup file.
     path: PathBuf,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct Verify {
-    /// The directory, or one backup; what it builds on is read, too.
+    /// A backup directory, or a single backup file, which is verified together with the files it depends on.
     path: PathBuf,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct Prune {
-    /// The directory.
+    /// The backup directory.
     path: PathBuf,
-    /// Keep backups that are younger than this, and what they build on.
+    /// Retention period. Newer backups, and the files they depend on, are kept.
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
     keep: Duration,
-    /// Only say what would be removed.
+    /// Show which files would be deleted, without deleting them.
     #[arg(long)]
     dry_run: bool,
 }
@@ -50,7 +50,7 @@ impl List {
             }
         }
         Self::print(&backups, output)?;
-        all_whole(failures)
+        report_failures(failures)
     }
 
     fn print(backups: &[Backup], output: Output) -> Result<(), Failure> {
@@ -95,21 +95,21 @@ impl Verify {
             output.json(&json!({ "verified": files, "keys": keys }))?;
         } else if files > 0 {
             let ok = if failures.is_empty() { "OK: " } else { "" };
-            let keys = format!("{keys} keys in the newest of each full backup");
-            output.line(&format!("{ok}{files} files are whole, with {keys}"))?;
+            let keys = format!("{keys} keys in total in the latest backup of each chain");
+            output.line(&format!("{ok}{files} files are intact, with {keys}"))?;
         }
-        all_whole(failures)
+        report_failures(failures)
     }
 }
 
-/// Says which files cannot be used, if there are any.
-fn all_whole(mut failures: Vec<Failure>) -> Result<(), Failure> {
+/// Reports every failure, and returns the last one as the command's error.
+fn report_failures(mut failures: Vec<Failure>) -> Result<(), Failure> {
     let Some(last) = failures.pop() else { return Ok(()) };
     failures.iter().for_each(|failure| note(&failure.message));
     Err(last)
 }
 
-/// Reads all of `chain`, and returns an error if it is not what was saved.
+/// Reads all data in `chain` and checks it against the checksums and the manifest.
 pub(super) fn verify(chain: &Chain) -> Result<(), Failure> {
     let bar = progress_bar(chain.newest().manifest.keys());
     bar.set_message("verified");
@@ -141,7 +141,7 @@ impl Prune {
         }
         if output.is_json() {
             output.json(&json!({ "removed": remove, "spared": spared, "dry_run": self.dry_run }))?;
-            return all_whole(failures);
+            return report_failures(failures);
         }
         for path in &remove {
             let action = if self.dry_run { "would remove" } else { "removed" };
@@ -151,6 +151,6 @@ impl Prune {
             let reason = "it has expired, but no newer backup of the same cluster is restorable";
             output.line(&format!("kept {}: {reason}", path.display()))?;
         }
-        all_whole(failures)
+        report_failures(failures)
     }
 }

@@ -1,68 +1,68 @@
-//! The manifest of a backup: what its file holds, and from when.
+//! The manifest, which describes the contents and the origin of a backup file.
 
 use serde::{Deserialize, Serialize};
 
 use crate::machine::Content;
 
-/// The version of the format that this program writes, and the latest that it reads.
+/// The format version that this program writes, which is also the highest that it reads.
 pub(super) const FORMAT: u32 = 1;
 
 /// The last frame of a file. Fields may be added but are never renamed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub format: u32,
-    /// Drawn at random, so that an increment knows its base.
+    /// A random ID by which an incremental backup identifies its base.
     pub id: String,
-    /// The backup that this one is an increment to.
+    /// The base of an incremental backup, or `None` for a full backup.
     pub base: Option<Base>,
-    /// When the save began, in UTC.
+    /// The time at which the save started, in UTC.
     pub saved_at: String,
-    /// The same, in milliseconds since 1970.
+    /// The same time in milliseconds since the Unix epoch.
     pub saved_ms: u64,
-    /// The version of the program that wrote it.
+    /// The version of eraft that wrote the file.
     pub version: String,
     pub cluster_id: String,
-    /// The number of shards; absent if one group keeps all keys.
+    /// The number of shards, or `None` for an unsharded cluster.
     pub shards: Option<u64>,
-    /// The controllers' config at the end of the save, as `eraft query -o json` prints it.
+    /// The controllers' configuration at the end of the save, in the format of `eraft query -o json`.
     pub config: Option<serde_json::Value>,
-    /// One for each shard, in the order in which they are in the file.
+    /// One part per shard, in file order.
     pub parts: Vec<Part>,
 }
 
-/// Names the backup before an increment.
+/// Identifies the backup that an incremental backup extends.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Base {
-    /// Its file, in the same directory.
+    /// The file name of the base, which is in the same directory.
     pub file: String,
     pub id: String,
 }
 
-/// One shard, as it was at one moment.
+/// A point-in-time copy of one shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// The shard; 0 if one group keeps all keys.
+    /// The shard number, which is 0 for an unsharded cluster.
     pub shard: u64,
-    /// The group that it was read from, in a sharded cluster.
+    /// The group that served the shard, or `None` for an unsharded cluster.
     pub group: Option<u64>,
-    /// The last entry of the group's log that it reflects.
+    /// The index of the group's last log entry that the copy reflects.
     pub index: u64,
-    /// The sum over the keys and values of the shard, also of those that are in earlier files.
+    /// The digest of all keys and values in the shard, including those stored in earlier files of the chain.
     pub state: Sum,
-    /// Keys that this file sets or deletes.
+    /// The number of keys that this file sets or deletes.
     pub changes: u64,
-    /// Where its frames begin in the file, and where they end.
+    /// The file offsets at which the part's frames start and end.
     pub begin: u64,
     pub end: u64,
-    /// The checksum over those of its frames.
+    /// A checksum over the checksums of the part's frames.
     pub checksum: String,
 }
 
-/// The content of a shard, for comparison.
+/// A digest of the contents of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sum {
     pub keys: u64,
-    /// Of keys and values.
+    /// The total size of the keys and values.
     pub bytes: u64,
     pub hash: String,
 }
@@ -74,7 +74,7 @@ impl From<Content> for Sum {
 }
 
 impl Manifest {
-    /// The number of parts that a whole backup has.
+    /// The number of parts in a complete backup.
     pub(super) fn parts_expected(&self) -> u64 {
         self.shards.unwrap_or(1)
     }
@@ -99,16 +99,20 @@ impl Manifest {
         if self.base.is_some() { "increment" } else { "full" }
     }
 
-    /// Returns an error unless the parts are those of a whole backup and fill the file from `begin` to `end`.
+    /// Checks that there is one part per shard, and that the parts cover the file exactly from `begin` to `end`.
     pub(super) fn check(&self, begin: u64, end: u64) -> Result<(), String> {
         let mut shards: Vec<u64> = self.parts.iter().map(|part| part.shard).collect();
         shards.sort_unstable();
         if !shards.iter().copied().eq(0..self.parts_expected()) {
-            return Err("its manifest does not list each shard once".to_owned());
+            return Err("the manifest does not list each shard exactly once".to_owned());
         }
         let reached = self.parts.iter().try_fold(begin, |reached, part| {
             (part.begin == reached && part.end >= reached).then_some(part.end)
         });
-        if reached == Some(end) { Ok(()) } else { Err("its manifest does not cover the file".to_owned()) }
+        if reached == Some(end) {
+            Ok(())
+        } else {
+            Err("the parts in the manifest do not cover the file".to_owned())
+        }
     }
 }

@@ -1,15 +1,15 @@
-//! `backup`: users' keys in files, from which a new cluster of any shape can be made.
+//! The `backup` commands, which save user keys to files and restore them into a new cluster.
 //!
-//! A backup holds keys and values, and neither logs nor sessions nor members: a restored cluster is a new one, to which
-//! no promise of the old nodes applies, and it may have another number of nodes, groups and shards.
+//! A backup contains keys and values, but no logs, sessions or membership. A restored cluster is therefore a new cluster.
+//! It inherits no Raft state from the old nodes and may have a different number of nodes, groups and shards.
 //!
-//! | file | what |
+//! | File | Purpose |
 //! |---|---|
-//! | `frames.rs`, `manifest.rs`, `writer.rs`, `reader.rs` | the format of a file |
-//! | `chain.rs` | a full backup and its increments as one state |
-//! | `source.rs`, `difference.rs`, `save.rs` | from the cluster to a file |
-//! | `before.rs`, `rest.rs` | what need not come from the cluster, because it is in files already |
-//! | `restore.rs` | from files to a cluster |
+//! | `frames.rs`, `manifest.rs`, `writer.rs`, `reader.rs` | the file format |
+//! | `chain.rs` | merging a full backup and its incremental backups into one state |
+//! | `source.rs`, `difference.rs`, `save.rs` | copying data from the cluster to a file |
+//! | `before.rs`, `rest.rs` | reusing data from earlier backups and interrupted saves |
+//! | `restore.rs` | loading files into a cluster |
 //! | `keep.rs`, `retention.rs` | listing, verifying and pruning backups |
 //! | `origin.rs` | telling the backups of different clusters apart |
 
@@ -41,37 +41,38 @@ use super::output::Output;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Backup {
-    /// Save all keys, while the cluster serves; after the first time, only what has changed.
+    /// Back up a running cluster. After the first backup in a directory, only changes are saved.
     #[command(after_help = "Examples:
-  eraft backup save /backup                      a new file in this directory
-  eraft backup save /backup --full               everything again
-  eraft backup save before-upgrade.eraft         one file by itself
+  eraft backup save /backup                      add a backup to this directory
+  eraft backup save /backup --full               force a full backup
+  eraft backup save before-upgrade.eraft         save a standalone full backup
 
-What was acknowledged before the command began is in the backup. Each group's shards are as they were at one moment.
-A file appears under its name once it is whole and on the disk.")]
+The backup contains every write that was acknowledged before the command started. Each group is read from a
+consistent snapshot. The file gets its final name only after it is complete and fsynced. A directory that holds
+backups of a different cluster is refused.")]
     Save(save::Save),
     /// List the backups in a directory.
     #[command(after_help = "Examples:
   eraft backup list /backup
-  eraft backup list /backup -o json | jq .parts      the whole manifest of each, one a line")]
+  eraft backup list /backup -o json | jq .parts      JSON output has one manifest per line")]
     List(keep::List),
-    /// Read whole backups, without a cluster, and compare them with their checksums.
+    /// Verify the checksums of backups. No cluster is needed.
     #[command(after_help = "Examples:
-  eraft backup verify /backup                    all of them
+  eraft backup verify /backup                    verify every backup
   eraft backup verify /backup/20260102T030405.678Z-full.eraft
 
-Exit code 5 if one is damaged or incomplete; the message names the file.")]
+Exits with code 5 and names the file if a backup is corrupt or incomplete.")]
     Verify(keep::Verify),
-    /// Load a backup into a new cluster, of any number of nodes, groups and shards.
+    /// Restore a backup into a new cluster with any number of nodes, groups and shards.
     #[command(after_help = "Examples:
-  eraft backup restore /backup                   the newest one
+  eraft backup restore /backup                   restore the latest backup
   eraft backup restore /backup/20260102T030405.678Z-increment.eraft
 
-First the backup is read and compared with its checksums. A cluster that has keys is refused.")]
+The backup is verified before any key is written. The cluster must be empty unless --into-existing is given.")]
     Restore(restore::Restore),
-    /// Remove old backups from a directory.
+    /// Delete expired backups from a directory.
     #[command(after_help = "Examples:
-  eraft backup prune /backup                     keep those of 7 days, and what they build on
+  eraft backup prune /backup                     keep the last 7 days and the files they depend on
   eraft backup prune /backup --keep 30d --dry-run
 
 A backup is deleted only if a newer backup of the same cluster remains and passes verification, so the latest
@@ -91,7 +92,7 @@ impl Backup {
     }
 }
 
-/// A bar that counts keys. It is hidden if standard error is not a terminal.
+/// Creates a progress bar that counts keys. It is hidden unless standard error is a terminal.
 pub(super) fn progress_bar(keys: u64) -> ProgressBar {
     let bar = ProgressBar::new(keys);
     let template = "{bar:30} {human_pos}/{human_len} keys  {per_sec}  {msg}";
@@ -99,12 +100,12 @@ pub(super) fn progress_bar(keys: u64) -> ProgressBar {
     bar
 }
 
-/// A time, given in milliseconds since 1970, in UTC.
+/// Formats milliseconds since the Unix epoch as a UTC timestamp.
 fn time(ms: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
 }
 
-/// A number of bytes for people.
+/// Formats a byte count in human-readable units.
 fn size(bytes: u64) -> String {
     ByteSize(bytes).to_string()
 }

@@ -1,7 +1,7 @@
-//! Reads a backup's file, and refuses one that is not exactly as it was written.
+//! Reads a backup file and rejects it if it has been modified.
 //!
-//! The file is `ERAFTBK1`, the frames of all parts, the manifest's frame, the offset of that (8 bytes, little endian),
-//! and `ERAFTEND`. So a file that was cut off, or not finished, is noticed at once.
+//! The file consists of `ERAFTBK1`, the frames of all parts, the manifest frame, the offset of the manifest frame (8
+//! bytes, little endian) and `ERAFTEND`. A truncated or unfinished file is therefore detected when it is opened.
 
 use std::fs::File;
 use std::io;
@@ -22,10 +22,10 @@ use crate::proto::backup::{Chunk, Pair};
 pub(super) const MAGIC: [u8; 8] = *b"ERAFTBK1";
 /// The last bytes of a file.
 pub(super) const END: [u8; 8] = *b"ERAFTEND";
-/// The offset of the manifest, and [`END`].
+/// The size of the trailer, which holds the manifest's offset and [`END`].
 const TRAILER_BYTES: u64 = 16;
 
-/// A backup's file whose manifest is right. What else is in it is checked when it is read.
+/// An open backup file with a valid manifest. The data frames are verified as they are read.
 #[derive(Clone, Debug)]
 pub(super) struct Backup {
     pub path: PathBuf,
@@ -44,33 +44,37 @@ impl Backup {
     }
 
     fn read_manifest(file: &File) -> Result<(Manifest, u64), String> {
-        let words = |error: io::Error| error.to_string();
-        let bytes = file.metadata().map_err(words)?.len();
+        let describe = |error: io::Error| error.to_string();
+        let bytes = file.metadata().map_err(describe)?.len();
         let begin = MAGIC.len() as u64;
         let mut magic = [0; MAGIC.len()];
         if bytes < begin + TRAILER_BYTES {
-            return Err("it is incomplete or no backup".to_owned());
+            return Err("the file is incomplete or is not a backup".to_owned());
         }
-        file.read_exact_at(&mut magic, 0).map_err(words)?;
+        file.read_exact_at(&mut magic, 0).map_err(describe)?;
         if magic != MAGIC {
-            return Err("it is no backup, or of a later version of eraft".to_owned());
+            return Err("the file is not an eraft backup, or was written by a newer version; to load JSON, use `eraft import`".to_owned());
         }
         let mut trailer = [0; TRAILER_BYTES as usize];
         let end = bytes - TRAILER_BYTES;
-        file.read_exact_at(&mut trailer, end).map_err(words)?;
+        file.read_exact_at(&mut trailer, end).map_err(describe)?;
         let (at, mark) = trailer.split_at(8);
         if mark != END {
-            return Err("it is incomplete: its end is missing".to_owned());
+            return Err("the file is incomplete: the trailer is missing".to_owned());
         }
         let at = u64::from_le_bytes(at.try_into().expect("eight bytes"));
-        let frame = frames::read(file, at, end).map_err(|reason| format!("its manifest: {reason}"))?;
+        let frame =
+            frames::read(file, at, end).map_err(|reason| format!("cannot read the manifest: {reason}"))?;
         if frame.kind != Kind::Manifest || frame.end != end {
-            return Err("its manifest is not where it should be".to_owned());
+            return Err("the trailer does not point to the manifest".to_owned());
         }
-        let manifest: Manifest =
-            serde_json::from_slice(&frame.content).map_err(|error| format!("its manifest: {error}"))?;
+        let manifest: Manifest = serde_json::from_slice(&frame.content)
+            .map_err(|error| format!("cannot parse the manifest: {error}"))?;
         if manifest.format > FORMAT {
-            return Err(format!("it has format {}; this program reads up to {FORMAT}", manifest.format));
+            return Err(format!(
+                "the file has format version {}, but this eraft supports only up to {FORMAT}; upgrade eraft",
+                manifest.format
+            ));
         }
         manifest.check(begin, at)?;
         Ok((manifest, bytes))
@@ -80,7 +84,7 @@ impl Backup {
         self.path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
     }
 
-    /// Returns what the file holds of `shard`, in key order.
+    /// Returns the changes to `shard` that this file contains, in key order.
     pub(super) fn changes(&self, shard: u64) -> Changes {
         let part = self.manifest.part(shard).cloned();
         let offset = part.as_ref().map_or(0, |part| part.begin);
@@ -89,10 +93,10 @@ impl Backup {
     }
 }
 
-/// The changes of one part. After an error there are no others.
+/// Iterates over the changes in one part. The iteration ends after the first error.
 pub(super) struct Changes {
     backup: Backup,
-    /// `None` once all was read.
+    /// `None` once the entire part has been read.
     part: Option<Part>,
     offset: u64,
     seen: u64,
@@ -103,16 +107,16 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Reads the next frame. Returns false at the end of the part.
-    fn read_on(&mut self) -> Result<bool, String> {
+    fn read_frame(&mut self) -> Result<bool, String> {
         let Some(part) = &self.part else { return Ok(false) };
         let frame = frames::read(&self.backup.file, self.offset, part.end)?;
         let chunk = Chunk::decode(Bytes::from(frame.content)).map_err(|error| error.to_string())?;
         if frame.kind != Kind::Chunk || chunk.shard != part.shard || chunk.before != self.seen {
-            return Err("a frame of another place".to_owned());
+            return Err("the frame is out of sequence".to_owned());
         }
         for pair in &chunk.pairs {
             if self.last.as_ref().is_some_and(|last| *last >= pair.key) {
-                return Err("keys are not in order".to_owned());
+                return Err("the keys are out of order".to_owned());
             }
             self.last = Some(pair.key.clone());
         }
@@ -125,7 +129,7 @@ impl Changes {
         }
         let checksum = format!("{:016x}", self.checksum.digest());
         if self.offset != part.end || self.seen != part.changes || checksum != part.checksum {
-            return Err(format!("shard {} is not what the manifest says", part.shard));
+            return Err(format!("shard {} does not match the manifest", part.shard));
         }
         self.part = None;
         Ok(true)
@@ -140,7 +144,7 @@ impl Iterator for Changes {
             if let Some(pair) = self.pairs.next() {
                 return Some(Ok(pair));
             }
-            match self.read_on() {
+            match self.read_frame() {
                 Ok(true) => {}
                 Ok(false) => return None,
                 Err(reason) => {
@@ -153,7 +157,7 @@ impl Iterator for Changes {
     }
 }
 
-/// A failure that names the file, because another one has to be taken.
+/// Creates the error for an unusable backup. It names the file so that the user can choose another one.
 pub(super) fn damaged(path: &Path, reason: &str) -> Failure {
     Failure::new(Code::Unhealthy, format!("backup: {} cannot be used: {reason}", path.display()))
 }

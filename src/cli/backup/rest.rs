@@ -1,6 +1,6 @@
-//! What an interrupted save has left: the whole frames of an unfinished file.
+//! Reuses the intact frames in the partial file of an interrupted save.
 //!
-//! Nodes are asked whether it is still so, range by range, and only what is different comes from them again.
+//! The nodes compare this data with their current state range by range, and send only the ranges that differ.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,22 +17,22 @@ use super::reader::{MAGIC, damaged};
 use super::writer::{directory_of, hidden};
 use crate::proto::backup::{Chunk, Pair};
 
-/// How the names of unfinished files end.
+/// The file name suffix of partial files.
 const UNFINISHED: &str = ".eraft.partial";
-/// The mark of increments in them. What is left of one is not worth reading: the next one is as small.
+/// Marks the partial file of an incremental backup. Such a file is not reused, because starting over is just as cheap.
 const INCREMENT: &str = "-increment.";
 
-/// An unfinished file that no save is writing any more.
+/// A partial file that is no longer being written.
 pub(super) struct Rest {
     path: PathBuf,
     file: Arc<File>,
-    /// Where the frames of each shard begin and end.
+    /// The start and end offsets of each shard's frames.
     parts: BTreeMap<u64, (u64, u64)>,
 }
 
 impl Rest {
-    /// Takes the largest unfinished file that interrupted saves to `path` have left, and removes the others. With
-    /// `in_directory`, the unfinished files of all saves to that directory count.
+    /// Claims the largest partial file left by interrupted saves to `path`, and deletes the others. If `in_directory`
+    /// is set, the partial files of all saves to that directory are considered.
     pub(super) fn take(path: &Path, in_directory: bool) -> Option<Self> {
         let own = hidden(path, ".rest.eraft");
         let left: Vec<PathBuf> = match in_directory {
@@ -50,7 +50,7 @@ impl Rest {
             let _ = fs::remove_file(path);
         }
         let (bytes, largest, file) = largest?;
-        // The new file may have the name that this one has.
+        // Rename the file, because the new save may need its current name.
         fs::rename(&largest, &own).ok()?;
         let parts = parts(&file, bytes);
         let rest = Self { path: own, file: Arc::new(file), parts };
@@ -61,25 +61,25 @@ impl Rest {
         Some(rest)
     }
 
-    /// What the file holds of `shard`.
+    /// Returns the pairs of `shard` that the file contains.
     pub(super) fn pairs(&self, shard: u64) -> RestPairs {
         let (offset, end) = self.parts.get(&shard).copied().unwrap_or_default();
         let (path, file) = (self.path.clone(), self.file.clone());
         RestPairs { path, file, offset, end, pairs: Vec::new().into_iter() }
     }
 
-    /// Removes the file, because the save is complete.
+    /// Deletes the file once it is no longer needed.
     pub(super) fn remove(self) {
         let _ = fs::remove_file(&self.path);
     }
 }
 
-/// Removes what interrupted saves to `directory` have left.
+/// Deletes the partial files of interrupted saves in `directory`.
 pub(super) fn remove_all(directory: &Path) {
     unfinished(directory).for_each(remove);
 }
 
-/// Opens an unfinished file and locks it. Returns `None` if a save is writing it.
+/// Opens and locks a partial file. Returns `None` if a save is still writing it.
 fn open(path: &Path) -> Option<File> {
     let file = File::options().read(true).write(true).open(path).ok()?;
     try_lock(&file).unwrap_or(false).then_some(file)
@@ -91,7 +91,7 @@ fn remove(path: PathBuf) {
     }
 }
 
-/// The unfinished files in `directory`. Removes those of increments.
+/// Lists the partial files of full backups in `directory`, and deletes those of incremental backups.
 fn unfinished(directory: &Path) -> impl Iterator<Item = PathBuf> {
     let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     names.filter(|path| {
@@ -105,7 +105,7 @@ fn unfinished(directory: &Path) -> impl Iterator<Item = PathBuf> {
     })
 }
 
-/// Finds the frames of each shard, up to the first one that is not whole.
+/// Locates the frames of each shard, stopping at the first incomplete or corrupt frame.
 fn parts(file: &File, end: u64) -> BTreeMap<u64, (u64, u64)> {
     let (mut parts, mut offset) = (BTreeMap::new(), MAGIC.len() as u64);
     while let Ok(frame) = frames::read(file, offset, end)
@@ -123,7 +123,7 @@ fn parts(file: &File, end: u64) -> BTreeMap<u64, (u64, u64)> {
     parts
 }
 
-/// The pairs of one shard in an unfinished file.
+/// Iterates over the pairs of one shard in a partial file.
 pub(super) struct RestPairs {
     path: PathBuf,
     file: Arc<File>,

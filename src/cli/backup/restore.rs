@@ -13,6 +13,7 @@ use super::super::nodes::ask_each;
 use super::super::output::{Output, command_line, note};
 use super::super::status::ANSWER_MAX;
 use super::super::target::Target;
+use super::super::values::shown;
 use super::chain::{self, Chain, State};
 use super::origin::{Origin, discontinuity};
 use super::reader::Backup;
@@ -21,22 +22,22 @@ use crate::machine::ctrler::Config;
 use crate::proto::admin::StatusRequest;
 use crate::types::ShardId;
 
-/// The most shards that are loaded at the same time, so that all groups of the new cluster have something to do.
+/// The maximum number of shards loaded concurrently. Loading several keeps all groups of the new cluster busy.
 const SHARDS_AT_ONCE_MAX: usize = 8;
-/// The most places in files that are read at the same time. Each takes some hundred KiB of memory.
+/// The maximum number of open file cursors. Each uses a few hundred KiB of memory.
 const PLACES_MAX: usize = 256;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct Restore {
-    /// The backup, or a directory for its newest one.
+    /// A backup file, or a directory to restore the latest backup from.
     path: PathBuf,
-    /// Load it although the cluster has keys: those of the backup replace those of the same name, others stay.
+    /// Restore into a cluster that already has keys. Keys in the backup are overwritten, and other keys are kept.
     #[arg(long)]
     into_existing: bool,
-    /// Go on after so many keys, where an interrupted restore of the same backup has stopped.
+    /// Skip the first N keys, to resume an interrupted restore of the same backup.
     #[arg(long, value_name = "N", default_value = "0")]
     skip: u64,
-    /// Load only the keys of this shard, which has lost them; may be given several times.
+    /// Restore only the keys of this shard, after it has lost its data. May be repeated.
     #[arg(long = "shard", value_name = "SHARD", requires = "into_existing", conflicts_with = "skip")]
     shards: Vec<u64>,
     #[command(flatten)]
@@ -90,7 +91,7 @@ impl Restore {
         let written = self.skip + loader.written_in_order();
         if let Err(failure) = loaded {
             let path = command_line([&*chain.newest().path.to_string_lossy()]);
-            // Keys behind one that was refused may be there already.
+            // Keys after the failed one may already have been written.
             let how = if written == 0 || config.is_some() {
                 let shards = self.shards.iter().map(|shard| format!(" --shard {shard}"));
                 "--into-existing".to_owned() + &shards.collect::<String>()
@@ -174,7 +175,7 @@ impl Restore {
         Err(Failure::new(Code::Refused, message))
     }
 
-    /// Returns the config that tells which keys are in the shards of `--shard`; `None` without that flag.
+    /// Returns the configuration that maps keys to the shards given with `--shard`, or `None` without that flag.
     async fn config(&self, loader: &Loader) -> Result<Option<Arc<Config>>, Failure> {
         if self.shards.is_empty() {
             return Ok(None);
@@ -183,13 +184,15 @@ impl Restore {
         match self.shards.iter().find(|shard| config.placement(ShardId(**shard)).is_none()) {
             Some(shard) => {
                 let last = config.shards.len() - 1;
-                Err(Failure::usage(format!("--shard {shard}: there is no such shard; they are 0 to {last}")))
+                Err(Failure::usage(format!(
+                    "--shard {shard}: no such shard; the cluster has shards 0 to {last}"
+                )))
             }
             None => Ok(Some(config)),
         }
     }
 
-    /// Warns if the new cluster has the name of the `saved` one.
+    /// Warns if the destination cluster has the same name as the `saved` cluster.
     async fn compare_names(&self, saved: &str) -> Result<(), Failure> {
         let (Target::Ctrlers(nodes) | Target::Group(nodes)) = &self.client.target;
         let (nodes, around) = (nodes.nodes().into_values().collect(), self.client.reach.surroundings()?);
@@ -199,21 +202,22 @@ impl Restore {
         let names = names.await;
         if names.iter().any(|(_, name)| name.as_ref().is_ok_and(|name| name == saved)) {
             note(&format!(
-                "the new cluster has the name of the one that was saved, \"{saved}\", so it does not refuse nodes and clients \
-                 of that one; give it a --cluster-id of its own if any may come back"
+                "the new cluster has the same name as the backed-up cluster, {}, so it will accept the old cluster's nodes \
+                 and clients; give it a different --cluster-id if any of them may return",
+                shown(saved.as_bytes())
             ));
         }
         Ok(())
     }
 }
 
-/// How many shards of a backup with so many files are loaded at the same time. That decides the order of keys, by which
-/// `--skip` counts.
+/// Returns the number of shards to load concurrently for a chain of `files` files. This determines the key order that
+/// `--skip` relies on.
 fn shards_at_once(files: usize) -> usize {
     (PLACES_MAX / files).clamp(1, SHARDS_AT_ONCE_MAX)
 }
 
-/// The keys and values of all shards, from several shards in turns. The order is the same each time.
+/// Iterates over the pairs of all shards, alternating between several shards in a deterministic order.
 struct Interleaved<'a> {
     chain: &'a Chain,
     shards: Box<dyn Iterator<Item = u64>>,

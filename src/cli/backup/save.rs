@@ -1,9 +1,9 @@
-//! `backup save`: copies all keys, or what has changed since the last time.
+//! `backup save`: writes a full or incremental backup.
 //!
-//! Shards are read from the groups that serve them. One that moves meanwhile is asked for again at its new owner, until
-//! each has been read once; a shard that was read is complete, wherever it goes afterwards. An increment is found by
-//! comparison with the backups before it: nodes need not remember what was saved. What is in files already, also in that
-//! of a save that was interrupted, is not sent again if it is still the same.
+//! Each shard is read once, from the group that serves it. A shard that migrates before it has been read is requested
+//! again from its new owner, and a later migration does not affect a shard that has been read. Changes are found by
+//! comparing the cluster with the earlier backups, so nodes keep no backup state. Unchanged data that is already in a
+//! local file, including the partial file of an interrupted save, is not transferred again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
@@ -35,23 +35,24 @@ use crate::client::{Client, Which};
 use crate::env::Surroundings;
 use crate::proto::backup::{Opened, Range, ReadRequest};
 
-/// The most increments to one full backup. Each is an open file and some hundred KiB of memory at the next save.
+/// The maximum number of incremental backups per chain. Each costs the next save an open file and a few hundred KiB of
+/// memory.
 const INCREMENTS_MAX: usize = 200;
-/// A save ends after so many rounds in which no shard could be read, but not before `--timeout`.
-const VAIN_ROUNDS_MAX: u32 = 5;
-/// A save whose stream breaks in the middle of the only part goes on so many times.
+/// A save fails after this many rounds without progress, but not before `--timeout` has elapsed.
+const IDLE_ROUNDS_MAX: u32 = 5;
+/// The maximum number of attempts to resume the stream of an unsharded cluster.
 const RESUMED_MAX: u32 = 20;
-/// The pause after a round in which no shard could be read.
+/// The delay after a round in which no shard could be read.
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct Save {
-    /// A directory of backups, or the name of one new file that ends in .eraft.
+    /// A backup directory, or the name of a new file ending in .eraft.
     path: PathBuf,
-    /// Save everything, not only what has changed since the last backup in the directory.
+    /// Save a full backup instead of only the changes since the last backup in the directory.
     #[arg(long)]
     full: bool,
-    /// Save everything if the last full backup is older than this.
+    /// Save a full backup if the last full backup is older than this.
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
     full_every: Duration,
     /// Save a full backup even though the directory holds backups of a different cluster, for example after a restore.
@@ -61,13 +62,14 @@ pub(in crate::cli) struct Save {
     client: ClientArgs,
 }
 
-/// The nodes to ask for some shards. A single group has neither a number nor shards.
+/// A group and the shards to request from it. An unsharded cluster has no group ID and no shards.
 struct Owner {
     group: Option<u64>,
     nodes: Vec<SocketAddr>,
     shards: Vec<u64>,
-    /// Whether the group is the shards' previous owner. It serves them until the new owner pulls them, or is not needed any more.
-    is_last: bool,
+    /// Whether the group is the previous owner of the shards. It serves them until the new owner pulls them, and may
+    /// have been shut down since.
+    is_previous: bool,
 }
 
 impl Save {
@@ -76,7 +78,8 @@ impl Save {
         let begun = around.clock.now();
         if !self.is_directory() {
             if self.path.exists() {
-                let message = format!("backup: {} exists; give the name of a new file", self.path.display());
+                let message =
+                    format!("backup: {} already exists; choose a new file name", self.path.display());
                 return Err(Failure::usage(message));
             }
             let saved =
@@ -93,13 +96,13 @@ impl Save {
         let previous = series.iter().rev().find_map(|path| Backup::open(path).ok());
         let last_ms = previous.as_ref().map_or(0, |previous| previous.manifest.saved_ms);
         let previous = previous.as_ref().filter(|_| !self.new_cluster);
-        // Later backups have later names, even if the clock was set back.
+        // Keep file names in chronological order even if the clock was set back.
         let saved_ms = around.clock.wall_ms().max(last_ms + 1);
-        let base = base.filter(|base| self.goes_on(base, saved_ms));
+        let base = base.filter(|base| self.should_extend(base, saved_ms));
         let path = self.path.join(name_in_series(saved_ms, base.is_some()));
         let saved = match self.save(&path, base.as_ref(), previous, saved_ms, &around).await {
             Err(Trouble::Base(failure)) => {
-                note(&format!("{}; saving everything instead", failure.message));
+                note(&format!("{}; saving a full backup instead", failure.message));
                 let path = self.path.join(name_in_series(saved_ms, false));
                 self.save(&path, None, previous, saved_ms, &around).await.map(|saved| (path, saved))
             }
@@ -116,16 +119,17 @@ impl Save {
     /// Opens the chain that ends at `latest`. An unusable chain is reported but must not prevent the next backup.
     fn base(latest: &Path) -> Option<Chain> {
         let opened = Chain::open(latest);
-        opened.inspect_err(|failure| note(&format!("{}; saving everything instead", failure.message))).ok()
+        opened.inspect_err(|failure| note(&format!("{}; saving a full backup instead", failure.message))).ok()
     }
 
-    /// Whether an increment to `base` is wanted.
-    fn goes_on(&self, base: &Chain, saved_ms: u64) -> bool {
+    /// Whether the next backup should be an incremental backup on top of `base`.
+    fn should_extend(&self, base: &Chain, saved_ms: u64) -> bool {
         let age = Duration::from_millis(saved_ms.saturating_sub(base.backups[0].manifest.saved_ms));
         !self.full && !self.new_cluster && age < self.full_every && base.backups.len() <= INCREMENTS_MAX
     }
 
-    /// Saves to the new file `path`. Goes on from what an interrupted save has left, unless it makes an increment.
+    /// Saves to the new file `path`. A full backup resumes from the partial file of an interrupted save, if there is
+    /// one.
     async fn save(
         &self,
         path: &Path,
@@ -143,14 +147,14 @@ impl Save {
             let before = rest.as_ref().map_or(Before::Nothing, Before::Rest);
             let saved = self.save_once(path, &before, previous, saved_ms, around).await;
             match saved {
-                Err(Trouble::Halfway(reason)) => note(&format!("backup: {reason}; going on from there")),
+                Err(Trouble::Halfway(reason)) => note(&format!("backup: {reason}; resuming")),
                 Err(Trouble::Base(failure)) => {
-                    note(&format!("{}; beginning anew", failure.message));
+                    note(&format!("{}; restarting the save from scratch", failure.message));
                     rest.into_iter().for_each(Rest::remove);
                 }
-                // The disk may have no room for both files.
+                // There may not be enough disk space for both files.
                 Err(Trouble::Here(failure)) if rest.is_some() && failure.code == Code::Unhealthy => {
-                    note(&format!("{}; beginning anew", failure.message));
+                    note(&format!("{}; restarting the save from scratch", failure.message));
                     rest.into_iter().for_each(Rest::remove);
                 }
                 saved => {
@@ -161,7 +165,7 @@ impl Save {
                 }
             }
         }
-        let reason = "the connection breaks again and again; the next save goes on from there";
+        let reason = "the connection failed repeatedly; run the command again to resume";
         Err(Trouble::Lost(reason.to_owned()))
     }
 
@@ -187,7 +191,7 @@ impl Save {
         let known = before.ranges(shards.unwrap_or(1)).map_err(Trouble::Base)?;
         let mut writer = Writer::create(path)?;
         if base.is_none() {
-            writer.stay();
+            writer.keep_partial();
         }
         let bar = progress_bar(0);
         let mut copy = Copy {
@@ -201,7 +205,7 @@ impl Save {
             bar,
         };
         let mut config = None;
-        let (mut vain, mut since) = (0, around.clock.now());
+        let (mut idle_rounds, mut since) = (0, around.clock.now());
         while !copy.missing.is_empty() {
             let owners = match &ctrlers {
                 Some(ctrlers) => {
@@ -222,14 +226,15 @@ impl Save {
                 }
             }
             if copy.missing.len() < before {
-                (vain, since) = (0, around.clock.now());
+                (idle_rounds, since) = (0, around.clock.now());
                 continue;
             }
-            vain += 1;
-            if vain >= VAIN_ROUNDS_MAX && around.clock.now().since(since) >= self.client.reach.timeout {
-                let why = why.unwrap_or_else(|| "they are on their way to another group".to_owned());
+            idle_rounds += 1;
+            if idle_rounds >= IDLE_ROUNDS_MAX && around.clock.now().since(since) >= self.client.reach.timeout
+            {
+                let why = why.unwrap_or_else(|| "they are migrating to another group".to_owned());
                 let message =
-                    format!("backup: {} shards cannot be read: {why}; try again later", copy.missing.len());
+                    format!("backup: cannot read {} shards: {why}; try again later", copy.missing.len());
                 return Err(Failure::new(Code::Unavailable, message).into());
             }
             around.clock.sleep(PAUSE).await;
@@ -256,12 +261,12 @@ impl Save {
         let nodes = match &self.client.target {
             Target::Ctrlers(cluster) | Target::Group(cluster) => cluster.nodes().into_values().collect(),
         };
-        Owner { group: None, nodes, shards: Vec::new(), is_last: false }
+        Owner { group: None, nodes, shards: Vec::new(), is_previous: false }
     }
 
-    /// Copies the shards of one group that are missing, all from one state.
+    /// Copies the missing shards of one group from a single snapshot.
     async fn copy(&self, copy: &mut Copy<'_>, owner: Owner, around: &Surroundings) -> Result<(), Trouble> {
-        let Owner { group, nodes, mut shards, is_last } = owner;
+        let Owner { group, nodes, mut shards, is_previous } = owner;
         shards.retain(|shard| copy.missing.contains(shard));
         if group.is_some() && shards.is_empty() {
             return Ok(());
@@ -271,15 +276,14 @@ impl Save {
         let known: Vec<Range> = copy.known.iter().filter(is_wanted).cloned().collect();
         let request = ReadRequest { cluster_id, shards, known };
         let source = match Source::open(nodes, &request, self.client.reach.timeout, around).await {
-            // The group may have left meanwhile, and its shards may be elsewhere.
-            Err(failure) if is_last || group.is_some() && failure.code == Code::Unavailable => {
+            // The group may have left the cluster, in which case its shards have a new owner.
+            Err(failure) if is_previous || group.is_some() && failure.code == Code::Unavailable => {
                 return Err(Trouble::Lost(failure.message));
             }
             source => source?,
         };
         if group.is_none() && source.opened.shards.is_empty() {
-            let message =
-                "backup: refused: these nodes keep no keys by themselves; give the controllers, --ctrlers";
+            let message = "backup: refused: these nodes are part of a sharded cluster; pass the addresses of its controllers with --ctrlers";
             return Err(Failure::new(Code::Refused, message).into());
         }
         copy.check_origin(&source.opened, group)?;
@@ -298,19 +302,19 @@ impl Save {
     }
 }
 
-/// A save under way.
+/// The state of a save in progress.
 struct Copy<'a> {
     writer: Writer,
     before: &'a Before<'a>,
-    /// The ranges of what there was before.
+    /// The hashed key ranges of the local data.
     known: Vec<Range>,
-    /// The shards that are not saved yet.
+    /// The shards that have not been saved yet.
     missing: BTreeSet<u64>,
     /// The backup whose history the cluster must continue.
     previous: Option<&'a Backup>,
     /// The origin of the data that has been read so far.
     origin: Origin,
-    /// The bytes of keys and values that came from the nodes.
+    /// The total size of the keys and values received from the nodes.
     received: u64,
     bar: ProgressBar,
 }
@@ -342,7 +346,7 @@ impl Copy<'_> {
         Err(Failure::new(Code::Refused, message))
     }
 
-    /// Writes the shards of `source`, which knows that the command has the ranges in `known`.
+    /// Writes the shards streamed by `source`. `known` holds the ranges that were sent in the request.
     async fn shards(
         &mut self,
         mut source: Source,
@@ -352,14 +356,14 @@ impl Copy<'_> {
         self.bar.inc_length(source.opened.keys);
         for shard in source.opened.shards.clone() {
             if !self.missing.contains(&shard) {
-                return Err(Trouble::Lost(format!("shard {shard} came without being asked for")));
+                return Err(Trouble::Lost(format!("the node sent shard {shard}, which was not requested")));
             }
             let mut part = Difference::begin(&mut self.writer, shard, self.before);
             loop {
                 let chunk = source.chunk().await.map_err(Trouble::Lost)?;
                 let chunk = chunk.ok_or_else(|| Trouble::Lost("the stream ended early".to_owned()))?;
                 if chunk.shard != shard || chunk.before != part.content.keys {
-                    return Err(Trouble::Lost("a chunk of another place".to_owned()));
+                    return Err(Trouble::Lost("the node sent a chunk out of sequence".to_owned()));
                 }
                 let before = part.content;
                 for pair in chunk.pairs {
@@ -369,7 +373,9 @@ impl Copy<'_> {
                 if chunk.known != 0 {
                     let place = usize::try_from(chunk.known - 1).unwrap_or(usize::MAX);
                     let range = known.get(place).filter(|range| range.shard == shard);
-                    let range = range.ok_or_else(|| Trouble::Lost("a range of another place".to_owned()))?;
+                    let range = range.ok_or_else(|| {
+                        Trouble::Lost("the node referred to an unknown key range".to_owned())
+                    })?;
                     let last = place.checked_sub(1).map(|last| &known[last]);
                     let last = last.filter(|last| last.shard == shard);
                     part.same(last.map(|last| &last.up_to), &range.up_to)?;
@@ -387,29 +393,32 @@ impl Copy<'_> {
     }
 }
 
-/// Returns which groups to ask for the shards in `missing`: their owners first, and then those that had them before.
+/// Returns the groups to ask for the shards in `missing`: first the current owners, then the previous owners.
 fn owners(config: &crate::machine::ctrler::Config, missing: &BTreeSet<u64>) -> Vec<Owner> {
     let mut asked: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for (shard, placement) in config.placements().filter(|(shard, _)| missing.contains(&shard.0)) {
         let last = placement.source.map(|source| source.group);
-        for (is_last, group) in [(false, placement.owner), (true, last)] {
+        for (is_previous, group) in [(false, placement.owner), (true, last)] {
             if let Some(group) = group {
-                asked.entry((is_last, group)).or_default().push(shard.0);
+                asked.entry((is_previous, group)).or_default().push(shard.0);
             }
         }
     }
-    let owner = |((is_last, group), shards)| {
+    let owner = |((is_previous, group), shards)| {
         let nodes = Cluster::from(config.addresses(group)?.clone()).nodes().into_values().collect();
-        Some(Owner { group: Some(group.0), nodes, shards, is_last })
+        Some(Owner { group: Some(group.0), nodes, shards, is_previous })
     };
     asked.into_iter().filter_map(owner).collect()
 }
 
 async fn latest(ctrlers: &Client) -> Result<crate::machine::ctrler::Config, Failure> {
-    let found = outcome("backup: asking the controllers", ctrlers.query(Which::Latest).await, "ask")?;
+    let found = outcome("backup: querying the controllers", ctrlers.query(Which::Latest).await, "ask")?;
     let joined = found.config.filter(|config| !config.groups.is_empty());
     joined.ok_or_else(|| {
-        Failure::new(Code::Refused, "backup: refused: no group has joined the cluster, so nothing is served")
+        Failure::new(
+            Code::Refused,
+            "backup: refused: no group has joined the cluster, so there is no data to save",
+        )
     })
 }
 
@@ -422,11 +431,11 @@ fn plain(trouble: Trouble) -> Failure {
     }
 }
 
-/// A backup that was made.
+/// A completed backup.
 struct Saved {
     manifest: Manifest,
     file_bytes: u64,
-    /// The bytes of keys and values that came from the nodes.
+    /// The total size of the keys and values received from the nodes.
     received: u64,
 }
 
@@ -440,7 +449,7 @@ fn report(path: &Path, saved: &Saved, took: Duration, output: Output) -> Result<
         }));
     }
     output.line(&format!(
-        "saved {}: {}, {} keys, {} changed, {} received, {} in the file, {:.1} s",
+        "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s",
         path.display(),
         manifest.kind(),
         manifest.keys(),

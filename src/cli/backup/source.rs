@@ -1,4 +1,4 @@
-//! Reads users' keys from the leader of a group, as they were at one moment.
+//! Streams a point-in-time copy of the user keys from the leader of a group.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -18,16 +18,16 @@ use crate::proto::backup::piece::Content;
 use crate::proto::backup::{Chunk, Opened, Piece, ReadRequest};
 use crate::service::backup_checksum;
 
-/// A node that has not answered within this time is passed over …
+/// The time to wait for a node's response before trying the next node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// … which is longer for a large request: a slow link carries at least so many bytes a second.
+/// The assumed minimum bandwidth, used to extend [`ANSWER_MAX`] for large requests.
 const REQUEST_BYTES_PER_S_MIN: usize = 128 << 10;
-/// A stream on which nothing comes for this long is given up.
+/// A stream is abandoned after being idle for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The pause after all nodes were asked in vain.
+/// The delay before retrying after every node has failed.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A stream of chunks from one state.
+/// A stream of chunks from a single snapshot.
 pub(super) struct Source {
     pub opened: Opened,
     around: Surroundings,
@@ -36,7 +36,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Finds the leader among `nodes`, and asks it for the keys of `shards`. Tries for as long as `patience`.
+    /// Finds the leader among `nodes` and sends it `request`, retrying for up to `patience`.
     pub(super) async fn open(
         nodes: impl IntoIterator<Item = SocketAddr>,
         request: &ReadRequest,
@@ -48,13 +48,13 @@ impl Source {
         let answer_max = ANSWER_MAX + Duration::from_millis(sending_ms as u64);
         let mut nodes: VecDeque<SocketAddr> = nodes.into_iter().collect();
         let mut unanswered = 0;
-        let mut last = "there is no address".to_owned();
+        let mut last = "no node address is known".to_owned();
         while let Some(node) = nodes.pop_front() {
             nodes.push_back(node);
             match around.clock.timeout(answer_max, Self::ask(node, request, around)).await {
                 Some(Ok(Ok(source))) => return Ok(source),
                 Some(Ok(Err(leader))) => {
-                    last = format!("{} does not lead", written(node));
+                    last = format!("{} is not the leader", written(node));
                     if let Some(leader) = one_dialable(&leader).filter(|leader| *leader != node) {
                         nodes.retain(|known| *known != leader);
                         nodes.push_front(leader);
@@ -63,12 +63,13 @@ impl Source {
                 Some(Err(status)) => {
                     let why = match status.code() {
                         tonic::Code::Unimplemented => {
-                            "it runs a version that knows no backups; upgrade it first"
+                            "the node's version does not support backups; upgrade it first"
                         }
                         _ => status.message(),
                     };
                     last = format!("{}: {why}", written(node));
-                    // The others may be newer, in the middle of an upgrade, or have a certificate that has not ended.
+                    // Another node may still succeed: it may already be upgraded, or have a certificate that has not
+                    // expired.
                     if is_refusal(&status) || status.code() == tonic::Code::Unimplemented {
                         nodes.pop_back();
                     }
@@ -76,7 +77,7 @@ impl Source {
                         return Err(Failure::new(Code::Refused, format!("backup: refused by {last}")));
                     }
                 }
-                None => last = format!("{} does not answer", written(node)),
+                None => last = format!("{} did not respond", written(node)),
             }
             unanswered += 1;
             if around.clock.now() >= until {
@@ -87,12 +88,13 @@ impl Source {
             }
         }
         let message = format!(
-            "backup: no leader gives its keys; last, {last}; try `eraft status`, or a longer --timeout"
+            "backup: timed out reading keys from the leader (last error: {last}); check `eraft status` or increase --timeout"
         );
         Err(Failure::new(Code::Unavailable, message))
     }
 
-    /// Asks one node. If it does not lead, the inner error holds the leader's address, which is empty if it is unknown.
+    /// Sends the request to one node. If the node is not the leader, the inner error holds the leader's address, or is
+    /// empty if the leader is unknown.
     async fn ask(
         node: SocketAddr,
         request: &ReadRequest,
@@ -105,16 +107,16 @@ impl Source {
         match source.piece().await.map_err(tonic::Status::unavailable)? {
             Some(Content::Opened(opened)) => Ok(Ok(Self { opened, ..source })),
             Some(Content::NotLeader(not_leader)) => Ok(Err(not_leader.leader_address)),
-            other => Err(tonic::Status::unavailable(format!("an answer that makes no sense: {other:?}"))),
+            other => Err(tonic::Status::unavailable(format!("unexpected response: {other:?}"))),
         }
     }
 
-    /// Returns the next chunk, or `None` after the last one. After an error the rest is lost.
+    /// Returns the next chunk, or `None` at the end of the stream. The stream is unusable after an error.
     pub(super) async fn chunk(&mut self) -> Result<Option<Chunk>, String> {
         match self.piece().await? {
             Some(Content::Chunk(chunk)) if chunk.checksum == backup_checksum(&chunk) => Ok(Some(chunk)),
-            Some(Content::Chunk(_)) => Err("the checksum of a chunk does not match".to_owned()),
-            Some(_) => Err("a chunk was expected".to_owned()),
+            Some(Content::Chunk(_)) => Err("checksum mismatch in a received chunk".to_owned()),
+            Some(_) => Err("the node sent an unexpected message instead of a chunk".to_owned()),
             None => Ok(None),
         }
     }
@@ -122,7 +124,8 @@ impl Source {
     async fn piece(&mut self) -> Result<Option<Content>, String> {
         loop {
             let frame = self.around.clock.timeout(SILENCE_MAX, self.frames.next()).await;
-            let Some(frame) = frame.ok_or_else(|| format!("nothing came for {SILENCE_MAX:?}"))? else {
+            let Some(frame) = frame.ok_or_else(|| format!("no data was received for {SILENCE_MAX:?}"))?
+            else {
                 return Ok(None);
             };
             if let Some(piece) = self.joiner.join(frame?)? {

@@ -1,4 +1,4 @@
-//! Tests of the files, without a cluster.
+//! Tests of backup files that need no cluster.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ use crate::machine::Content;
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Writes `keys` as the part of `shard`, as a node sends them that is told what there was `before`.
+/// Writes `keys` as the part for `shard`, imitating a node that has received the range hashes of `before`.
 fn write(writer: &mut Writer, shard: u64, before: &Before<'_>, keys: &Keys) {
     let known = before.ranges(shard + 1).unwrap();
     let mut part = Difference::begin(writer, shard, before);
@@ -44,7 +44,7 @@ fn write(writer: &mut Writer, shard: u64, before: &Before<'_>, keys: &Keys) {
     part.end(Some(100), 1).unwrap();
 }
 
-/// Saves `shards` to the file `number`, as an increment to `base` if there is one.
+/// Saves `shards` to the file `number`, as an incremental backup if there is a `base`.
 fn save_to(directory: &Path, number: u64, base: Option<&Chain>, shards: &[Keys]) -> PathBuf {
     let path = directory.join(format!("{number}.eraft"));
     let mut writer = Writer::create(&path).unwrap();
@@ -155,9 +155,9 @@ fn what_a_backup_builds_on_is_missed() {
     let increment = save_to(directory.path(), 2, Some(&Chain::open(&full).unwrap()), &[keys]);
     let other = save_to(directory.path(), 3, None, &[Keys::new()]);
     fs::rename(&other, &full).unwrap();
-    assert!(load(&increment).unwrap_err().message.contains("is not the backup that it is an increment to"));
+    assert!(load(&increment).unwrap_err().message.contains("has been replaced by a different backup"));
     fs::remove_file(&full).unwrap();
-    assert!(load(&increment).unwrap_err().message.contains("which is not there"));
+    assert!(load(&increment).unwrap_err().message.contains("is missing"));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_file_that_cannot_be_completed_takes_no_room() {
     let path = directory.path().join("1.eraft");
     fs::create_dir(&path).unwrap();
     let mut writer = Writer::create(&path).unwrap();
-    writer.stay();
+    writer.keep_partial();
     assert!(writer.finish(manifest(1, None, &[])).is_err());
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 }
@@ -195,9 +195,9 @@ fn what_is_needed_stays() {
     assert_eq!(
         removed(1_000),
         [old.clone(), old_increment.clone()],
-        "the newest and what it builds on: {newest:?}"
+        "the latest backup and its bases are kept: {newest:?}"
     );
-    // A damaged backup stays, since its age and content are unknown. It does not keep the others from being removed.
+    // An unreadable backup is kept because its age and contents are unknown. Other backups are still deleted.
     fs::write(&old, "damaged").unwrap();
     let Plan { remove: removed, failures, .. } = retention::plan(directory.path(), since(1_000)).unwrap();
     assert_eq!(removed, [old_increment]);
@@ -298,7 +298,7 @@ fn the_newest_backup_is_so_by_its_time_and_not_by_its_name() {
     assert_eq!(chain::backups(directory.path()).unwrap(), [&[old.clone()][..], &series].concat());
     assert_eq!(chain::newest(directory.path()).unwrap(), series[1]);
     assert!(chain::is_in_series(&series[0]) && chain::is_in_series(&series[1]) && !chain::is_in_series(&old));
-    // A damaged one is not passed over, because an older one is not what was asked for.
+    // A corrupt latest backup is not skipped, because the user did not ask for an older one.
     fs::write(&series[1], "damaged").unwrap();
     assert_eq!(chain::newest(directory.path()).unwrap(), series[1]);
 }
@@ -307,7 +307,7 @@ fn the_newest_backup_is_so_by_its_time_and_not_by_its_name() {
 fn a_file_that_another_save_writes_is_left_alone() {
     let directory = tempfile::tempdir().unwrap();
     let keys = Keys::from([(b"a".to_vec(), b"1".to_vec())]);
-    // A save of a directory removes what is left of increments.
+    // Saving to a directory deletes the partial files of incremental backups.
     for name in ["1.eraft", "1-increment.eraft"] {
         let path = directory.path().join(name);
         let mut writer = Writer::create(&path).unwrap();
@@ -319,4 +319,12 @@ fn a_file_that_another_save_writes_is_left_alone() {
         finish(writer, 1, None, std::slice::from_ref(&keys));
         assert_eq!(load(&path).unwrap(), std::slice::from_ref(&keys));
     }
+}
+
+#[test]
+fn origin_reads_the_configuration_number_from_the_manifest() {
+    let mut config = crate::machine::ctrler::Config::empty(2);
+    config.num.0 = 7;
+    let config = Some(super::super::placement::config_as_json(&config));
+    assert_eq!(super::origin::Origin::of(&Manifest { config, ..manifest(1, None, &[]) }).config, Some(7));
 }

@@ -1,4 +1,4 @@
-//! Writes a backup's file: under a temporary name, until it is whole and durable.
+//! Writes a backup file under a temporary name, and renames it once it is complete and fsynced.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Seek as _, SeekFrom, Write as _};
@@ -17,31 +17,31 @@ use super::reader::{END, MAGIC};
 use crate::machine::Content;
 use crate::proto::backup::{Chunk, Pair};
 
-/// A frame is written once its keys and values have this many bytes.
+/// A frame is written once its keys and values reach this size.
 const FRAME_BYTES: usize = 256 << 10;
 
-/// A backup holds users' data, so only the file's owner may read it.
+/// Backups contain user data, so only the file's owner may read them.
 const FILE_MODE: u32 = 0o600;
 
 pub(super) struct Writer {
     path: PathBuf,
     temporary: PathBuf,
     file: File,
-    /// The end of what was written.
+    /// The number of bytes written so far.
     offset: u64,
     parts: Vec<Part>,
     /// The part that is being written.
     open: Open,
-    /// What was written stays if the file is not finished, so that the next save need not begin anew.
-    stays: bool,
+    /// Whether an unfinished file is kept, so that the next save can resume from it.
+    keeps_partial: bool,
 }
 
-/// A part that is not complete.
+/// An incomplete part.
 #[derive(Default)]
 struct Open {
     shard: u64,
     begin: u64,
-    /// Changes that are in no frame yet, and their bytes.
+    /// The buffered changes that have not been written to a frame yet, and their size.
     pairs: Vec<Pair>,
     bytes: usize,
     changes: u64,
@@ -49,50 +49,51 @@ struct Open {
 }
 
 impl Writer {
-    /// Begins the file that will be at `path`. Fails if another process is writing it.
+    /// Creates the temporary file for `path`. Fails if another process is writing it.
     pub(super) fn create(path: &Path) -> Result<Self, Failure> {
         let temporary = hidden(path, "");
         let mut options = OpenOptions::new();
         let opened = options.write(true).create(true).truncate(false).mode(FILE_MODE).open(&temporary);
         let file = opened.map_err(|error| failed(&temporary, &error))?;
-        // The other process may have completed the file, which has another name then, since it was opened here.
+        // Another process may have completed and renamed the file since it was opened here.
         let is_own = || -> io::Result<bool> {
             Ok(try_lock(&file)? && fs::metadata(&temporary).is_ok_and(|named| is_same(&named, &file)))
         };
         if !is_own().map_err(|error| failed(&temporary, &error))? {
-            let message = format!("backup: another save writes {}; try later", path.display());
+            let message = format!("backup: another save is writing {}; try again later", path.display());
             return Err(Failure::new(Code::Unavailable, message));
         }
         file.set_len(0).map_err(|error| failed(&temporary, &error))?;
         let (offset, parts, open) = (MAGIC.len() as u64, Vec::new(), Open::default());
-        let mut writer = Self { path: path.to_owned(), temporary, file, offset, parts, open, stays: false };
+        let mut writer =
+            Self { path: path.to_owned(), temporary, file, offset, parts, open, keeps_partial: false };
         writer.write(&MAGIC)?;
         Ok(writer)
     }
 
-    /// Leaves what was written if the save is interrupted.
-    pub(super) fn stay(&mut self) {
-        self.stays = true;
+    /// Keeps the partial file if the save is interrupted.
+    pub(super) fn keep_partial(&mut self) {
+        self.keeps_partial = true;
     }
 
-    /// Whether the part that is being written has something on the disk.
+    /// Whether any frame of the current part has been written.
     pub(super) fn has_begun(&self) -> bool {
         self.offset > self.open.begin && self.open.begin > 0
     }
 
-    /// Begins the part of `shard`.
+    /// Starts the part for `shard`.
     pub(super) fn begin(&mut self, shard: u64) {
         self.open = Open { shard, begin: self.offset, ..Open::default() };
     }
 
-    /// Adds a change to the part: a new value, or `None` if the key was deleted. Keys come in order.
+    /// Adds a new value to the current part, or a deletion if `value` is `None`. Keys must be added in order.
     pub(super) fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Failure> {
         self.open.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
         self.open.pairs.push(Pair { key, value });
         if self.open.bytes >= FRAME_BYTES { self.write_chunk(false) } else { Ok(()) }
     }
 
-    /// Completes the part, whose shard had the content `state` at `index` of the log of `group`.
+    /// Completes the current part. `state` is the digest of the shard at log index `index` of `group`.
     pub(super) fn end(&mut self, group: Option<u64>, index: u64, state: Content) -> Result<(), Failure> {
         self.write_chunk(true)?;
         let Open { shard, begin, changes, checksum, .. } = std::mem::take(&mut self.open);
@@ -102,23 +103,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Drops the part that is being written.
+    /// Discards the current part.
     pub(super) fn abandon(&mut self) -> Result<(), Failure> {
         let begin = std::mem::take(&mut self.open).begin;
         if begin == 0 {
-            return Ok(()); // none was begun
+            return Ok(()); // no part has been started
         }
         self.offset = begin;
         let truncated = self.file.set_len(begin).and_then(|()| self.file.seek(SeekFrom::Start(begin)));
         truncated.map(drop).map_err(|error| failed(&self.temporary, &error))
     }
 
-    /// Completes the file with `manifest`, to which it adds the parts. The file is durable under its name afterwards.
-    /// Returns its manifest and its size.
+    /// Adds the parts to `manifest`, writes it, and makes the file durable under its final name. Returns the manifest
+    /// and the file size.
     pub(super) fn finish(mut self, manifest: Manifest) -> Result<(Manifest, u64), Failure> {
         let manifest = Manifest { parts: std::mem::take(&mut self.parts), ..manifest };
         let json = serde_json::to_vec(&manifest)
-            .map_err(|error| Failure::new(Code::Internal, format!("making JSON: {error}")))?;
+            .map_err(|error| Failure::new(Code::Internal, format!("cannot encode the manifest: {error}")))?;
         let at = self.offset;
         self.write_frame(Kind::Manifest, &json)?;
         let trailer = [at.to_le_bytes(), END].concat();
@@ -129,7 +130,7 @@ impl Writer {
             File::open(directory_of(&self.path))?.sync_all()
         };
         if let Err(error) = publish() {
-            self.stays = false; // the disk may be full
+            self.keeps_partial = false; // the disk may be full
             return Err(failed(&self.path, &error));
         }
         Ok((manifest, self.offset + trailer.len() as u64))
@@ -158,7 +159,7 @@ impl Writer {
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.file.write_all(bytes).map_err(|error| {
-            self.stays = false; // the disk may be full
+            self.keeps_partial = false; // the disk may be full
             failed(&self.temporary, &error)
         })
     }
@@ -167,7 +168,7 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         // After `finish` there is no temporary file to remove.
-        if !self.stays || self.offset == MAGIC.len() as u64 {
+        if !self.keeps_partial || self.offset == MAGIC.len() as u64 {
             let _ = fs::remove_file(&self.temporary);
         }
     }
@@ -178,13 +179,13 @@ fn is_same(named: &Metadata, file: &File) -> bool {
     file.metadata().is_ok_and(|open| (open.dev(), open.ino()) == (named.dev(), named.ino()))
 }
 
-/// The name of an unfinished file beside `path`.
+/// Returns the path of a hidden partial file next to `path`.
 pub(super) fn hidden(path: &Path, what: &str) -> PathBuf {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     path.with_file_name(format!(".{name}{what}.partial"))
 }
 
-/// The directory that `path` is in.
+/// Returns the directory that contains `path`.
 pub(super) fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -193,5 +194,5 @@ pub(super) fn directory_of(path: &Path) -> &Path {
 }
 
 fn failed(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Code::Unhealthy, format!("backup: writing {}: {error}", path.display()))
+    Failure::new(Code::Unhealthy, format!("backup: cannot write {}: {error}", path.display()))
 }
