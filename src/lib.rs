@@ -52,6 +52,7 @@ pub mod addresses;
 pub mod cli;
 pub mod client;
 pub mod env;
+mod fencing;
 pub mod history;
 pub mod machine;
 pub mod mutants;

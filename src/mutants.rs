@@ -363,6 +363,30 @@ catalogue! {
     CompareDifferentStays = "compare"."different_stays", caught by "sim.script" at [Simulation],
         "A replica whose state differs from the majority's is named, and goes on with it.",
         seen in "no public report known";
+    FencingPeerIdUnchecked = "fencing"."peer_id_unchecked", caught by "fencing.foreign" at [Simulation],
+        "A node accepts messages from a group with the same name and member IDs, but another identity.",
+        seen in "this project: a node followed the leader of a foreign group";
+    FencingByAnyone = "fencing"."by_anyone", caught by "fencing.foreign" at [Simulation],
+        "A member accepts a later epoch from any node at a peer's address, so a recovered foreign cluster fences it.",
+        seen in "no public report known";
+    FencingLaterEpochIgnored = "fencing"."later_epoch_ignored", caught by "fencing.superseded" at [Simulation],
+        "Old members keep serving although they can reach the survivor that was recovered from their group.",
+        seen in "this project: two clients won the same compare-and-set after a forced recovery";
+    FencingControllersIgnored = "fencing"."controllers_ignored", caught by "fencing.superseded" at [Simulation],
+        "Old members of a shard group keep serving although the controllers record a later epoch.",
+        seen in "no public report known";
+    FencingNotDurable = "fencing"."not_durable", caught by "fencing.superseded" at [Simulation],
+        "The fence is not written to disk, so a fenced member serves again after a restart.",
+        seen in "no public report known";
+    FencingEpochNotRecorded = "fencing"."epoch_not_recorded", caught by "sim.liveness" at [Simulation],
+        "The controllers acknowledge the claim of a recovered group, but keep the earlier epoch on record.",
+        seen in "no public report known";
+    FencingOwnerUnchecked = "fencing"."owner_unchecked", caught by "fencing.handover" at [Simulation],
+        "A group pulls shards although the controllers record a later epoch for it.",
+        seen in "this project: old members took the shards that moved to their recovered group";
+    FencingRequestUnchecked = "fencing"."request_unchecked", caught by "fencing.handover" at [Simulation],
+        "Old members answer a pull that was meant for the recovered group, and hand over stale data.",
+        seen in "no public report known";
 }
 
 /// Plants a bug: what is behind the arrow happens only in a node that has this mutant. So the rule before it reads whole

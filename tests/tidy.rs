@@ -99,7 +99,7 @@ type Layers = &'static [&'static [&'static str]];
 
 /// The layers of `src/`.
 const LAYERS: Layers = &[
-    &["types", "mutants", "addresses", "proto"],
+    &["types", "mutants", "addresses", "proto", "fencing"],
     &["raft"],
     &["machine"],
     &["env"],

@@ -212,6 +212,8 @@ fn what(action: &Action, whom: &str, direction: Direction) -> String {
         Action::OpsOtherList => format!("{whom} is started again with a wrong list of nodes"),
         Action::OpsNoMount => format!("{whom} is started without its disk, on an empty directory"),
         Action::OpsOtherGroup => format!("{whom} serves in another group of the same name"),
+        Action::OpsRecover => format!("the group of {whom} is recovered from one member"),
+        Action::OpsOtherCluster => format!("the address of {whom} is reused by another cluster"),
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             format!("the operator commands: {whom}")
         }

@@ -91,7 +91,9 @@ pub(super) async fn tell_controllers(group: &Group, status: &Status, given: Opti
     let (mut why, mut command) = ("the group's nodes do not say where they are".to_owned(), "eraft update");
     for ctrlers in followed.iter().chain(given) {
         let mut options = ClientOptions::new(ctrlers.nodes());
-        options.cluster_id.clone_from(&status.cluster_id);
+        // The ID also tells the controllers from those of another cluster with the same name.
+        let cluster = status.identities.and_then(|identities| identities.cluster);
+        options.cluster_id = cluster.map_or_else(|| status.cluster_id.clone(), |cluster| cluster.id_text());
         options.deadline_ms = u64::try_from(group.patience.as_millis()).unwrap_or(u64::MAX).max(1);
         options.attempt_ms = options.attempt_ms.min(options.deadline_ms);
         let client = Client::new(options, group.around.clone(), None);

@@ -139,7 +139,8 @@ impl Compare {
             let (address, status) = group.leader().await.map_err(|failure| {
                 Failure::new(failure.code, failure.message.replacen("member:", "compare:", 1))
             })?;
-            let request = CompareRequest { cluster_id: group.cluster_id.clone() };
+            let request =
+                CompareRequest { cluster_id: group.cluster_id.clone(), expected: group.pin.expected() };
             let dialing = dial(address, &group.around);
             let asking = async {
                 let mut client = AdminClient::new(dialing.await?);

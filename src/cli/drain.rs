@@ -43,7 +43,11 @@ impl Drain {
             let message = format!("member drain: {node} is none of the members: {}", members.join(", "));
             Failure::new(Code::Refused, message)
         })?;
-        let request = DrainRequest { cluster_id: group.cluster_id.clone(), end: self.end };
+        let request = DrainRequest {
+            cluster_id: group.cluster_id.clone(),
+            end: self.end,
+            expected: group.pin.expected(),
+        };
         let within = self.group.reach.timeout;
         let answers = ask_each(vec![address], within, &group.around, |mut node| {
             let request = request.clone();

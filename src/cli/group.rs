@@ -11,6 +11,7 @@ use super::client::GroupArgs;
 use super::failure::{Code, Failure, is_refusal};
 use super::nodes::{dial, refused_by_all};
 use super::output::note;
+use super::pin::{Pin, describe};
 use super::status;
 use crate::addresses::ADDRESSES_MAX;
 use crate::env::Surroundings;
@@ -40,8 +41,7 @@ pub(super) struct Group {
     /// The most time that the group may be without a leader.
     pub patience: Duration,
     known: Vec<SocketAddr>,
-    /// The service of the group. Addresses that members had once may belong to nodes of another one.
-    service: Option<String>,
+    pub pin: Pin,
     /// The addresses of all that were members since this command began.
     pub seen: BTreeSet<String>,
     /// What the members said when they were last asked.
@@ -67,7 +67,7 @@ impl Group {
     ) -> Self {
         let say_from = around.clock.now().after(SAY_AFTER);
         let (seen, heard, said) = (BTreeSet::new(), Vec::new(), String::new());
-        Self { around, cluster_id, patience, known, service: None, seen, heard, said, say_from }
+        Self { around, cluster_id, patience, known, pin: Pin::default(), seen, heard, said, say_from }
     }
 
     /// Returns the address and the status of the leader. Also asks members that the command line does not name.
@@ -80,18 +80,7 @@ impl Group {
             if let Some(why) = refused_by_all(&answers) {
                 return Err(Failure::new(Code::Refused, format!("member: refused: {why}")));
             }
-            if self.service.is_none() {
-                // So far only nodes that the user has named were asked.
-                self.service = answers.iter().flatten().next().map(|status| status.service.clone());
-            }
-            let service = self.service.as_ref();
-            let of_group = |status: Status| match service {
-                Some(own) if *own != status.service => {
-                    Err(tonic::Status::unavailable(format!("it is of another group, {}", status.service)))
-                }
-                _ => Ok(status),
-            };
-            let answers: Vec<_> = answers.into_iter().map(|answer| answer.and_then(of_group)).collect();
+            let answers = self.pin.filter(answers)?;
             self.heard = answers.iter().flatten().cloned().collect();
             let leader = status::leader(answers.iter().flatten());
             let place = answers
@@ -138,8 +127,10 @@ impl Group {
         &mut self,
         request: &ChangeRequest,
     ) -> Result<Result<u64, String>, Failure> {
-        let request = ChangeRequest { cluster_id: self.cluster_id.clone(), ..request.clone() };
         let (address, _) = self.leader().await?;
+        self.check_is_free(&request.add).await?;
+        let (cluster_id, expected) = (self.cluster_id.clone(), self.pin.expected());
+        let request = ChangeRequest { cluster_id, expected, ..request.clone() };
         let dialing = dial(address, &self.around);
         let asking = async {
             let mut client = AdminClient::new(dialing.await?);
@@ -155,6 +146,22 @@ impl Group {
             // is found complete, or is continued from where it is.
             Ok(_) => Ok(Err("the members are changing, or the leader is".to_owned())),
             Err(status) => Ok(Err(status.message().to_owned())),
+        }
+    }
+
+    /// Refuses to add a member at `address` if a node of another group, or a fenced one, answers there.
+    async fn check_is_free(&self, address: &str) -> Result<(), Failure> {
+        let Some(dialable) = one_dialable(address) else { return Ok(()) };
+        match status::ask(dialable, status::ANSWER_MAX, &self.around).await {
+            Ok(status) if !self.pin.accepts(&status) => Err(Failure::new(
+                Code::Refused,
+                format!(
+                    "member: refused: {address} is in use by {}. Check the address. To reuse the machine, stop that node and \
+                     start a new one with --join and another, empty data directory",
+                    describe(&status)
+                ),
+            )),
+            _ => Ok(()),
         }
     }
 

@@ -14,6 +14,7 @@ use super::group::{LOOK_EVERY, leaderless};
 use super::members::{Add, List, Promote, Remove, Replace};
 use super::nodes::{dial, failure, refused_by_all};
 use super::output::Output;
+use super::pin::Pin;
 use super::status;
 
 use crate::addresses::ADDRESSES_MAX;
@@ -69,12 +70,12 @@ be run again and goes on where it was. The others serve meanwhile.")]
 For members that were added with --learner. It waits until they have the data. Refused if too few of the voters would answer
 then; --force does it all the same.")]
     Promote(Promote),
-    /// Remove members; their data directories are of no use any more.
+    /// Remove members from the group. They cannot rejoin with the same data directories.
     #[command(after_help = "Examples:
   eraft member remove 3 --cluster db1:5001
 
 A leader that is removed lets another one lead. Refused if too few of the voters that are left answer; --force does it all the
-same. A removed node says so and stands still; stop it and delete its data directory.")]
+same. A removed node reports that and stops serving. Stop it, and keep its data directory until the group is healthy.")]
     Remove(Remove),
     /// Put a new node in the place of a member, or an empty disk in the place of one that is gone.
     #[command(after_help = "Examples:
@@ -214,7 +215,7 @@ impl Transfer {
         }
         let mut known: Vec<SocketAddr> = nodes.into_values().collect();
         let deadline = around.clock.now().after(self.group.reach.timeout);
-        let mut last = "nobody leads".to_owned();
+        let (mut last, mut pin) = ("nobody leads".to_owned(), Pin::default());
         loop {
             let left = deadline.since(around.clock.now());
             if left.is_zero() {
@@ -226,6 +227,7 @@ impl Transfer {
             if let Some(why) = refused_by_all(&answers) {
                 return Err(Failure::new(Code::Refused, format!("member transfer: refused: {why}")));
             }
+            let answers = pin.filter(answers)?;
             let leader = status::leader(answers.iter().flatten()).map(NodeId);
             // Ask the leader, or else a node that knows its address.
             let is_asked = |status: &Status| match leader {
@@ -240,7 +242,7 @@ impl Transfer {
             };
             let said = match leader {
                 Some(leader) if leader == to => Said::Leads(to),
-                _ => self.ask(known[asked], left, &around).await,
+                _ => self.ask(known[asked], &pin, left, &around).await,
             };
             match said {
                 Said::Leads(now) if now == to => return Ok(leader != Some(to)),
@@ -269,10 +271,11 @@ impl Transfer {
     }
 
     /// Asks the node at `address`, which leads as far as is known.
-    async fn ask(&self, address: SocketAddr, within: Duration, around: &Surroundings) -> Said {
+    async fn ask(&self, address: SocketAddr, pin: &Pin, within: Duration, around: &Surroundings) -> Said {
         let Ok(channel) = around.link.dial(address).await else { return Said::NotLeader(None) };
         let request = TransferRequest {
             to: self.to,
+            expected: pin.expected(),
             wait_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
             cluster_id: self.group.reach.cluster_id.clone().unwrap_or_default(),
         };

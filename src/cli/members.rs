@@ -233,7 +233,8 @@ impl Replace {
                 Some(address) => status::ask(address, status::ANSWER_MAX, &group.around).await.ok(),
                 None => None,
             };
-            match own.filter(|own| own.node_id == self.id && own.role != "waiting") {
+            match own.filter(|own| own.node_id == self.id && own.role != "waiting" && group.pin.accepts(own))
+            {
                 Some(_) if member.answers => return group.caught_up(self.id, "", expected).await,
                 Some(_) => group.wait(&format!("{node} answers, and the leader does not hear it yet")).await,
                 None if member.answers => group.wait(&format!("{node} was there a moment ago")).await,

@@ -303,7 +303,7 @@ struct Start<M: Served> {
 /// Runs a node that does nothing besides serving.
 async fn serve_machine<M: Served>(machine: M, start: Start<M>) -> Result<(), NodeError> {
     let Start { options, asked, volume, around: surroundings, observer, ready, shutdown } = start;
-    let (ctrlers, ready) = (Vec::new(), Some(ready));
+    let (ctrlers, ready) = (None, Some(ready));
     let node = Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready };
     serve_with(node, |_| None, shutdown).await
 }

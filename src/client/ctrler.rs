@@ -11,7 +11,8 @@ use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::query::Which as Asked;
 use crate::proto::ctrler::{self as pb};
 use crate::proto::kv::{Done, done, mutation, mutation_result, request};
-use crate::types::{ConfigNum, GroupId};
+use crate::proto::raft::Identities;
+use crate::types::{ConfigNum, GroupId, NodeId};
 
 /// Selects a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,14 +46,15 @@ impl Client {
 
     /// Queries a config, linearizably: the latest one is the latest at some moment of this call.
     pub async fn query(&self, which: Which) -> Outcome<Found> {
-        self.ask(which, false, 0).await
+        self.ask(which, pb::Query::default()).await
     }
 
     /// Waits for the config after `after`, for about half of the time of an attempt; finds `None` if there is none yet.
     /// Any controller may answer, and one that is behind does not know the latest config. So a caller that waits in a
     /// loop should also use [`Client::query`] from time to time.
     pub async fn await_config(&self, after: ConfigNum) -> Outcome<Found> {
-        self.ask(Which::After(after), true, self.context.options.attempt_ms / 2).await
+        let wait_ms = self.context.options.attempt_ms / 2;
+        self.ask(Which::After(after), pb::Query { stale: true, wait_ms, ..pb::Query::default() }).await
     }
 
     /// As [`Client::query`] for the config after `after`, or as [`Client::await_config`] if it `waits`, for `group`, which has
@@ -60,11 +62,13 @@ impl Client {
     pub(crate) async fn next_config(
         &self,
         after: ConfigNum,
-        group: GroupId,
+        (group, sender): (GroupId, Identities),
         waits: bool,
     ) -> Outcome<(Found, Past)> {
         let wait_ms = if waits { self.context.options.attempt_ms / 2 } else { 0 };
-        let query = pb::Query { which: Some(Asked::After(after.0)), stale: waits, wait_ms, group: group.0 };
+        let (which, sender) = (Some(Asked::After(after.0)), Some(sender));
+        let query =
+            pb::Query { which, stale: waits, wait_ms, group: group.0, sender, identities_of: Vec::new() };
         self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(|done| {
             let past = match &done.result {
                 Some(done::Result::Query(answer)) if answer.lost != 0 => Past::Lost(ConfigNum(answer.lost)),
@@ -78,20 +82,68 @@ impl Client {
     /// Reports that `group` has adopted all configs up to `reached`, and whether it still holds anything; see
     /// [`crate::machine::ctrler`].
     pub async fn report(&self, group: GroupId, reached: ConfigNum, holds: bool) -> Outcome<()> {
-        let report = pb::Report { group: group.0, reached: reached.0, holds };
+        self.send_report(pb::Report { group: group.0, reached: reached.0, holds, ..pb::Report::default() })
+            .await
+    }
+
+    /// Asks the controllers to record `sender` as the identity of `group`, of which `node` is a member.
+    pub(crate) async fn claim(
+        &self,
+        group: GroupId,
+        node: NodeId,
+        sender: Identities,
+        claim: pb::Claim,
+    ) -> Outcome<()> {
+        let (sender, claim) = (Some(sender), claim.into());
+        self.send_report(pb::Report { group: group.0, reached: 0, holds: true, sender, claim, node: node.0 })
+            .await
+    }
+
+    /// Queries the recorded identities of `groups` linearizably, for a group with the identities `sender`. Also returns
+    /// the number of the latest config. The registry is empty if the controllers run an earlier version.
+    pub(crate) async fn registry(
+        &self,
+        sender: Identities,
+        groups: &[GroupId],
+    ) -> Result<(pb::Registry, ConfigNum), String> {
+        let identities_of = groups.iter().map(|group| group.0).collect();
+        // Controllers of an earlier version answer that there is no such config.
+        let which = Some(Asked::Num(u64::MAX));
+        let query = pb::Query { which, sender: Some(sender), identities_of, ..pb::Query::default() };
+        let done = self.send_to_ctrlers(request::Operation::Query(query)).await.into_result()?;
+        let Some(done::Result::Query(answer)) = done.result else {
+            return unexpected(&done.result).into_result();
+        };
+        let registry = answer.registry.unwrap_or_default();
+        match sender.cluster {
+            Some(cluster) if registry.controllers.unwrap_or_default().id != cluster.id => Err(format!(
+                "this group belongs to cluster {cluster}, but the controllers have no identity: --ctrlers names another cluster, \
+                 or they run on an old copy of their data"
+            )),
+            _ => Ok((registry, ConfigNum(answer.latest))),
+        }
+    }
+
+    /// As [`Client::query`], for a group with the identities `sender`.
+    pub(crate) async fn query_as(&self, sender: Identities, which: Which) -> Outcome<Found> {
+        self.ask(which, pb::Query { sender: Some(sender), ..pb::Query::default() }).await
+    }
+
+    /// Sends a group's report or claim.
+    pub(crate) async fn send_report(&self, report: pb::Report) -> Outcome<()> {
         self.send_to_ctrlers(request::Operation::Report(report)).await.and_then(|done| match done.result {
             Some(done::Result::Reported(_)) => Outcome::Ok(()),
             other => unexpected(&other),
         })
     }
 
-    async fn ask(&self, which: Which, stale: bool, wait_ms: u64) -> Outcome<Found> {
+    async fn ask(&self, which: Which, query: pb::Query) -> Outcome<Found> {
         let which = match which {
             Which::Latest => Asked::Latest(true),
             Which::Num(num) => Asked::Num(num.0),
             Which::After(num) => Asked::After(num.0),
         };
-        let query = pb::Query { which: Some(which), stale, wait_ms, group: 0 };
+        let query = pb::Query { which: Some(which), ..query };
         self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(found)
     }
 

@@ -56,6 +56,7 @@ pub use ctrler::{ConfigCache, Found, Which};
 pub(crate) use members::look_up;
 pub use members::{members, named_members};
 pub use scan::Page;
+pub(crate) use transfer::Handover;
 
 use group::{Context, Group, Request, Router};
 use session::Session;

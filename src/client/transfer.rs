@@ -4,26 +4,42 @@ use super::group::{Request, Router};
 use super::{Client, Outcome, unexpected};
 use crate::machine::shardkv::TenureId;
 use crate::proto::kv::{Done, done, request};
+use crate::proto::raft::{GroupIdentity, Identities};
 use crate::proto::shardkv as pb;
 use crate::types::ShardId;
 
+/// The two sides of a shard's move.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Handover {
+    /// The tenure of the group that has the data.
+    pub source: TenureId,
+    /// The tenure that follows it.
+    pub by: TenureId,
+    /// The identities of the new owner.
+    pub sender: Identities,
+    /// The identity of the source, if the controllers record one.
+    pub expected: Option<GroupIdentity>,
+}
+
 impl Client {
-    /// Pulls the next chunk of `shard` from any member of this group. `source` is this group's tenure, `by` the one
-    /// that follows. A chunk has at most `pairs_max` pairs, unless that is 0.
+    /// Pulls the next chunk of `shard` from any member of this group, which is the source of `handover`.
+    /// A chunk has at most `pairs_max` pairs, unless that is 0.
     pub(crate) async fn pull(
         &self,
         shard: ShardId,
-        source: TenureId,
-        by: TenureId,
+        handover: Handover,
         after: &[u8],
         pairs_max: u64,
     ) -> Outcome<pb::pulled::What> {
+        let Handover { source, by, sender, expected } = handover;
         let pull = pb::Pull {
             shard: shard.0,
             source: Some(source.into()),
             by: Some(by.into()),
             after: after.to_vec().into(),
             pairs_max,
+            sender: Some(sender),
+            expected,
         };
         self.ask_source(request::Operation::Pull(pull)).await.and_then(|done| match done.result {
             Some(done::Result::Pulled(pb::Pulled { what: Some(what) })) => {
@@ -37,9 +53,11 @@ impl Client {
         })
     }
 
-    /// Lets this group confirm that `by` has committed all data of `shard`.
-    pub(crate) async fn confirm(&self, shard: ShardId, source: TenureId, by: TenureId) -> Outcome<()> {
-        let confirm = pb::ConfirmRequest { shard: shard.0, source: Some(source.into()), by: Some(by.into()) };
+    /// Lets this group confirm that the new owner has committed all data of `shard`.
+    pub(crate) async fn confirm(&self, shard: ShardId, handover: Handover) -> Outcome<()> {
+        let Handover { source, by, sender, expected } = handover;
+        let (source, by, sender) = (Some(source.into()), Some(by.into()), Some(sender));
+        let confirm = pb::ConfirmRequest { shard: shard.0, source, by, sender, expected };
         self.ask_source(request::Operation::Arrived(confirm)).await.and_then(|done| match done.result {
             Some(done::Result::Confirmed(_)) => Outcome::Ok(()),
             other => unexpected(&other),

@@ -71,6 +71,8 @@ points! {
     HastyClient = "client.hasty", "A client does not wait for an answer that may still come, and asks again.";
     ForgetfulClient = "client.forgetful", "A client forgets who leads.";
     ShortCompaction = "log.short_compaction", "The log is cut in several parts, as a long one is.";
+    BootstrapWithoutId = "founding.without_id",
+        "A group is bootstrapped without an ID, as by an earlier version, and has to agree on one through its log.";
 }
 
 #[cfg(madsim)]

@@ -17,7 +17,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use super::copies::{Copies, TurnedAway};
-use super::identity::Identity;
+use super::fencing::{Fencing, LOG_VERSION_IDENTITIES};
+use super::identity::{Identity, Service};
 use super::strangers::{Stranger, Strangers};
 use super::whereabouts::has_moved;
 use crate::env::names::{one_dialable, written};
@@ -50,6 +51,8 @@ pub(super) struct Belonging {
     elsewhere: Mutex<BTreeSet<NodeId>>,
     /// The name of this process.
     run: u64,
+    /// The identities of the group and its cluster, and this member's fence.
+    pub fencing: Fencing,
     /// What others say of a second process on a copy of this data directory.
     pub turned_away: TurnedAway,
     /// The processes that wanted to stand for other members.
@@ -63,7 +66,7 @@ pub(super) struct Belonging {
     /// Set once the group has said that this node is not a member any more.
     removed: AtomicBool,
     /// Planted bugs; of size zero without the feature `mutants`.
-    mutants: Mutants,
+    pub mutants: Mutants,
 }
 
 /// The end of the error that a removed node gets when it connects. The node recognises it by these words.
@@ -115,6 +118,7 @@ impl Belonging {
             moved: Mutex::default(),
             elsewhere: Mutex::default(),
             run: 0,
+            fencing: Fencing::default(),
             turned_away: TurnedAway::default(),
             copies: Copies::default(),
             claimed_by: Mutex::default(),
@@ -164,7 +168,17 @@ impl Belonging {
     pub fn hello(&self, to: NodeId) -> pb::Hello {
         let known_store = self.store_of(to).0;
         let (store, run, address) = (self.store.0, self.run, self.own_address());
-        pb::Hello { store, known_store, address, run, ..self.identity.hello(to) }
+        let identities = Some(self.fencing.identities());
+        pb::Hello { store, known_store, address, run, identities, ..self.identity.hello(to) }
+    }
+
+    /// The identities of this node's group and cluster. The controllers, or the only group, identify their cluster.
+    pub fn identities(&self) -> pb::Identities {
+        let stored = self.fencing.identities();
+        match self.identity.service {
+            Service::Shard(_) => stored,
+            Service::Kv | Service::Ctrler => pb::Identities { cluster: stored.group, ..stored },
+        }
     }
 
     /// Returns the recorded address of the node that says `hello`, if that node speaks from another one. `None` for a process
@@ -178,7 +192,7 @@ impl Belonging {
     }
 
     /// The data directory that the group has recorded for `node`; 0 if none.
-    fn store_of(&self, node: NodeId) -> StoreId {
+    pub fn store_of(&self, node: NodeId) -> StoreId {
         let place = self.place();
         let known = if let Place::Group(known) = &*place { known.members.store_of(node) } else { None };
         known.unwrap_or_default()
@@ -256,7 +270,9 @@ impl Belonging {
     /// may also be removed before it has learned of its group.
     pub fn has_left(&self) -> bool {
         if let Place::Group(known) = &*self.place() {
-            return self.is_removed() || known.members.has_lost(self.id());
+            return self.is_removed()
+                || self.fencing.fenced_by().is_some()
+                || known.members.has_lost(self.id());
         }
         self.found().has_lost(self.id())
     }
@@ -284,6 +300,13 @@ impl Belonging {
         // A member that this node does not know yet may lead it, or need its vote: this node's log may end before the
         // entry that added that member. A node that knows this node's data directory belongs to the same group.
         let is_of_group = hello.known_store != 0 && hello.known_store == self.store.0;
+        let is_recorded = hello.store != 0 && known.members.store_of(from) == Some(StoreId(hello.store));
+        if let Err(rejection) = self.fencing.check_peer(hello, is_of_group || is_recorded, self.mutants) {
+            if !is_of_group && hello.known_store != 0 {
+                self.note_claim(from);
+            }
+            return Err(rejection.to_string());
+        }
         if known.committed.0.has_lost(from) {
             // A node that gets this error counts as removed until it restarts. So a node of another group must not get it.
             let is_told = is_of_group || hello.known_store == 0;
@@ -333,6 +356,26 @@ impl Belonging {
             *node == self.identity.id || versions.get(node).is_some_and(|version| *version >= log_version)
         };
         known.members.members().iter().all(applies)
+    }
+
+    /// Whether the group has recorded the store IDs of its members.
+    pub fn has_records(&self) -> bool {
+        matches!(&*self.place(), Place::Group(known) if !known.committed.0.records.is_empty())
+    }
+
+    /// Notes the version of a node with which this one may bootstrap a group.
+    pub fn note_bootstrap_version(&self, hello: &pb::Hello) {
+        if matches!(&*self.place(), Place::Nowhere(_)) {
+            self.log_versions().insert(NodeId(hello.from), hello.log_version);
+        }
+    }
+
+    /// Whether all other `members` of a group that this node bootstraps understand identities.
+    pub fn all_know_identities(&self, members: &Membership) -> bool {
+        let versions = self.log_versions();
+        let knows =
+            |node: &NodeId| versions.get(node).is_some_and(|version| *version >= LOG_VERSION_IDENTITIES);
+        members.members().iter().all(|node| *node == self.id() || knows(node))
     }
 
     /// Answers a node that looks for its group and asks `now`. `None` means that it should ask again.

@@ -10,6 +10,7 @@
 //! another address on record for the node that asks, and so is ignored.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -83,8 +84,8 @@ impl TurnedAway {
         }
         let why = self.why.lock().unwrap_or_else(PoisonError::into_inner);
         Some(format!(
-            "{why}. Only one of the two may run: if this is the right one, stop the other and start this one again, which is let \
-             in a minute later; if not, delete this data directory"
+            "{why}. Only one of the two may run: if this is the right one, stop the other and restart this one, which the group \
+             accepts a minute later; otherwise leave this node stopped"
         ))
     }
 }
@@ -97,7 +98,17 @@ async fn ask(
     address: &str,
     within: Duration,
 ) -> Option<Status> {
-    let address = one_dialable(address)?;
+    ask_status(around, from, to, one_dialable(address)?, within).await
+}
+
+/// As [`ask`], for an address that is resolved already.
+pub(super) async fn ask_status(
+    around: &Surroundings,
+    from: NodeId,
+    to: NodeId,
+    address: SocketAddr,
+    within: Duration,
+) -> Option<Status> {
     #[cfg(not(madsim))]
     crate::env::names::await_first_lookup(address).await;
     let Surroundings { link, clock, .. } = around.clone();

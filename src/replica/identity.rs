@@ -16,7 +16,8 @@ pub const FORMAT_VERSION: u32 = 1;
 /// |---|---|
 /// | 0 | what the first release knows |
 /// | 1 | shards that are served until they are pulled |
-pub(super) const LOG_VERSION: u32 = 1;
+/// | 2 | group identities, and the controllers' record of them |
+pub(super) const LOG_VERSION: u32 = 2;
 
 /// Separates the cluster's name from a number in the name of a group that an operator has let go on after its majority was
 /// lost: `CLUSTER~2`. Peers compare the whole name, so that the lost members stay out. All others compare only the cluster's
@@ -94,6 +95,7 @@ impl Identity {
             address: String::new(),
             run: 0,
             log_version: LOG_VERSION,
+            identities: None,
         }
     }
 

@@ -7,6 +7,7 @@ mod belonging;
 mod condition;
 mod copies;
 mod driver;
+mod fencing;
 mod identity;
 #[cfg(not(madsim))]
 pub(crate) mod inspect;
@@ -16,7 +17,6 @@ pub mod members;
 mod newcomer;
 mod options;
 mod pointer;
-#[cfg(not(madsim))]
 pub(crate) mod recover;
 mod service;
 mod snapshots;
@@ -40,6 +40,9 @@ pub use crate::env::{Surroundings, frames, link, names, timers};
 pub use condition::Full;
 pub(crate) use driver::Recipient;
 pub use driver::{Decision, Denial, ReplicaError, TransferError};
+pub(crate) use fencing::file as group_file;
+#[cfg(not(madsim))]
+pub(crate) use fencing::standby::FENCED;
 pub use identity::{FORMAT_VERSION, Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
 pub use options::{Options, Tuning};
@@ -52,7 +55,9 @@ use crate::env::observe::Observer;
 use crate::env::trace::Stages;
 use crate::machine::StateMachine;
 use crate::machine::view::ViewError;
+use crate::mutants::Mutants;
 use crate::proto::admin::Status;
+use crate::proto::raft::{GroupIdentity, Identities};
 use crate::raft::founding::Founding;
 use crate::raft::{Config, Membership};
 use crate::storage::{StorageError, Volume};
@@ -108,7 +113,7 @@ impl<M: StateMachine> Replica<M> {
     pub async fn open(setup: Setup<M>) -> Result<Self, ReplicaError> {
         let members = Membership::of(setup.identity.nodes.keys().copied());
         let opened = driver::open(&*setup.volume, setup.config.clone(), &members).await?;
-        Ok(Self::member(setup, StoreId(0), opened, false))
+        Self::member(setup, StoreId(0), opened, false).await
     }
 
     /// As [`Replica::open`], for a volume with the id `store`. If it is empty, the running replica first asks all nodes
@@ -131,7 +136,7 @@ impl<M: StateMachine> Replica<M> {
                 let own = setup.identity.id;
                 setup.identity.nodes.retain(|node, _| *node == own);
             }
-            return Ok(Self::member(setup, store, opened, joins));
+            return Self::member(setup, store, opened, joins).await;
         }
         opened.raft.set_store(store);
         let (id, nodes) = (setup.identity.id, &setup.identity.nodes);
@@ -143,9 +148,15 @@ impl<M: StateMachine> Replica<M> {
         }))
     }
 
-    fn member(mut setup: Setup<M>, store: StoreId, mut opened: Opened, joins: bool) -> Self {
+    async fn member(
+        mut setup: Setup<M>,
+        store: StoreId,
+        mut opened: Opened,
+        joins: bool,
+    ) -> Result<Self, ReplicaError> {
         opened.raft.set_store(store);
         let belonging = Belonging::member(setup.identity.clone(), store, &opened.raft, joins);
+        belonging.fencing.restore(group_file::read(&*setup.volume).await?);
         // The group may have members that this node's configuration does not list. They are reached at the recorded
         // address.
         for (node, record) in &opened.raft.membership().records {
@@ -153,7 +164,7 @@ impl<M: StateMachine> Replica<M> {
                 setup.identity.nodes.entry(*node).or_insert(address);
             }
         }
-        Self::new(setup, belonging, |setup, _, inbox| Start::Member { setup, opened, inbox })
+        Ok(Self::new(setup, belonging, |setup, _, inbox| Start::Member { setup, opened, inbox }))
     }
 
     fn new(
@@ -202,7 +213,17 @@ impl<M: StateMachine> Replica<M> {
         drop(handle);
         let mut shutdown = std::pin::pin!(shutdown);
         let (setup, opened, inbox) = match start {
-            Start::Member { setup, opened, inbox } => (setup, opened, inbox),
+            Start::Member { setup, opened, inbox } => {
+                // The group may have been recovered while this node was down. The answers come before an election does.
+                let peers = setup.identity.nodes.iter().map(|(node, address)| (*node, *address));
+                let belonging = &shared.belonging;
+                for peer in peers
+                    .filter(|(node, _)| *node != belonging.id() && belonging.store_of(*node) != StoreId(0))
+                {
+                    fencing::probe::start(belonging, &setup.surroundings, &setup.options, peer);
+                }
+                (setup, opened, inbox)
+            }
             Start::Newcomer(mut newcomer) => {
                 if !newcomer.enter(shutdown.as_mut()).await? {
                     return Ok(());
@@ -339,6 +360,42 @@ impl<M: StateMachine> Handle<M> {
     /// Whether this replica has left its group, or is about to leave it.
     pub(crate) fn has_left(&self) -> bool {
         self.context.belonging.has_left()
+    }
+
+    /// The address at which others reach this replica.
+    pub(crate) fn own_address(&self) -> String {
+        self.context.belonging.own_address()
+    }
+
+    /// The identities of this replica's group and cluster.
+    pub(crate) fn identities(&self) -> Identities {
+        self.context.belonging.identities()
+    }
+
+    /// Asks the node at `address` for the identity of its group.
+    pub(crate) async fn identity_at(&self, address: &str) -> Option<GroupIdentity> {
+        let service::Context { identity, surroundings, options, .. } = &*self.context;
+        let address = names::one_dialable(address)?;
+        let (node, within) = (surroundings.link.node_at(address, 0), options::ms(options.connect_timeout_ms));
+        copies::ask_status(surroundings, identity.id, node, address, within).await?.identities?.group
+    }
+
+    /// Stops this replica from serving, durably, because the epoch `by` has superseded its own.
+    pub(crate) fn fence(&self, by: GroupIdentity) {
+        self.context.belonging.fencing.fence(by);
+        // If the inbox is full, the driver is awake anyway.
+        let _ = self.events.try_send(Event::Fenced);
+    }
+
+    /// Explains why this replica does not serve, if it is fenced.
+    pub(crate) fn fence_notice(&self) -> Option<String> {
+        let by = self.context.belonging.fencing.fenced_by()?;
+        Some(fencing::standby::notice(self.identities().of_group(), by))
+    }
+
+    /// The mutant that this replica runs with.
+    pub(crate) fn mutants(&self) -> Mutants {
+        self.context.mutants
     }
 
     /// Whether all members can apply what is in a log of this version, so that it may be proposed.

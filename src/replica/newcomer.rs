@@ -11,13 +11,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use prost::Message as _;
 use tokio::sync::mpsc;
 
 use super::belonging::Belonging;
-use super::driver::{Decision, Denial, Event, Opened, ReplicaError, TransferError};
-use super::members::ChangeError;
+use super::driver::{Event, Opened, ReplicaError};
+use super::fencing::{adopt, file};
 use super::options::{Options, ms};
 use super::{Service, Setup, wire};
+use crate::env::buggify::Point;
 use crate::env::frames::{Joiner, Splitter};
 use crate::env::link::{Channel, Party, Route};
 use crate::env::timers::Moment;
@@ -54,7 +56,10 @@ pub(super) struct Newcomer<M: StateMachine> {
     pub silence: BTreeMap<NodeId, String>,
 }
 
-type Answer = (NodeId, u64, Result<Standing, Unanswered>);
+/// A peer's answer, with the identities of its group if it has one.
+type Reply = Result<(Standing, pb::Identities), Unanswered>;
+
+type Answer = (NodeId, u64, Reply);
 
 /// How soon a node is asked again; see [`PAUSE_MS`].
 #[derive(Default)]
@@ -115,20 +120,21 @@ impl<M: StateMachine> Newcomer<M> {
         questions.extend(others.unwrap_or_default().into_iter().map(|node| self.ask_after(node, 0)));
         let mut notice = Box::pin(clock.sleep(ms(NOTICE_EVERY_MS)));
         let mut pace = Pace::default();
-        let place = loop {
+        let (place, identities) = loop {
             if !self.belonging.joins()
                 && let Some(place) = self.belonging.founding(|founding| founding.founds()).flatten()
             {
                 let members = place.membership.voters.len();
                 tracing::info!(target: "eraft::node", node = %self.id(), members, "founds the group");
-                break place;
+                let identities = self.new_identities(&place);
+                break (place, identities);
             }
             tokio::select! {
                 biased;
                 () = &mut shutdown => return Ok(false),
                 Some((node, pause_ms, answer)) = questions.next(), if !questions.is_empty() => {
-                    if let Some(place) = self.take(node, answer) {
-                        break place;
+                    if let Some(found) = self.take(node, answer) {
+                        break found;
                     }
                     let is_nearly_there = self
                         .belonging
@@ -147,6 +153,10 @@ impl<M: StateMachine> Newcomer<M> {
             }
         };
         self.belonging.decide();
+        // The identity is written first, so that no member exists without it.
+        file::write(&*self.setup.volume, pb::GroupRecord { identities: Some(identities), fenced_by: None })
+            .await?;
+        self.belonging.fencing.set(identities);
         self.opened.join(place).await?;
         self.belonging.belongs_as(&self.opened.raft);
         Ok(true)
@@ -156,14 +166,25 @@ impl<M: StateMachine> Newcomer<M> {
         self.setup.identity.id
     }
 
-    /// Takes the answer of `node`. Returns this node's place in its group if it follows from the answer.
-    fn take(&mut self, node: NodeId, answer: Result<Standing, Unanswered>) -> Option<Place> {
+    /// Returns the identities of a group that this node bootstraps. If a member runs an earlier version, the group gets
+    /// its ID after the upgrade instead.
+    fn new_identities(&self, place: &Place) -> pb::Identities {
+        let surroundings = &self.setup.surroundings;
+        let is_upgraded = self.belonging.all_know_identities(&place.membership)
+            && !surroundings.buggify.forces(Point::BootstrapWithoutId);
+        if is_upgraded { adopt::draw(surroundings, self.id()) } else { pb::Identities::default() }
+    }
+
+    /// Takes the answer of `node`. Returns this node's place in its group, and the group's identities, if they follow from
+    /// the answer.
+    fn take(&mut self, node: NodeId, answer: Reply) -> Option<(Place, pb::Identities)> {
         match answer {
-            Ok(standing) => {
+            Ok((standing, identities)) => {
                 if let Standing::Member { membership, .. } = &standing {
                     self.belonging.found().clone_from(membership);
                 }
-                self.belonging.founding(|founding| founding.answered(node, standing)).flatten()
+                let place = self.belonging.founding(|founding| founding.answered(node, standing)).flatten();
+                place.map(|place| (place, identities))
             }
             Err(Unanswered { reason, refuses }) => {
                 self.silence.insert(node, reason);
@@ -184,21 +205,7 @@ impl<M: StateMachine> Newcomer<M> {
                 let checked = options.check().map(|()| self.setup.options = options);
                 drop(reply.send(checked));
             }
-            Event::Propose { reply, .. } => reply.send(Decision::Refused(Denial::NotLeader(None))),
-            Event::Query { reply, .. } => reply.send(Decision::Refused(Denial::NotLeader(None))),
-            Event::Transfer { reply, .. } => drop(reply.send(Err(TransferError::NotLeader(None)))),
-            Event::Change { reply, .. } => drop(reply.send(Err(ChangeError::NotLeader(None)))),
-            Event::Status { reply } => drop(reply.send(self.status())),
-            Event::SnapshotOffered { decision, .. } => drop(decision.send(Err("no member yet".to_owned()))),
-            Event::SnapshotReceived { installed, .. } => {
-                drop(installed.send(Err("no member yet".to_owned())))
-            }
-            Event::CopyState { .. }
-            | Event::Unreadable(_)
-            | Event::PeerOpened { .. }
-            | Event::Messages { .. }
-            | Event::SummedUp { .. }
-            | Event::SnapshotSent { .. } => {}
+            other => other.reject("no member yet", || self.status()),
         }
     }
 
@@ -332,7 +339,7 @@ struct Question {
 }
 
 impl Question {
-    async fn ask(&self) -> Result<Standing, Unanswered> {
+    async fn ask(&self) -> Reply {
         let newcomer = self.belonging.founding(|founding| founding.newcomer().clone());
         let newcomer = newcomer.ok_or("it belongs to a group")?;
         let address = self.address.ok_or("it has no address")?;
@@ -379,7 +386,11 @@ impl Question {
                 if let Some(answer) = joiner.join(frame)? {
                     // The stream stays open until the answer is there.
                     drop(frames);
-                    return wire::standing(answer).map_err(Unanswered::from);
+                    let identities = match pb::Batch::decode(answer.clone()).map(|answer| answer.content) {
+                        Ok(Some(Content::Belongs(belongs))) => belongs.identities.unwrap_or_default(),
+                        _ => pb::Identities::default(),
+                    };
+                    return Ok((wire::standing(answer)?, identities));
                 }
             }
         };

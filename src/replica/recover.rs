@@ -27,6 +27,7 @@ async fn open(volume: &dyn Volume, id: NodeId) -> Result<driver::Opened, Replica
 }
 
 /// The members in the log of the stopped replica `id` in `volume`, and the last entry of that log.
+#[cfg(not(madsim))]
 pub(crate) async fn look(volume: &dyn Volume, id: NodeId) -> Result<(Membership, Position), ReplicaError> {
     let opened = open(volume, id).await?;
     Ok((opened.raft.membership().clone(), opened.raft.log().last()))
@@ -55,6 +56,11 @@ pub(crate) async fn survivor(volume: &dyn Volume, id: NodeId) -> Result<Survivor
 }
 
 impl Survivor {
+    /// Whether this replica is the only member already.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.opened.raft.membership().members().len() < 2
+    }
+
     /// The entry with which this replica goes on alone.
     pub(crate) fn alone_from(&self) -> Index {
         self.opened.raft.log().last().index.next()
@@ -84,7 +90,7 @@ impl Survivor {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests {
     use prost::Message as _;
 

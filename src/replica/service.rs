@@ -95,7 +95,7 @@ impl<M: StateMachine> Raft for RaftService<M> {
         let (handle, caller) = (self.handle.clone(), Caller::of(request.extensions()));
         let mut frames = payloads(request.into_inner());
         let answers = async_stream::stream! {
-            let from = match handle.context.snapshot_hello(&mut frames, &caller).await {
+            let from = match handle.snapshot_hello(&mut frames, &caller).await {
                 Ok(from) => from,
                 Err(reason) => {
                     yield Err(Status::failed_precondition(reason));
@@ -165,9 +165,10 @@ impl<M: StateMachine> Handle<M> {
     /// Takes the messages of a peer up to the end of its stream. The error says why it is not heard.
     pub(crate) async fn receive_messages(&self, mut frames: Payloads, caller: &Caller) -> Result<(), String> {
         let hello = hello(&mut frames).await?;
-        self.context.belonging.note_returned(&hello);
+        let belonging = &self.context.belonging;
+        belonging.note_returned(&hello);
         self.context.check_caller(caller, &hello)?;
-        let mut is_heard = self.context.admit(&hello).await?.is_some();
+        let mut is_heard = self.admit(&hello).await?.is_some();
         let store = StoreId(hello.store);
         let from = NodeId(hello.from);
         self.events.send(Event::PeerOpened { from }).await.map_err(|_| "the node is stopping")?;
@@ -176,9 +177,9 @@ impl<M: StateMachine> Handle<M> {
         while let Some(frame) = frames.next().await {
             let Some(batch) = joiner.join(frame?)? else { continue };
             // Check the sender again if this node had no group when the stream began, or if the sender has been removed
-            // since. The error tells a removed node so.
-            if !is_heard || self.context.belonging.has_lost(from) {
-                is_heard = self.context.admit(&hello).await?.is_some();
+            // or this node fenced since. The error tells the sender.
+            if !is_heard || belonging.has_lost(from) || belonging.fencing.fenced_by().is_some() {
+                is_heard = self.admit(&hello).await?.is_some();
             }
             if !is_heard {
                 continue;
@@ -199,6 +200,27 @@ impl<M: StateMachine> Handle<M> {
 }
 
 impl<M: StateMachine> Handle<M> {
+    /// As [`Context::admit`]. Also passes on identities that the peer knows and this node does not. They reach the driver
+    /// before the peer's messages or snapshot do.
+    async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
+        let admitted = self.context.admit(hello).await?;
+        if let Some(news) = admitted.and(self.context.belonging.fencing.news_in(hello)) {
+            self.events.send(Event::Identities(news)).await.map_err(|_| "the node is stopping")?;
+        }
+        Ok(admitted)
+    }
+
+    async fn snapshot_hello(&self, frames: &mut Payloads, caller: &Caller) -> Result<NodeId, String> {
+        let hello = first(frames).await?;
+        let content = pb::SnapshotFrame::decode(hello).map_err(|error| error.to_string())?.content;
+        let Some(pb::snapshot_frame::Content::Hello(hello)) = content else {
+            return Err("no hello came first".to_owned());
+        };
+        self.context.check_caller(caller, &hello)?;
+        let admitted = self.admit(&hello).await?;
+        admitted.map(|(from, _)| from).ok_or_else(|| "this node belongs to no group yet".to_owned())
+    }
+
     async fn receive_snapshot(self, from: NodeId, frames: Payloads, answers: mpsc::Sender<Bytes>) {
         let context = &*self.context;
         let frames = context.inbound(from, Channel::Snapshot, frames);
@@ -224,6 +246,8 @@ impl Context {
         let hello = hello(&mut frames).await?;
         self.check_caller(caller, &hello)?;
         let from = self.identity.check_group(&hello)?;
+        self.belonging.fencing.check_version(&hello).map_err(|rejection| rejection.to_string())?;
+        self.belonging.note_bootstrap_version(&hello);
         let mut frames = self.inbound(from, Channel::Peer, frames);
         let mut joiner = Joiner::default();
         let question = loop {
@@ -240,7 +264,11 @@ impl Context {
             .belonging
             .answer(from, &question.into(), &address, self.surroundings.clock.now())
             .ok_or("this node is about to join a group")?;
-        let answer = Splitter::default().split(&pb::Batch::from(&answer)).into_iter().map(Ok);
+        let mut answer = pb::Batch::from(&answer);
+        if let Some(pb::batch::Content::Belongs(belongs)) = &mut answer.content {
+            belongs.identities = Some(self.belonging.fencing.identities());
+        }
+        let answer = Splitter::default().split(&answer).into_iter().map(Ok);
         let route = self.route(from, Channel::Peer);
         Ok(self.surroundings.link.outbound(route.back(), futures_util::stream::iter(answer).boxed()))
     }
@@ -249,17 +277,6 @@ impl Context {
     fn check_caller(&self, caller: &Caller, hello: &pb::Hello) -> Result<(), String> {
         let from = self.identity.check_group(hello)?;
         caller.check_node(&self.identity.service.node_name(from))
-    }
-
-    async fn snapshot_hello(&self, frames: &mut Payloads, caller: &Caller) -> Result<NodeId, String> {
-        let hello = first(frames).await?;
-        let content = pb::SnapshotFrame::decode(hello).map_err(|error| error.to_string())?.content;
-        let Some(pb::snapshot_frame::Content::Hello(hello)) = content else {
-            return Err("no hello came first".to_owned());
-        };
-        self.check_caller(caller, &hello)?;
-        let admitted = self.admit(&hello).await?;
-        admitted.map(|(from, _)| from).ok_or_else(|| "this node belongs to no group yet".to_owned())
     }
 
     fn inbound(&self, from: NodeId, channel: Channel, frames: Payloads) -> Frames {

@@ -26,6 +26,7 @@ use tonic::Status;
 use super::belonging::{Belonging, REMOVED};
 use super::condition::Condition;
 use super::copies::{COPIED, check_is_no_copy};
+use super::fencing::probe;
 use super::identity::Identity;
 use super::options::{Options, ms};
 use crate::env::buggify::Point;
@@ -127,6 +128,7 @@ impl Transport {
             jitter: self.surroundings.draws.site("reconnect", to.0),
             surroundings: self.surroundings.clone(),
             signs: signs.clone(),
+            dialed: address,
             opened: None,
             hung_up: false,
             queue,
@@ -222,6 +224,8 @@ struct Outbound {
     surroundings: Surroundings,
     jitter: Site,
     signs: Arc<Signs>,
+    /// The address to which the last stream was opened.
+    dialed: SocketAddr,
     /// The time when the last stream opened, if it did.
     opened: Option<Moment>,
     /// The peer has hung up on a stream directly on TCP. It may be of a version that does not know these, so the next one is over
@@ -258,7 +262,12 @@ impl Outbound {
             let is_good = now.since(started) > ms(backoff_max.min(self.options.peer_silence_ms));
             // A stream that ends at once was refused: another node has the peer's address, so try its other one. But after a
             // hang-up on a direct stream, first try gRPC at the same address.
-            let has_held = self.opened.take().is_some_and(|opened| now.since(opened) >= ms(backoff_min));
+            let opened = self.opened.take();
+            // A peer that accepts a stream and never answers may have been recovered without this node.
+            if opened.is_some_and(|opened| self.signs.answered() <= opened) {
+                probe::start(&self.belonging, &self.surroundings, &self.options, (self.to, self.dialed));
+            }
+            let has_held = opened.is_some_and(|opened| now.since(opened) >= ms(backoff_min));
             if !has_held && !self.hung_up {
                 self.belonging.missed(self.to);
             }
@@ -287,6 +296,7 @@ impl Outbound {
     async fn open(&mut self, hello: Vec<Bytes>) -> Result<(Outlet, Answers), String> {
         let Surroundings { link, clock, .. } = self.surroundings.clone();
         let address = self.find_peer().await?;
+        self.dialed = address;
         #[cfg(not(madsim))]
         if link.is_plain()
             && let Some(opened) = self.open_directly(address, &hello).await?

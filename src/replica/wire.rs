@@ -143,6 +143,7 @@ impl From<&Standing> for pb::Batch {
                 store: store.0,
                 membership: Some(membership.into()),
                 term: term.0,
+                identities: None,
             }),
         };
         Self { content: Some(content) }
@@ -154,7 +155,7 @@ pub fn standing(answer: Bytes) -> Result<Standing, String> {
     use pb::batch::Content;
     match pb::Batch::decode(answer).map_err(|error| error.to_string())?.content {
         Some(Content::Newcomer(newcomer)) => Ok(Standing::Newcomer(newcomer.into())),
-        Some(Content::Belongs(pb::Belongs { store, membership: Some(membership), term })) => {
+        Some(Content::Belongs(pb::Belongs { store, membership: Some(membership), term, .. })) => {
             let membership = membership.try_into().map_err(|error: Malformed| error.to_string())?;
             let term = Term(reachable(term).map_err(|error| error.to_string())?);
             Ok(Standing::Member { store: StoreId(store), membership, term })
@@ -325,7 +326,8 @@ mod tests {
         }
         // A new member began with this term, and its process ended at its first election.
         let membership = Some((&Membership::of([NodeId(1)])).into());
-        let belongs = pb::batch::Content::Belongs(pb::Belongs { store: 1, membership, term: far });
+        let belongs =
+            pb::batch::Content::Belongs(pb::Belongs { store: 1, membership, term: far, identities: None });
         let answer = pb::Batch { content: Some(belongs) }.encode_to_vec();
         assert_eq!(standing(answer.into()), Err("a term or an index that no group reaches".to_owned()));
     }

@@ -129,6 +129,7 @@ impl<M: Served> Copy<M> {
             shards: served.iter().map(|(shard, _)| *shard).collect(),
             cluster_id: self.service.identity.cluster_id.clone(),
             keys,
+            identities: Some(self.service.handle.identities()),
         };
         self.send(Content::Opened(opened)).await?;
         for (shard, prefix) in served {

@@ -66,7 +66,7 @@ impl Served for CtrlerMachine {
             Past::Lost(reached) => (0, reached.0),
         };
         let config = config.as_ref().map(Into::into);
-        let answer = pb::Answer { config, latest: latest.0, oldest: oldest.0, left, lost };
+        let answer = pb::Answer { config, latest: latest.0, oldest: oldest.0, left, lost, registry: None };
         Ok((done::Result::Query(answer), index.0))
     }
 

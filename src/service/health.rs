@@ -13,6 +13,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::proto::admin::Status;
+use crate::replica::FENCED;
 
 /// A node that does not respond within this time fails the liveness check.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -64,6 +65,7 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
         (
             "member",
             of_status(|status| match status.role.as_str() {
+                FENCED => Err(status.notice.clone()),
                 "waiting" => Err(format!("the node has not joined a group yet: {}", status.notice)),
                 _ => Ok(()),
             }),

@@ -9,6 +9,7 @@
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
 //! | `health.rs` | whether a node lives, and whether clients should use it |
 //! | `access.rs`, `audit.rs`, `pace.rs` | what each call needs, what operators have asked for, how often clients may ask |
+//! | `fencing.rs`, [`recovery`] | identity checks on requests; forced recovery and unfencing |
 //! | `backup.rs` | a copy of all users' keys |
 //! | [`node`], `listen.rs` | a whole node, and its connections |
 
@@ -19,6 +20,7 @@ mod audit;
 mod backup;
 mod controls;
 mod ctrler;
+mod fencing;
 #[cfg(not(madsim))]
 pub(crate) mod health;
 mod in_flight;
@@ -28,6 +30,7 @@ mod measured;
 pub mod node;
 mod operators;
 mod pace;
+pub mod recovery;
 mod replies;
 mod requests;
 mod room;

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tonic_health::pb::health_server::HealthServer;
 
 use super::listen::{for_clients, for_operators, for_peers, listen, serve_router, server};
+use crate::client::Client;
 use crate::env::observe::Observer;
 use crate::env::{Surroundings, spawn};
 use crate::machine::kv::LimitError;
@@ -25,11 +26,7 @@ use crate::proto::raft::founding_server::FoundingServer;
 use crate::proto::raft::raft_server::RaftServer;
 use crate::raft;
 #[cfg(not(madsim))]
-use crate::raft::{Membership, Position};
-#[cfg(not(madsim))]
 use crate::replica::inspect::{self, Inspection};
-#[cfg(not(madsim))]
-use crate::replica::recover;
 use crate::replica::{FORMAT_VERSION, Handle, Identity, LOG_STORE, Options, Replica, ReplicaError, Setup};
 #[cfg(not(madsim))]
 use crate::service::Authenticator;
@@ -43,7 +40,6 @@ use crate::types::{NodeId, StoreId};
 pub(crate) const IDENTITY_FILE: &str = "identity";
 
 /// What is said of a directory without that file.
-#[cfg(not(madsim))]
 pub(crate) const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; a node's is DIR/n1, DIR/ctrler/n1 or DIR/g100/n1";
 
 /// What to do about a data directory that lacks something.
@@ -119,7 +115,7 @@ pub async fn serve<M: Served>(
     ready: Option<oneshot::Sender<Handle<M>>>,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), NodeError> {
-    let (asked, ctrlers) = (Asked::default(), Vec::new());
+    let (asked, ctrlers) = (Asked::default(), None);
     let node = Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready };
     serve_with(node, |_| None, shutdown).await
 }
@@ -145,6 +141,13 @@ pub(crate) struct Asked {
     pub is_draining: Arc<AtomicBool>,
 }
 
+/// The controllers that a shard group follows.
+pub(crate) struct Ctrlers {
+    /// Their addresses, as the node was configured.
+    pub addresses: Vec<String>,
+    pub client: Arc<Client>,
+}
+
 /// The parts that a node is started with.
 pub(crate) struct Node<M: Served> {
     pub machine: M,
@@ -154,7 +157,7 @@ pub(crate) struct Node<M: Served> {
     pub surroundings: Surroundings,
     pub observer: Arc<dyn Observer>,
     /// The controllers that the node's group follows, if there are any.
-    pub ctrlers: Vec<String>,
+    pub ctrlers: Option<Ctrlers>,
     pub ready: Option<oneshot::Sender<Handle<M>>>,
 }
 
@@ -221,6 +224,7 @@ pub(crate) async fn serve_with<M: Served>(
     #[cfg(madsim)]
     let serving = serve_router(router, listener, id, clock, stopped);
     let server = spawn(serving);
+    let adoption = spawn(handle.clone().adopt_identity());
     let work = beside(handle.clone()).map(tokio::spawn);
     if let Some(ready) = ready {
         let _ = ready.send(handle);
@@ -231,81 +235,23 @@ pub(crate) async fn serve_with<M: Served>(
     if let Some(work) = work {
         work.abort();
     }
+    adoption.abort();
     server.abort();
     Ok(result?)
 }
 
-/// What the data directory of a stopped node says about it.
-#[cfg(not(madsim))]
-pub(crate) struct Recovery {
-    pub id: NodeId,
-    pub cluster_id: String,
-    /// The group's purpose, as [`Service`](crate::replica::Service) is written.
-    pub service: String,
-    /// The members of its group, as far as it knows.
-    pub members: Membership,
-    /// The last entry of its log.
-    pub last: Position,
-    /// An operator lets it go on alone under the name `cluster_id`, and that was interrupted.
-    pub is_interrupted: bool,
-}
-
-#[cfg(not(madsim))]
-impl Recovery {
-    /// Whether the node may go on alone as the cluster `name`. The name has to be new, unless the node is the only member or
-    /// got this name from an attempt that was interrupted.
-    pub fn may_become(&self, name: &str) -> bool {
-        let is_free = name != self.cluster_id || self.members.members().len() < 2 || self.is_interrupted;
-        is_free && !name.is_empty()
-    }
-}
-
 /// Reads from `volume` which node it belongs to.
-#[cfg(not(madsim))]
-async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
+pub(super) async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
     let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
         return Err(NodeError::Identity(NO_NODE.to_owned()));
     };
     decode_identity(&bytes).map_err(NodeError::from)
 }
 
-/// Reads what `volume` says about its stopped node.
-#[cfg(not(madsim))]
-pub(crate) async fn stopped_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
-    let identity = read_identity(volume).await?;
-    let id = NodeId(identity.node_id);
-    let (members, last) = recover::look(volume, id).await?;
-    let is_interrupted = identity.alone_from > last.index.0;
-    let (cluster_id, service) = (identity.cluster_id, identity.service);
-    Ok(Recovery { id, cluster_id, service, members, last, is_interrupted })
-}
-
 /// Opens the stores of a stopped node in `volume`, which is a copy, and repairs nothing.
 #[cfg(not(madsim))]
 pub(crate) async fn inspect(volume: &dyn Volume) -> Result<(pb::Identity, Inspection), NodeError> {
     Ok((read_identity(volume).await?, inspect::inspect(volume).await?))
-}
-
-/// Makes the stopped node whose data is in `volume` the only member of its group, in a cluster with the name
-/// `cluster_id`. After an interruption it can be run again and completes the change.
-#[cfg(not(madsim))]
-pub(crate) async fn recover(
-    volume: &dyn Volume,
-    cluster_id: &str,
-    surroundings: &Surroundings,
-) -> Result<recover::Recovered, NodeError> {
-    let mut identity = read_identity(volume).await?;
-    let id = NodeId(identity.node_id);
-    if identity.store == 0 {
-        identity.store = surroundings.draws.own_site("store", id.0).next().between(1, u64::MAX);
-    }
-    let survivor = recover::survivor(volume, id).await?;
-    // The cluster's name changes before the members do. So even if the rest fails, the old cluster's nodes are kept
-    // out.
-    identity.cluster_id = cluster_id.to_owned();
-    identity.alone_from = survivor.alone_from().0;
-    volume.replace_file(IDENTITY_FILE, identity.encode_to_vec()).await?;
-    Ok(survivor.go_on_alone(StoreId(identity.store)).await?)
 }
 
 /// Reads the content of the identity file. An empty one would decode, too.
@@ -321,7 +267,7 @@ fn decode_identity(bytes: &[u8]) -> Result<pb::Identity, ReplicaError> {
 /// identity. Returns the id of the directory, which stands for what its stores hold: if these were removed, it gets
 /// another one. Otherwise the node would vote as if it had forgotten nothing. For the same reason a directory that has
 /// lost its log, and not its state, is refused.
-async fn check_identity(
+pub(super) async fn check_identity(
     volume: &dyn Volume,
     identity: &Identity,
     surroundings: &Surroundings,
@@ -384,7 +330,6 @@ mod tests {
     use crate::env::link::Link;
     use crate::env::random::Draws;
     use crate::env::timers::Clock;
-    use crate::machine::view::Batch;
     use crate::replica::Service;
     use crate::storage::memory::MemoryVolume;
 
@@ -429,32 +374,5 @@ mod tests {
         assert!(error.contains("there is no log") && error.contains("replaced disk"), "{error}");
         drop(volume.open("log").await.expect("it is put back"));
         assert_eq!(check().await.ok(), Some(first), "nothing was changed");
-    }
-
-    /// The same command was refused then, because the node had its new name already.
-    #[tokio::test]
-    async fn a_recovery_that_was_interrupted_goes_on_under_its_name() {
-        let (id, volume) = (NodeId(1), MemoryVolume::default());
-        let identity =
-            Identity { cluster_id: "c".into(), service: Service::Kv, id, nodes: Default::default() };
-        let (clock, draws) = (Clock::default(), Draws::new(1, "identity"));
-        let around = Surroundings { link: Link, clock, draws, buggify: Buggify };
-        check_identity(&volume, &identity, &around, Mutants::default()).await.expect("it is new");
-        let members = Membership::of([1, 2, 3].map(NodeId));
-        let (base, base_membership) = (Some(pb::Position::default()), Some((&members).into()));
-        let record = pb::HardState { term: 1, vote: 0, base, base_membership };
-        let mut batch = Batch::new();
-        batch.put("h", record.encode_to_vec());
-        volume.open("log").await.expect("a store").write(batch).await.expect("it writes");
-
-        assert!(volume.fail_next_write("log", StorageError::Full { action: "a test".to_owned() }));
-        recover(&volume, "c-2", &around).await.expect_err("it is interrupted");
-        let node = stopped_node(&volume).await.expect("it is whole");
-        assert!(node.cluster_id == "c-2" && node.members == members && node.may_become("c-2"));
-        recover(&volume, "c-2", &around).await.expect("it goes on");
-        let node = stopped_node(&volume).await.expect("it is whole");
-        assert_eq!(node.members.members(), [id].into());
-        let grown = Recovery { members, ..node };
-        assert!(!grown.may_become("c-2") && grown.may_become("c-3"));
     }
 }

@@ -11,6 +11,7 @@ use crate::env::caller::Caller;
 use crate::env::timers::Clock;
 use crate::proto::admin;
 use crate::proto::admin::admin_server::Admin;
+use crate::proto::raft::GroupIdentity;
 use crate::replica::members::{Change, ChangeError};
 use crate::replica::{Decision, Denial, Handle, TransferError};
 use crate::types::NodeId;
@@ -27,6 +28,14 @@ pub(crate) async fn status<M: Served>(handle: &Handle<M>, clock: &Clock) -> Opti
     }
     status.disk_bytes = handle.disk_bytes().await.unwrap_or_default();
     Some(status)
+}
+
+impl<M: Served> ClientService<M> {
+    /// Returns an error if an operator's request is for another cluster, group or epoch.
+    fn check_target(&self, cluster_id: &str, expected: Option<GroupIdentity>) -> Result<(), String> {
+        self.check_cluster(cluster_id)?;
+        self.check_expected(expected).map_err(|mismatch| mismatch.to_string())
+    }
 }
 
 #[tonic::async_trait]
@@ -46,7 +55,8 @@ impl<M: Served> Admin for ClientService<M> {
     ) -> Result<Response<admin::CompareReply>, Status> {
         use admin::compare_reply::Outcome;
         let caller = Caller::of(request.extensions());
-        self.check_cluster(&request.into_inner().cluster_id).map_err(Status::failed_precondition)?;
+        let admin::CompareRequest { cluster_id, expected } = request.into_inner();
+        self.check_target(&cluster_id, expected).map_err(Status::failed_precondition)?;
         // Reading may take long. Another comparison meanwhile would get no answer from nodes that still read for this one.
         let last = self.handle.status().await.and_then(|status| status.compared);
         if let Some(last) = last.filter(|last| last.awaited || last.under_way)
@@ -79,9 +89,9 @@ impl<M: Served> Admin for ClientService<M> {
     ) -> Result<Response<admin::ChangeReply>, Status> {
         use admin::change_reply::Outcome;
         let caller = Caller::of(request.extensions());
-        let admin::ChangeRequest { cluster_id, add, promote, remove, force, disk_gone } =
+        let admin::ChangeRequest { cluster_id, add, promote, remove, force, disk_gone, expected } =
             request.into_inner();
-        self.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
+        self.check_target(&cluster_id, expected).map_err(Status::failed_precondition)?;
         let add = match add.parse::<Addresses>() {
             _ if add.is_empty() => None,
             Ok(address) if address.as_slice().len() == 1 => Some(add),
@@ -149,8 +159,8 @@ impl<M: Served> Admin for ClientService<M> {
         request: Request<admin::DrainRequest>,
     ) -> Result<Response<admin::DrainReply>, Status> {
         let caller = Caller::of(request.extensions());
-        let admin::DrainRequest { cluster_id, end } = request.into_inner();
-        self.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
+        let admin::DrainRequest { cluster_id, end, expected } = request.into_inner();
+        self.check_target(&cluster_id, expected).map_err(Status::failed_precondition)?;
         let what = if end { "end the drain" } else { "drain the node" };
         let under_way = audit::UnderWay::new(self.identity.id, &caller, what.to_owned());
         let reply = controls::drain(self.controls.as_deref(), !end).await;
@@ -177,8 +187,8 @@ impl<M: Served> Admin for ClientService<M> {
     ) -> Result<Response<admin::TransferReply>, Status> {
         use admin::transfer_reply::Outcome;
         let caller = Caller::of(request.extensions());
-        let admin::TransferRequest { to, wait_ms, cluster_id } = request.into_inner();
-        self.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
+        let admin::TransferRequest { to, wait_ms, cluster_id, expected } = request.into_inner();
+        self.check_target(&cluster_id, expected).map_err(Status::failed_precondition)?;
         let wait = Duration::from_millis(wait_ms.min(DEADLINE_MS_MAX));
         let what = format!("transfer the leadership to {}", NodeId(to));
         let under_way = audit::UnderWay::new(self.identity.id, &caller, what);

@@ -15,18 +15,21 @@ use tokio::sync::{Semaphore, oneshot};
 use super::answered::{Answered, Owed, Reading};
 use super::backup::COPIES_MAX;
 use super::in_flight::{Entry, First, InFlight};
+use super::node::Ctrlers;
 use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
 use super::stamps::Stamps;
 use super::{Action, Controls, Pace, Served, access, audit, measured};
+use crate::client::Client;
 use crate::env::buggify::Point;
 use crate::env::caller::{Caller, Role};
 use crate::env::observe::{Measured, NoObserver, Observer};
 use crate::env::timers::Moment;
 use crate::env::trace::{CommandId, SlowRequest, Stages, TraceId, Traced};
 use crate::env::{Surroundings, spawn};
+use crate::proto::ctrler::Claim;
 use crate::proto::kv::{self as pb, RefusedReason, command, reply, request};
-use crate::replica::{Decision, Denial, Handle, Identity};
-use crate::types::{NodeId, ShardId};
+use crate::replica::{Decision, Denial, Handle, Identity, Service};
+use crate::types::{GroupId, NodeId, ShardId};
 
 /// The longest deadline that a request may ask for.
 pub const DEADLINE_MS_MAX: u64 = 60_000;
@@ -74,6 +77,8 @@ pub struct ClientService<M: Served> {
     pub(super) controls: Option<Arc<dyn Controls>>,
     /// The addresses of the controllers that the group follows, if there are any.
     pub(super) ctrlers: Arc<[String]>,
+    /// A client of these controllers.
+    ctrlers_client: Option<Arc<Client>>,
     pace: Option<Arc<Pace>>,
 }
 
@@ -96,6 +101,7 @@ impl<M: Served> ClientService<M> {
             observer: Arc::new(NoObserver),
             controls: None,
             ctrlers: Arc::default(),
+            ctrlers_client: None,
             pace: None,
         }
     }
@@ -105,9 +111,10 @@ impl<M: Served> ClientService<M> {
         Self { pace, ..self }
     }
 
-    /// Lets operators learn from this node where its `ctrlers` are.
-    pub(crate) fn following(self, ctrlers: Vec<String>) -> Self {
-        Self { ctrlers: ctrlers.into(), ..self }
+    /// Reports the addresses of the `ctrlers` to operators, and has them verify the new owners of shards.
+    pub(crate) fn following(self, ctrlers: Option<Ctrlers>) -> Self {
+        let Some(Ctrlers { addresses, client }) = ctrlers else { return self };
+        Self { ctrlers: addresses.into(), ctrlers_client: Some(client), ..self }
     }
 
     /// Lets operators change the settings of the node's process.
@@ -226,6 +233,12 @@ impl<M: Served> ClientService<M> {
         let Some(asked) = &request.operation else { return Ok(()) };
         let needed = access::operation(asked);
         caller.check(operation, needed).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        if let request::Operation::Report(report) = asked
+            && report.claim() != Claim::None
+        {
+            let member = Service::Shard(GroupId(report.group)).node_name(NodeId(report.node));
+            caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        }
         // What nodes ask each other keeps the cluster going, and is not counted.
         let pace = self.pace.as_ref().filter(|_| !needed.contains(&Role::Peer));
         if pace.is_some_and(|pace| !pace.allows(caller.id(), self.surroundings.clock.now())) {
@@ -243,6 +256,9 @@ impl<M: Served> ClientService<M> {
         {
             refused.members = self.handle.addresses();
             refused.not_member = self.handle.has_left();
+            if let Some(notice) = self.handle.fence_notice() {
+                refused.detail = notice;
+            }
         }
         let (leader, address) = match &mut reply.outcome {
             Some(reply::Outcome::Refused(refused)) => (refused.leader, &mut refused.leader_address),
@@ -258,7 +274,7 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Begins to execute a request that is admitted.
-    fn decide(self: &Arc<Self>, request: pb::Request, mut owed: Owed) -> Option<Work> {
+    fn decide(self: &Arc<Self>, request: pb::Request, owed: Owed) -> Option<Work> {
         let id = request.id;
         if request.deadline_ms == 0 {
             owed.pay(refusal(id, RefusedReason::RefusedDeadline, "the deadline has passed", 0));
@@ -266,11 +282,47 @@ impl<M: Served> ClientService<M> {
         }
         let left = Duration::from_millis(request.deadline_ms.min(DEADLINE_MS_MAX));
         let deadline = self.surroundings.clock.now().after(left);
-        let Some(operation) = request.operation else {
+        let Some(mut operation) = request.operation else {
             owed.pay(refusal(id, RefusedReason::RefusedMalformed, "a request without an operation", 0));
             return None;
         };
-        let shard = request.shard.map(ShardId);
+        if let Err(mismatch) = self.check_identities(&mut operation) {
+            owed.pay(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
+            return None;
+        }
+        match (operation, &self.ctrlers_client) {
+            (request::Operation::Query(query), _)
+                if !query.identities_of.is_empty() && self.identity.service == Service::Ctrler =>
+            {
+                let service = self.clone();
+                Some(Box::pin(async move { owed.pay(service.registry(id, &query, deadline).await) }))
+            }
+            (request::Operation::Arrived(confirm), Some(ctrlers)) => {
+                let (service, ctrlers) = (self.clone(), ctrlers.clone());
+                Some(Box::pin(async move {
+                    if let Err(refused) = service.check_new_owner(id, ctrlers, &confirm, deadline).await {
+                        return owed.pay(refused);
+                    }
+                    if let Some(work) =
+                        service.dispatch(request::Operation::Arrived(confirm), None, deadline, owed)
+                    {
+                        work.await;
+                    }
+                }))
+            }
+            (operation, _) => self.dispatch(operation, request.shard.map(ShardId), deadline, owed),
+        }
+    }
+
+    /// Passes an operation to the machine, and begins to do what that makes of it.
+    fn dispatch(
+        self: &Arc<Self>,
+        operation: request::Operation,
+        shard: Option<ShardId>,
+        deadline: Moment,
+        mut owed: Owed,
+    ) -> Option<Work> {
+        let id = owed.id();
         let reads = matches!(
             operation,
             request::Operation::Get(_) | request::Operation::Scan(_) | request::Operation::Read(_)

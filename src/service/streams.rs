@@ -54,9 +54,13 @@ impl<M: Served> ClientService<M> {
         })
     }
 
-    /// Returns an error if a request names another cluster.
+    /// Returns an error if a request is for another cluster. `cluster_id` is the cluster's name or its ID.
     pub(super) fn check_cluster(&self, cluster_id: &str) -> Result<(), String> {
         if cluster_id.is_empty() || cluster_name(cluster_id) == cluster_name(&self.identity.cluster_id) {
+            return Ok(());
+        }
+        let cluster = self.handle.identities().of_cluster();
+        if cluster.has_id(cluster_id) {
             return Ok(());
         }
         Err(format!("this is cluster {:?}, not {cluster_id:?}", self.identity.cluster_id))

@@ -29,7 +29,7 @@ fn backup_save_refuses_a_directory_of_another_cluster_until_told_otherwise() {
 
     let renamed = node(&directory.path().join("renamed"), &["--cluster-id", "green"]);
     let same_name = node(&directory.path().join("same"), &["--cluster-id", "blue"]);
-    for (other, evidence) in [(&renamed, "from \"blue\" to \"green\""), (&same_name, "log index went back")] {
+    for (other, evidence) in [(&renamed, "from \"blue\" to \"green\""), (&same_name, "cluster ID changed")] {
         for flags in [&[][..], &["--full"], &["--full-every", "1ms"]] {
             let said = other.run(&[&["backup", "save", path], flags].concat());
             said.failed(1, &[first, evidence, "--new-cluster"]);

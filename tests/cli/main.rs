@@ -16,6 +16,7 @@ mod dashboard;
 mod data;
 mod deploy;
 mod endurance;
+mod fencing;
 mod growing;
 mod health;
 mod inspect;

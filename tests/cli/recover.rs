@@ -30,8 +30,8 @@ fn a_surviving_node_goes_on_alone_and_the_group_grows_again() {
     }
     recover(&own, &["--new-cluster-id", "eraft"]).failed(2, &["must differ from \"eraft\""]);
     let done = recover(&own, &["--new-cluster-id", "second"]);
-    assert!(done.code == Some(0) && done.text().starts_with("OK: n1 goes on alone"), "{done:?}");
-    assert!(done.err.contains("may be lost"), "{done:?}");
+    assert!(done.code == Some(0) && done.text().starts_with("OK: n1 is the only member"), "{done:?}");
+    assert!(done.err.contains("may be lost") && done.err.contains("cannot be fenced"), "{done:?}");
 
     let alone = addresses(port, 1);
     // It starts with the flags that are told.
@@ -101,7 +101,7 @@ fn controllers_are_recovered_under_the_name_that_their_groups_know() {
     ctrlers.run(&["create", "--shards", "4", "--timeout", "30s"]).printed("OK: config 0\n");
     drop(ctrlers);
     let own = db.path().join("ctrler/n1");
-    recover(&own, &["--new-cluster-id", "second"]).failed(2, &["take eraft~2"]);
+    recover(&own, &["--new-cluster-id", "second"]).failed(2, &["use eraft~2"]);
     assert_eq!(recover(&own, &["--new-cluster-id", "eraft~2"]).code, Some(0));
     let alone = addresses(port, 1);
     let mut command = serve_as("ctrler", 1, &alone, db.path());

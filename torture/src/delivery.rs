@@ -45,6 +45,7 @@ pub fn of(fault: &FaultEvent, has_shim: bool) -> Delivery {
     match fault.kind() {
         FaultKind::NetReorder | FaultKind::NetDuplicate => Not("TCP delivers every byte once and in order"),
         FaultKind::OpsOtherList | FaultKind::OpsNoMount | FaultKind::OpsOtherGroup => Not(NO_MISTAKES),
+        FaultKind::OpsRecover | FaultKind::OpsOtherCluster => Not(NO_MISTAKES),
         _ if !has_shim && fault.after.is_some_and(needs_shim_to_see) => Not(NO_SHIM),
         FaultKind::NetLoss => Otherwise("TCP repeats what is lost, so it comes late"),
         FaultKind::NodeCrash | FaultKind::NodeCrashAll if !has_shim => {

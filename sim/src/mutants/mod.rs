@@ -38,12 +38,16 @@ pub(crate) const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
 const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
 /// Mutants that show in one situation only. Each has a swarm that makes the situation often: id, and name of the
 /// scenario.
-const SITUATIONS: [(&str, &str); 10] = [
+const SITUATIONS: [(&str, &str); 14] = [
     ("election.timer_not_randomised", "lockstep"),
     ("kv.reply_of_another", "deposed"),
     ("disk.rename_before_sync", "snapshot"),
     // This mutant needs slow or failing disks, which the swarm of consensus does not have.
     ("replication.leader_counts_before_persisted", "kv"),
+    ("fencing.controllers_ignored", "shard_fencing"),
+    ("fencing.epoch_not_recorded", "shard_fencing"),
+    ("fencing.owner_unchecked", "shard_fencing"),
+    ("fencing.request_unchecked", "shard_fencing"),
     // These need a script, whose steps say what has to happen.
     ("room.stays_short", "../scripted/quota_is_reached_and_left"),
     ("room.deletes_refused", "../scripted/quota_is_reached_and_left"),

@@ -11,6 +11,8 @@ pub(super) struct Group {
     pub exactly_once: ExactlyOnce,
     /// The states that its nodes have reached. A state is relative to its group, so each group has a map.
     pub map: Map,
+    /// The group has been recovered from one member, so `suite` no longer applies.
+    pub is_recovered: bool,
 }
 
 impl Group {
@@ -20,6 +22,7 @@ impl Group {
             replicas: Replicas::default(),
             exactly_once: ExactlyOnce::default(),
             map: Map::default(),
+            is_recovered: false,
         }
     }
 

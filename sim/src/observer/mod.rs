@@ -165,6 +165,16 @@ impl Watcher {
         }
     }
 
+    /// Notes that the group of `survivor` continues with that node alone. Forced recovery breaks Raft's rules on purpose,
+    /// so they are not checked for this group any more. The invariants of the state and of the shards still are.
+    pub(crate) fn recovered(&self, survivor: NodeId) {
+        let (mut state, place) = (self.lock(), Place::of(survivor));
+        if let Some(group) = state.groups.get_mut(&place) {
+            group.is_recovered = true;
+        }
+        state.members.get_or_insert_default().insert(place, (Term(0), Membership::of([survivor])));
+    }
+
     /// Notes that the node's process has ended.
     pub fn down(&self, node: NodeId) {
         self.lock().views.insert(node, NodeView::default());
@@ -370,7 +380,9 @@ impl State {
 
     fn judge(&mut self, at_ns: u64, node: NodeId, event: &Event<'_>) -> Result<(), Violation> {
         let Some(group) = self.groups.get_mut(&Place::of(node)) else { return Ok(()) };
-        group.suite.observe(node, at_ns, event).map_err(renamed)?;
+        if !group.is_recovered {
+            group.suite.observe(node, at_ns, event).map_err(renamed)?;
+        }
         if self.compares_replicas {
             match event {
                 Event::Applied { entry, replica_hash, .. } => {

@@ -34,6 +34,7 @@ pub(crate) fn lasts(kind: FaultKind) -> bool {
                 | FaultKind::OpsTransfer
                 | FaultKind::OpsMembers
                 | FaultKind::OpsOtherList
+                | FaultKind::OpsRecover
         )
 }
 

@@ -128,6 +128,10 @@ faults! {
         "the node is started without its disk, on an empty directory, and then again on its own";
     34: "ops.other_group" OpsOtherGroup takes ["duration_ms"],
         "the node's machine serves in another group of the same name, and its own group still lists it";
+    35: "ops.recover" OpsRecover takes ["duration_ms"],
+        "the target's group is recovered from one member, and its old members return later; once in a run at most";
+    36: "ops.other_cluster" OpsOtherCluster takes ["duration_ms"],
+        "the node's address is reused by another cluster with the same name, which adds a member or is recovered";
 }
 
 impl FaultKind {
@@ -147,6 +151,12 @@ impl FaultKind {
                 | FaultKind::OpsUnpin
                 | FaultKind::OpsRollback
         )
+    }
+
+    /// Whether a scenario has to name the fault in full. A pattern such as `ops.*` does not select it, because it changes
+    /// which nodes count as the cluster.
+    pub fn is_opt_in(self) -> bool {
+        matches!(self, FaultKind::OpsRecover | FaultKind::OpsOtherCluster)
     }
 
     /// Whether the fault may be without a duration: what it stopped stays down, and what it worsened stays so.

@@ -175,6 +175,8 @@ impl Profile {
             FaultKind::OpsOtherList => Action::OpsOtherList,
             FaultKind::OpsNoMount => Action::OpsNoMount,
             FaultKind::OpsOtherGroup => Action::OpsOtherGroup,
+            FaultKind::OpsRecover => Action::OpsRecover,
+            FaultKind::OpsOtherCluster => Action::OpsOtherCluster,
         }
     }
 }
@@ -479,7 +481,7 @@ fn possible(kind: FaultKind, cluster: &Cluster) -> Result<(), String> {
     if kind == FaultKind::OpsMembers && cluster.spares == 0 {
         return Err(format!("{kind} needs `spares` in [cluster]: machines that may become members"));
     }
-    if kind == FaultKind::OpsNoMount && cluster.spares > 0 {
+    if (kind == FaultKind::OpsNoMount || kind.is_opt_in()) && cluster.spares > 0 {
         return Err(format!("{kind} needs a group whose members stay: `spares` is not 0"));
     }
     if kind == FaultKind::OpsOtherGroup && cluster.ctrlers > 0 {
@@ -490,7 +492,7 @@ fn possible(kind: FaultKind, cluster: &Cluster) -> Result<(), String> {
 
 fn matches(pattern: &str, kind: FaultKind) -> bool {
     match pattern.strip_suffix('*') {
-        Some(prefix) => kind.id().starts_with(prefix),
+        Some(prefix) => kind.id().starts_with(prefix) && !kind.is_opt_in(),
         None => kind.id() == pattern,
     }
 }

@@ -345,6 +345,10 @@ impl Scenario {
             clients: sure(&workload.clients),
             operators: sure(&operators.operators),
         };
+        let faults = faults::read_timed(&root, &known, &phases)?;
+        let random_faults = faults::read_random(&root, &known)?;
+        let random = random_faults.iter().flat_map(|random| &random.kinds).map(|fault| fault.profile.kind);
+        let kinds: Vec<FaultKind> = faults.iter().map(|fault| fault.profile.kind).chain(random).collect();
         Ok(Self {
             name: root.text("name")?.map_or_else(|| stem(file), str::to_owned),
             about: root.text("about")?.unwrap_or_default().to_owned(),
@@ -357,13 +361,14 @@ impl Scenario {
             } else {
                 Heal::All
             }),
-            faults: faults::read_timed(&root, &known, &phases)?,
-            random_faults: faults::read_random(&root, &known)?,
+            faults,
+            random_faults,
             buggify: Buggify::read(&root, &smallest)?,
             checks: read_checks(
                 &root.section("checks", &["oracles", "skip"])?,
                 &smallest,
                 !steps.is_empty(),
+                &kinds,
             )?,
             steps,
             cluster,
@@ -411,6 +416,7 @@ fn read_checks(
     section: &Section<'_>,
     cluster: &Cluster,
     has_steps: bool,
+    faults: &[FaultKind],
 ) -> Result<Vec<String>, ScenarioError> {
     let named = |key: &str| -> Result<Option<Vec<&str>>, ScenarioError> {
         let names = section.texts(key)?;
@@ -421,8 +427,11 @@ fn read_checks(
         }
         Ok(names)
     };
-    let wanted = named("oracles")?
-        .unwrap_or_else(|| oracles::of(cluster).filter(|id| has_steps || *id != oracles::SCRIPT).collect());
+    let wanted = named("oracles")?.unwrap_or_else(|| {
+        let of_faults = oracles::ids()
+            .filter(|id| faults.iter().any(|kind| oracles::of_fault(*kind, cluster).contains(id)));
+        oracles::of(cluster).filter(|id| has_steps || *id != oracles::SCRIPT).chain(of_faults).collect()
+    });
     let skipped = named("skip")?.unwrap_or_default();
     Ok(wanted.into_iter().filter(|name| !skipped.contains(name)).map(str::to_owned).collect())
 }

@@ -1,6 +1,6 @@
 //! The oracles: every property that a run is judged by, with its stable id.
 
-use super::Cluster;
+use super::{Cluster, FaultKind};
 
 /// A property that a run is judged by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,11 @@ pub const SCRIPT: &str = "sim.script";
 
 /// The oracle of changes of members; it has nothing to judge where members stay.
 const ADJACENT_MAJORITIES: &str = "raft.adjacent_majorities";
+
+/// The oracles of `ops.other_cluster` and `ops.recover`. They check only scenarios that have these faults.
+pub(crate) const FENCING_FOREIGN: &str = "fencing.foreign";
+pub(crate) const FENCING_SUPERSEDED: &str = "fencing.superseded";
+pub(crate) const FENCING_HANDOVER: &str = "fencing.handover";
 
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
 pub const ORACLES: &[Oracle] = &[
@@ -143,6 +148,21 @@ pub const ORACLES: &[Oracle] = &[
         source: "MIT 6.824, lab 4B, challenge 1",
     },
     Oracle {
+        id: FENCING_FOREIGN,
+        about: "nodes of two clusters accept no messages from each other, and neither fences the other",
+        source: "etcd's cluster ID check",
+    },
+    Oracle {
+        id: FENCING_SUPERSEDED,
+        about: "after a forced recovery, old members that reach the survivor or the controllers stop serving, durably",
+        source: "this project's recovery epochs",
+    },
+    Oracle {
+        id: FENCING_HANDOVER,
+        about: "only the epoch of a group that the controllers record receives or hands over shards",
+        source: "this project's recovery epochs",
+    },
+    Oracle {
         id: "kv.exactly_once",
         about: "a (session, number) takes effect at most once, wherever its shard is",
         source: "Raft dissertation, 6.3",
@@ -192,10 +212,21 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
         ADJACENT_MAJORITIES => cluster.spares > 0,
+        id if id.starts_with("fencing.") => false,
         id if id.starts_with("ctrler.") => has_configs,
         id if id.starts_with("shard.") => has_configs && has_keys,
         _ => true,
     })
+}
+
+/// The additional oracles of a scenario in which the fault `kind` occurs.
+pub(super) fn of_fault(kind: FaultKind, cluster: &Cluster) -> &'static [&'static str] {
+    match kind {
+        FaultKind::OpsOtherCluster => &[FENCING_FOREIGN],
+        FaultKind::OpsRecover if cluster.groups > 0 => &[FENCING_SUPERSEDED, FENCING_HANDOVER],
+        FaultKind::OpsRecover => &[FENCING_SUPERSEDED],
+        _ => &[],
+    }
 }
 
 /// Every id.

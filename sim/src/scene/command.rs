@@ -266,7 +266,7 @@ mod tests {
             let command = execute(kv::mutation::Operation::Change(change));
             assert_eq!(words(Place::Ctrlers, &command), format!("{said} (number 9)"));
         }
-        let report = ctrler::Report { group: 100, reached: 7, holds: true };
+        let report = ctrler::Report { group: 100, reached: 7, holds: true, ..Default::default() };
         let operation = Some(kv::command::Operation::Report(report));
         let command = kv::Command { operation, ..Default::default() }.encode_to_vec().into();
         assert_eq!(words(Place::Ctrlers, &command), "g100 reports config 7, holds shards");

@@ -218,7 +218,12 @@ impl Cluster {
     pub fn report(&mut self, place: usize) {
         let group = &self.seen[place].group;
         let (reached, holds) = group.standing();
-        self.controllers.report(pb::Report { group: group.id.0, reached: reached.0, holds });
+        self.controllers.report(pb::Report {
+            group: group.id.0,
+            reached: reached.0,
+            holds,
+            ..Default::default()
+        });
     }
 
     /// Executes an operator command. Returns the number of the resulting configuration, if any.

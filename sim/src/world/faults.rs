@@ -60,6 +60,8 @@ impl World {
         match fault.action {
             Action::OpsTransfer => self.transfer_leadership(&hit).await,
             Action::OpsMembers => self.change_members(&fault).await,
+            Action::OpsRecover => self.recover(&fault, &hit),
+            Action::OpsOtherCluster => self.operate_other_clusters(&fault, &hit),
             Action::OpsOtherGroup => {
                 self.enlarge(hit, Duration::from_millis(fault.duration_ms.unwrap_or_default() / 2));
             }
@@ -167,7 +169,7 @@ impl World {
                     }
                 }
             }
-            Action::OpsOtherList | Action::OpsNoMount | Action::OpsOtherGroup => {
+            Action::OpsOtherList | Action::OpsNoMount | Action::OpsOtherGroup | Action::OpsOtherCluster => {
                 stores = self.mislead(kind, &hit).into_iter().map(|id| (id, None)).collect();
                 self.count(kind, !stores.is_empty());
             }
@@ -181,6 +183,7 @@ impl World {
             | Action::DiskSlow { .. }
             | Action::OpsTransfer
             | Action::OpsMembers
+            | Action::OpsRecover
             | Action::OpsJoin
             | Action::OpsLeave
             | Action::OpsMove
@@ -226,7 +229,7 @@ impl World {
         let group = self.nodes_of(Place::of(id));
         let rotten = lock(&self.rotten);
         let others = group.iter().filter(|member| **member != id && rotten.contains(member)).count();
-        others < (group.len() - 1) / 2 && !self.is_astray(id)
+        others < (group.len() - 1) / 2 && !self.is_astray(id) && !self.is_recovered(Place::of(id))
     }
 
     /// Ends a node, which `owner` starts again with an empty disk. Returns false if the node does not run, or if too
@@ -276,7 +279,7 @@ impl World {
                     self.disk.fill(*id, store.as_deref(), false);
                 }
             }
-            Action::OpsNoMount | Action::OpsOtherGroup => {
+            Action::OpsNoMount | Action::OpsOtherGroup | Action::OpsOtherCluster => {
                 active.stores.iter().for_each(|(id, _)| self.correct(*id));
             }
             _ => {}
@@ -348,8 +351,8 @@ impl World {
             FaultKind::DiskFull => disk.full,
             FaultKind::DiskIoError => disk.write_errors,
             FaultKind::DiskBitrot => disk.rotten,
-            // Faults that do not last are counted when they happen; these two as soon as the node is started wrongly.
-            FaultKind::OpsNoMount | FaultKind::OpsOtherGroup => 0,
+            // Faults that do not last are counted when they happen; these as soon as the node is started wrongly.
+            FaultKind::OpsNoMount | FaultKind::OpsOtherGroup | FaultKind::OpsOtherCluster => 0,
             kind => {
                 assert!(!lasts(kind), "{kind} lasts, and nothing counts its effects");
                 0

@@ -17,6 +17,8 @@ use eraft::storage::BoxFuture;
 use eraft::types::NodeId;
 use futures_util::StreamExt as _;
 
+use super::outsiders::{Outsider, OutsiderNet, OutsiderObserver};
+use super::recovery::RECOVERED_NAME;
 use super::{End, World, lock};
 use crate::net::SimNet;
 use crate::observer::Watcher;
@@ -42,14 +44,16 @@ pub(super) enum Mistake {
     NoMount,
     /// It is the only member of another group that has the same name, while its own group still lists it.
     OtherGroup,
+    /// It is the only member of a group of another cluster (`other_cluster.rs`), which may have been recovered.
+    OtherCluster { is_recovered: bool },
 }
 
 impl World {
-    fn mistake_of(&self, id: NodeId) -> Option<Mistake> {
+    pub(super) fn mistake_of(&self, id: NodeId) -> Option<Mistake> {
         lock(&self.nodes).get(&id).and_then(|node| node.mistake)
     }
 
-    fn set_mistake(&self, id: NodeId, mistake: Option<Mistake>) {
+    pub(super) fn set_mistake(&self, id: NodeId, mistake: Option<Mistake>) {
         if let Some(node) = lock(&self.nodes).get_mut(&id) {
             node.mistake = mistake;
         }
@@ -57,7 +61,10 @@ impl World {
 
     /// Whether the node runs on another directory than its own.
     pub(super) fn is_astray(&self, id: NodeId) -> bool {
-        matches!(self.mistake_of(id), Some(Mistake::NoMount | Mistake::OtherGroup))
+        matches!(
+            self.mistake_of(id),
+            Some(Mistake::NoMount | Mistake::OtherGroup | Mistake::OtherCluster { .. })
+        )
     }
 
     /// Restarts the running members among `hit` with the mistake that `kind` stands for. Returns the nodes that were restarted.
@@ -65,6 +72,7 @@ impl World {
         let mistake = match kind {
             FaultKind::OpsNoMount => Mistake::NoMount,
             FaultKind::OpsOtherGroup => Mistake::OtherGroup,
+            FaultKind::OpsOtherCluster => Mistake::OtherCluster { is_recovered: false },
             _ => Mistake::OtherList,
         };
         places::nodes(hit).filter(|id| self.start_wrongly(*id, mistake)).collect()
@@ -73,7 +81,9 @@ impl World {
     fn start_wrongly(&self, id: NodeId, mistake: Mistake) -> bool {
         let is_possible = self.is_member(id)
             && self.mistake_of(id).is_none()
-            && (mistake != Mistake::NoMount || self.may_miss_its_disk(id));
+            && !self.is_recovered(Place::of(id))
+            && (mistake != Mistake::NoMount || self.may_miss_its_disk(id))
+            && (!matches!(mistake, Mistake::OtherCluster { .. }) || self.may_serve_other_cluster(id));
         if !is_possible || !self.stop(id, End::Process, None) {
             return false;
         }
@@ -129,7 +139,12 @@ impl World {
     /// Gives a starting node its list of nodes, with the mistakes of its operator.
     pub(super) fn give_list(&self, identity: &mut Identity, incarnation: u64) {
         let id = identity.id;
-        match self.mistake_of(id) {
+        let mistake = self.mistake_of(id);
+        if self.is_survivor(id) || mistake == Some(Mistake::OtherCluster { is_recovered: true }) {
+            RECOVERED_NAME.clone_into(&mut identity.cluster_id);
+            return identity.nodes.retain(|node, _| *node == id);
+        }
+        match mistake {
             None => self.shorten_list(identity, incarnation),
             Some(Mistake::OtherList) => {
                 self.set_mistake(id, None);
@@ -137,6 +152,7 @@ impl World {
             }
             // It founds its group alone, and has the whole list later on.
             Some(Mistake::OtherGroup) if !self.is_member(id) => identity.nodes.retain(|node, _| *node == id),
+            Some(Mistake::OtherCluster { .. }) => identity.nodes.retain(|node, _| *node == id),
             Some(Mistake::NoMount | Mistake::OtherGroup) => {}
         }
     }
@@ -161,8 +177,21 @@ impl World {
         confuse(identity, &strange, &mut draw);
     }
 
+    /// Returns the role of `id` if it is not part of the cluster's history.
+    fn outsider(&self, id: NodeId) -> Option<Outsider> {
+        let is_foreign = matches!(self.mistake_of(id), Some(Mistake::OtherCluster { .. }));
+        is_foreign.then_some(Outsider::Foreign).or_else(|| self.superseded(id))
+    }
+
     /// The way to the network for a starting node.
-    pub(super) fn link_of(&self, id: NodeId) -> Link {
+    pub(super) fn link_of(self: &Arc<Self>, id: NodeId) -> Link {
+        if let Some(outsider) = self.outsider(id) {
+            return Link(Arc::new(OutsiderNet {
+                net: self.net.clone(),
+                world: Arc::downgrade(self),
+                outsider,
+            }));
+        }
         if self.mistake_of(id) == Some(Mistake::OtherGroup) {
             return Link(Arc::new(WithoutClients(self.net.clone())));
         }
@@ -170,7 +199,10 @@ impl World {
     }
 
     /// The observer for a starting node: the run's watcher, or `Apart` if the node is in another group.
-    pub(super) fn observer_of(&self, id: NodeId) -> Arc<dyn Observer> {
+    pub(super) fn observer_of(self: &Arc<Self>, id: NodeId) -> Arc<dyn Observer> {
+        if let Some(outsider) = self.outsider(id) {
+            return Arc::new(OutsiderObserver { world: Arc::downgrade(self), outsider });
+        }
         if self.mistake_of(id) == Some(Mistake::OtherGroup) {
             return Arc::new(Apart(self.watcher.clone()));
         }

@@ -12,7 +12,10 @@ mod mistakes;
 mod nodes;
 mod operators;
 mod ops;
+mod other_cluster;
+mod outsiders;
 mod phases;
+mod recovery;
 mod script;
 mod settle;
 mod stored;
@@ -100,6 +103,7 @@ pub struct World {
     exits: mpsc::UnboundedSender<Exit>,
     /// The operator that makes the placement changes of the schedule.
     steward: Mutex<Option<ops::Steward>>,
+    recovery: Mutex<Option<recovery::Recovery>>,
 }
 
 /// What is left after the runtime has ended.
@@ -220,6 +224,7 @@ impl World {
             hits: Mutex::default(),
             exits,
             steward: Mutex::default(),
+            recovery: Mutex::default(),
             plan: request.plan.clone(),
         })
     }

@@ -21,11 +21,13 @@ use eraft::raft;
 use eraft::replica::members::{Change, ChangeError};
 use eraft::replica::{Handle, Identity, Options, Service, TransferError};
 use eraft::service::node::{NodeOptions, serve};
+use eraft::service::recovery::force_new_group;
 use eraft::service::shardkv::{self, GroupOptions, MigrationOptions};
 use eraft::types::NodeId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::mistakes::Mistake;
+use super::recovery::RECOVERED_NAME;
 use super::{World, lock};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::outcome::Violation;
@@ -285,7 +287,9 @@ impl World {
         id: NodeId,
         reached: fn(Handle<M>) -> Reached,
     ) -> Option<oneshot::Sender<Handle<M>>> {
-        let operates = |fault: &FaultEvent| matches!(fault.action, Action::OpsTransfer | Action::OpsMembers);
+        let operates = |fault: &FaultEvent| {
+            matches!(fault.action, Action::OpsTransfer | Action::OpsMembers) || fault.kind().is_opt_in()
+        };
         let operates = self.plan.faults.iter().any(operates);
         if self.plan.steps.is_empty() && !operates {
             return None;
@@ -374,6 +378,13 @@ impl World {
         }
     }
 
+    /// Lets a retired node be started again.
+    pub(super) fn reinstate(&self, id: NodeId) {
+        if let Some(node) = lock(&self.nodes).get_mut(&id) {
+            node.is_retired = false;
+        }
+    }
+
     /// Starts nodes again that have ended by themselves; runs until the world ends.
     pub(crate) async fn supervise(self: Arc<Self>, mut exited: mpsc::UnboundedReceiver<Exit>) {
         while let Some(exit) = exited.recv().await {
@@ -445,6 +456,20 @@ impl Start {
             buggify: Buggify::new(world.points.clone(), Party::Node(id)),
             // Every start has other draws, as a real process would.
             draws: Draws::new(self.seed, &format!("{id} start {incarnation}")),
+        };
+        // Repeating a recovery changes nothing, so a foreign node does it at every start.
+        let is_foreign = world.mistake_of(id) == Some(Mistake::OtherCluster { is_recovered: true });
+        let world = if world.awaits_recovery(id) || is_foreign {
+            drop(world);
+            if let Err(error) = force_new_group(&*volume, RECOVERED_NAME, &surroundings).await {
+                let _ = self.exits.send(Exit { node: id, incarnation, why: error.to_string() });
+                return;
+            }
+            let Some(world) = self.world.upgrade() else { return };
+            world.note_recovered(id);
+            world
+        } else {
+            world
         };
         let never = std::future::pending();
         let result = match Place::of(id) {

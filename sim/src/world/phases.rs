@@ -87,6 +87,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     faults.abort();
     world.watcher.note("world", "phase", "liveness");
     world.end_all();
+    world.check_nobody_is_fenced();
     let healthy: Vec<Vec<NodeId>> =
         (0..).zip(world.places()).map(|(number, (_, nodes))| heal(&world, number, nodes)).collect();
     world.phases.enter(Phase::Liveness);
@@ -107,6 +108,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     }
     settle(&world).await;
     steward.abort();
+    world.check_old_members().await;
     no_leak(&world, &healthy.concat()).await;
     world.check_stored_states();
     world.watcher.note("world", "phase", "over");
@@ -123,7 +125,7 @@ fn heal(world: &World, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     nodes.sort_by_key(|id| (world.has_bad_log(*id), rotten.contains(id), !world.is_member(*id)));
     // Either all nodes of a group have begun, or none.
     let has_begun = nodes.iter().filter(|id| world.is_member(**id)).count() >= majority;
-    let changes = world.plan.configuration.cluster.spares > 0;
+    let changes = world.plan.configuration.cluster.spares > 0 || world.is_recovered(Place::of(nodes[0]));
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun || changes => nodes.len(),
         Heal::All => nodes.iter().filter(|id| !world.has_bad_log(**id)).count(),

@@ -21,13 +21,36 @@ pub(super) struct Manifest {
     pub saved_ms: u64,
     /// The version of eraft that wrote the file.
     pub version: String,
+    /// The name of the cluster.
     pub cluster_id: String,
+    /// The random IDs and recovery epochs of the source. Earlier versions wrote none.
+    #[serde(default)]
+    pub identities: Identities,
     /// The number of shards, or `None` for an unsharded cluster.
     pub shards: Option<u64>,
     /// The controllers' configuration at the end of the save, in the format of `eraft query -o json`.
     pub config: Option<serde_json::Value>,
     /// One part per shard, in file order.
     pub parts: Vec<Part>,
+}
+
+/// The identities of the cluster and of the groups that a backup was read from.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Identities {
+    /// The ID of the cluster, if it has one.
+    pub cluster: Option<String>,
+    /// The groups that have an ID.
+    pub groups: Vec<GroupEpoch>,
+}
+
+/// The identity of one group. IDs and nonces are hexadecimal, because JSON tools round large numbers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct GroupEpoch {
+    /// The group number, or `None` for an unsharded cluster.
+    pub group: Option<u64>,
+    pub id: String,
+    pub epoch: u64,
+    pub nonce: String,
 }
 
 /// Identifies the backup that an incremental backup extends.

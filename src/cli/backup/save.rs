@@ -20,7 +20,7 @@ use super::super::failure::{Code, Failure, outcome};
 use super::super::output::{Output, note};
 use super::super::placement::config_as_json;
 use super::super::target::Target;
-use super::super::values::{Cluster, duration, shown};
+use super::super::values::{Cluster, duration};
 use super::before::Before;
 use super::chain::{self, Chain, is_in_series, name_in_series};
 use super::difference::{Difference, Trouble};
@@ -34,6 +34,9 @@ use super::{progress_bar, size, time};
 use crate::client::{Client, Which};
 use crate::env::Surroundings;
 use crate::proto::backup::{Opened, Range, ReadRequest};
+use crate::proto::ctrler::Registry;
+use crate::proto::raft::GroupIdentity;
+use crate::types::GroupId;
 
 /// The maximum number of incremental backups per chain. Each costs the next save an open file and a few hundred KiB of
 /// memory.
@@ -70,6 +73,8 @@ struct Owner {
     /// Whether the group is the previous owner of the shards. It serves them until the new owner pulls them, and may
     /// have been shut down since.
     is_previous: bool,
+    /// The identity that the controllers record for the group.
+    recorded: Option<GroupIdentity>,
 }
 
 impl Save {
@@ -210,7 +215,12 @@ impl Save {
             let owners = match &ctrlers {
                 Some(ctrlers) => {
                     let latest = latest(ctrlers).await?;
-                    let owners = owners(&latest, &copy.missing);
+                    let groups: Vec<GroupId> =
+                        latest.groups.keys().chain(latest.left.keys()).copied().collect();
+                    // After the loss of all controllers, a group's node stands in for them. It has no registry.
+                    let (registry, _) =
+                        ctrlers.registry(Default::default(), &groups).await.unwrap_or_default();
+                    let owners = owners(&latest, &registry, &copy.missing);
                     let json = config_as_json(&latest);
                     copy.origin.config = json["config"].as_u64();
                     config = Some(json);
@@ -249,6 +259,7 @@ impl Save {
             saved_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: copy.origin.cluster_name,
+            identities: copy.origin.identities,
             shards,
             config,
             parts: Vec::new(),
@@ -261,12 +272,12 @@ impl Save {
         let nodes = match &self.client.target {
             Target::Ctrlers(cluster) | Target::Group(cluster) => cluster.nodes().into_values().collect(),
         };
-        Owner { group: None, nodes, shards: Vec::new(), is_previous: false }
+        Owner { group: None, nodes, shards: Vec::new(), is_previous: false, recorded: None }
     }
 
     /// Copies the missing shards of one group from a single snapshot.
     async fn copy(&self, copy: &mut Copy<'_>, owner: Owner, around: &Surroundings) -> Result<(), Trouble> {
-        let Owner { group, nodes, mut shards, is_previous } = owner;
+        let Owner { group, nodes, mut shards, is_previous, recorded } = owner;
         shards.retain(|shard| copy.missing.contains(shard));
         if group.is_some() && shards.is_empty() {
             return Ok(());
@@ -285,6 +296,12 @@ impl Save {
         if group.is_none() && source.opened.shards.is_empty() {
             let message = "backup: refused: these nodes are part of a sharded cluster; pass the addresses of its controllers with --ctrlers";
             return Err(Failure::new(Code::Refused, message).into());
+        }
+        let found = source.opened.identities.unwrap_or_default().of_group();
+        if let Some(recorded) = recorded.filter(|recorded| !found.is_exactly(*recorded)) {
+            return Err(Trouble::Lost(format!(
+                "group {found} answered, but the controllers record {recorded}"
+            )));
         }
         copy.check_origin(&source.opened, group)?;
         let copied = copy.shards(source, group, &request.known).await;
@@ -322,17 +339,12 @@ struct Copy<'a> {
 impl Copy<'_> {
     /// Records the origin of a newly opened stream, and rejects the stream if it comes from the wrong cluster.
     fn check_origin(&mut self, opened: &Opened, group: Option<u64>) -> Result<(), Failure> {
-        if !self.origin.indexes.is_empty() && self.origin.cluster_name != opened.cluster_id {
-            let [first, second] =
-                [&self.origin.cluster_name, &opened.cluster_id].map(|name| shown(name.as_bytes()));
+        self.origin.add(group, opened).map_err(|evidence| {
             let message = format!(
-                "backup: the groups belong to different clusters, {first} and {second}; check their addresses with \
-                 `eraft status`"
+                "backup: the groups belong to different clusters ({evidence}); check their addresses with `eraft status`"
             );
-            return Err(Failure::new(Code::Refused, message));
-        }
-        self.origin.cluster_name.clone_from(&opened.cluster_id);
-        self.origin.indexes.insert(group, opened.index);
+            Failure::new(Code::Refused, message)
+        })?;
         let Some(previous) = self.previous else { return Ok(()) };
         let Some(evidence) = discontinuity(&Origin::of(&previous.manifest), &self.origin) else {
             return Ok(());
@@ -394,7 +406,11 @@ impl Copy<'_> {
 }
 
 /// Returns the groups to ask for the shards in `missing`: first the current owners, then the previous owners.
-fn owners(config: &crate::machine::ctrler::Config, missing: &BTreeSet<u64>) -> Vec<Owner> {
+fn owners(
+    config: &crate::machine::ctrler::Config,
+    registry: &Registry,
+    missing: &BTreeSet<u64>,
+) -> Vec<Owner> {
     let mut asked: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for (shard, placement) in config.placements().filter(|(shard, _)| missing.contains(&shard.0)) {
         let last = placement.source.map(|source| source.group);
@@ -406,7 +422,13 @@ fn owners(config: &crate::machine::ctrler::Config, missing: &BTreeSet<u64>) -> V
     }
     let owner = |((is_previous, group), shards)| {
         let nodes = Cluster::from(config.addresses(group)?.clone()).nodes().into_values().collect();
-        Some(Owner { group: Some(group.0), nodes, shards, is_previous })
+        Some(Owner {
+            group: Some(group.0),
+            nodes,
+            shards,
+            is_previous,
+            recorded: registry.of(group).current(),
+        })
     };
     asked.into_iter().filter_map(owner).collect()
 }

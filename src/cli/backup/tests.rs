@@ -57,6 +57,7 @@ fn save_to(directory: &Path, number: u64, base: Option<&Chain>, shards: &[Keys])
 
 fn manifest(number: u64, base: Option<&Chain>, shards: &[Keys]) -> Manifest {
     Manifest {
+        identities: Default::default(),
         format: FORMAT,
         id: number.to_string(),
         base: base.map(|base| Base { file: base.newest().name(), id: base.newest().manifest.id.clone() }),

@@ -78,10 +78,10 @@ impl<'a> RaftGroup<'a> {
         }
     }
 
-    /// The answers of those nodes that belong to the group.
+    /// The answers of the nodes that have joined the group and are not fenced.
     pub(super) fn answers(&self) -> impl Iterator<Item = (&'a Node, &'a Status)> {
         let answers = self.nodes.iter().filter_map(|node| Some((*node, node.status()?)));
-        answers.filter(|(_, status)| status.role != "waiting")
+        answers.filter(|(_, status)| status.role != "waiting" && status.fenced_by.is_none())
     }
 
     /// The answer of the node that leads in the highest term.

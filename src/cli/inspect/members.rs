@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::super::group::{behind, expected};
 use super::super::status::Node;
+use super::epochs;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::{RaftGroup, listed};
@@ -18,8 +19,14 @@ const LAG_MAX: u64 = 10_000;
 const LEADERS_MAX: u64 = 6;
 
 pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
+    let (split, fenced) = (epochs::split(group), epochs::fenced(group));
+    // The other checks assume one group, and would advise starting or recovering the wrong nodes.
+    if split.is_some() || (fenced.is_some() && group.leader().is_none()) {
+        return split.into_iter().chain(fenced).collect();
+    }
     let mut found: Vec<Finding> = waiting(group).into_iter().collect();
     let has_begun = found.is_empty();
+    found.extend(fenced);
     found.extend(refusing(group));
     match group.leader() {
         Some(leader) => {
@@ -42,6 +49,9 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
 
 /// What a single node knows of its group.
 pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
+    if let Some(fenced) = epochs::fenced(group) {
+        return vec![fenced];
+    }
     let mut found: Vec<Finding> = waiting(group).into_iter().chain(restless(group)).collect();
     for (node, _) in group.answers().filter(|(_, status)| status.leader == 0) {
         let what = format!("{} knows no leader", group.of(&[node.id]));
@@ -278,7 +288,10 @@ fn diverged(group: &RaftGroup<'_>) -> Vec<Finding> {
 /// What the nodes themselves want an operator to know.
 fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
     let is_begun = group.answers().next().is_some();
-    let nodes = group.nodes.iter().filter_map(|node| Some((node.id, node.status()?.notice.as_str())));
+    let nodes = group.nodes.iter().filter_map(|node| Some((node.id, node.status()?)));
+    let nodes = nodes
+        .filter(|(_, status)| status.fenced_by.is_none())
+        .map(|(id, status)| (id, status.notice.as_str()));
     let mut by_text: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, notice) in nodes.filter(|(_, notice)| is_begun && !notice.is_empty()) {
         by_text.entry(notice).or_default().push(id);

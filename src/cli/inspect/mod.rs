@@ -2,6 +2,7 @@
 //!
 //! A check is a function from what `status` gathers to findings. The dashboard shows the same.
 
+mod epochs;
 mod finding;
 mod groups;
 mod heat;

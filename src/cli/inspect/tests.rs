@@ -450,3 +450,29 @@ fn groups_that_are_behind_or_missing_are_found() {
     (none.config, none.without_config) = (None, Some("no answer".to_owned()));
     assert_eq!(names(&none), ["config"]);
 }
+
+fn at_epoch(status: &mut Status, epoch: u64) {
+    let group = Some(crate::proto::raft::GroupIdentity { id: 7, epoch, nonce: epoch });
+    status.identities = Some(crate::proto::raft::Identities { group, cluster: group });
+}
+
+#[test]
+fn check_reports_two_live_epochs_as_critical_with_the_steps() {
+    assert_eq!(check(&kv(|_, status| at_epoch(status, 1))), []);
+    let found = check(&kv(|id, status| at_epoch(status, u64::from(id == 1))));
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert_eq!((finding.check, finding.severity), ("epochs", Severity::Critical));
+    assert!(finding.what.contains("epoch 0 on n2 at 127.0.0.1:5002 and n3 at 127.0.0.1:5003"), "{finding:?}");
+    assert!(finding.remedy.contains("keep their data directories"), "{finding:?}");
+}
+
+#[test]
+fn check_reports_fenced_nodes_and_does_not_advise_another_recovery() {
+    let found = check(&kv(|_, status| {
+        (status.role, status.leader) = ("fenced".to_owned(), 0);
+        status.fenced_by = Some(crate::proto::raft::GroupIdentity { id: 7, epoch: 1, nonce: 1 });
+    }));
+    let [finding] = &found[..] else { panic!("{found:?}") };
+    assert_eq!((finding.check, finding.severity), ("fenced", Severity::Critical));
+    assert!(finding.remedy.contains("eraft data unfence"), "{finding:?}");
+}

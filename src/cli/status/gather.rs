@@ -157,8 +157,11 @@ fn check(service: Service, reach: &Reach, status: Status) -> Result<Status, Stri
             (_, other) => format!("it says that it is of group {other}"),
         });
     }
+    let cluster = status.identities.unwrap_or_default().of_cluster();
     match &reach.cluster_id {
-        Some(wanted) if cluster_name(wanted) != cluster_name(&status.cluster_id) => {
+        Some(wanted)
+            if cluster_name(wanted) != cluster_name(&status.cluster_id) && !cluster.has_id(wanted) =>
+        {
             Err(format!("it says that it is of cluster {:?}", status.cluster_id))
         }
         _ => Ok(status),

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::super::placement::ranges;
 use crate::env::names::written;
 use crate::proto::admin::{ShardStatus, Status};
+use crate::proto::raft::GroupIdentity;
 use crate::replica::Service;
 use crate::types::{ConfigNum, GroupId, NodeId, ShardId};
 
@@ -48,6 +49,13 @@ pub(in crate::cli) struct Node {
 #[derive(Serialize)]
 struct Answer {
     cluster_id: String,
+    /// The random ID of the node's cluster; `cluster_id` is its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_uid: Option<String>,
+    /// The random ID of the node's group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_uid: Option<String>,
+    recovery_epoch: u64,
     role: String,
     term: u64,
     leader: Option<u64>,
@@ -227,8 +235,13 @@ impl Answer {
         let sharded = Sharded { config: ConfigNum(status.config), shards: shards.collect() };
         let process = status.process.as_ref();
         let disk = process.filter(|process| process.disk_size_bytes > 0);
+        let identities = status.identities.unwrap_or_default();
+        let id = |identity: GroupIdentity| (identity.id != 0).then(|| identity.id_text());
         Self {
             cluster_id: status.cluster_id,
+            cluster_uid: id(identities.of_cluster()),
+            group_uid: id(identities.of_group()),
+            recovery_epoch: identities.of_group().epoch,
             role: status.role,
             term: status.term,
             leader: (status.leader != 0).then_some(status.leader),

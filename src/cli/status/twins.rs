@@ -19,8 +19,8 @@ pub(super) fn twins(nodes: &[Node]) -> Option<String> {
         .filter(|(one, other)| one.id != other.id && is_one_service(one, other))
         .find(|(one, other)| !knows(one, other))?;
     Some(format!(
-        "{} and {} lead two groups, and clients with the addresses of both write to either: keep the group whose data counts, \
-         stop the nodes of the other one, and let them join it with empty directories",
+        "{} and {} lead two groups, and clients with the addresses of both write to either: stop the nodes of one group and \
+         keep their data directories; `eraft inspect` lists the steps",
         one.name(),
         other.name()
     ))

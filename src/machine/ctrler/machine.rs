@@ -19,7 +19,7 @@ use super::records::{
     State, delete_config, delete_progress, load_config, load_progress, load_state, put_config, put_progress,
     put_state,
 };
-use super::{COMPACTED_PER_ENTRY_MAX, CONFIG_BYTES_MAX, CtrlerLimits};
+use super::{COMPACTED_PER_ENTRY_MAX, CONFIG_BYTES_MAX, CtrlerLimits, registry};
 use crate::machine::StateMachine;
 use crate::machine::session::{self, Reply, SessionCommand, load_table};
 use crate::machine::view::{Batch, View, ViewError};
@@ -162,9 +162,17 @@ impl CtrlerMachine {
         let Some(known) = progress.get(&group).copied() else {
             return Ok((batch, CtrlerReply::Reported)); // the group has reported before that it needs no configs
         };
+        if let Err(recorded) = registry::admit(view, &report, &mut batch, self.mutants)? {
+            let detail = format!("the controllers record group {group} as {recorded}");
+            return Ok((
+                batch,
+                CtrlerReply::Session(Reply::refused(RefusedReason::RefusedForbidden, detail)),
+            ));
+        }
         let latest = latest_config(view, &state)?;
         if !report.holds && reached == state.latest && !latest.groups.contains_key(&group) {
             delete_progress(&mut batch, group);
+            registry::release(view, group, &mut batch)?;
             progress.remove(&group);
         } else if reached > known {
             put_progress(&mut batch, group, reached);
@@ -242,7 +250,7 @@ impl StateMachine for CtrlerMachine {
     }
 }
 
-fn latest_config(view: &dyn View, state: &State) -> Result<Config, ViewError> {
+pub(super) fn latest_config(view: &dyn View, state: &State) -> Result<Config, ViewError> {
     let latest = load_config(view, state, state.latest)?;
     latest.ok_or_else(|| ViewError(format!("config {} is not kept", state.latest)))
 }

@@ -85,7 +85,7 @@ impl Controllers {
     }
 
     fn report(&mut self, group: u64, reached: u64, holds: bool) -> CtrlerReply {
-        self.apply(command::Operation::Report(pb::Report { group, reached, holds }))
+        self.apply(command::Operation::Report(pb::Report { group, reached, holds, ..pb::Report::default() }))
     }
 
     fn query(&self, query: CtrlerQuery) -> (Option<Config>, u64, u64) {
@@ -486,4 +486,58 @@ fn what_a_pair_holds_can_be_told_from_outside() {
     assert_eq!(nums, [0, 1]);
     assert_eq!(controllers.latest().shard_of(b"a"), ShardId(1));
     assert!(controllers.latest().groups.contains_key(&GroupId(1)));
+}
+
+impl Controllers {
+    /// Sends a report of group 1 from the identity `(id, epoch)`. Returns whether it is accepted.
+    fn report_as(&mut self, (id, epoch): (u64, u64), claim: pb::Claim, reached: u64, holds: bool) -> bool {
+        let group = Some(crate::proto::raft::GroupIdentity { id, epoch, nonce: epoch });
+        let sender = Some(crate::proto::raft::Identities { group, cluster: None });
+        let report = pb::Report { group: 1, reached, holds, sender, claim: claim.into(), node: 1 };
+        self.apply(command::Operation::Report(report)) == CtrlerReply::Reported
+    }
+
+    fn claim(&mut self, identity: (u64, u64), claim: pb::Claim) -> bool {
+        self.report_as(identity, claim, 0, true)
+    }
+
+    fn recorded(&self) -> Option<(u64, u64)> {
+        let answer = registry::look_up(&self.map, &[1], Default::default()).unwrap();
+        answer.registry.unwrap().of(GroupId(1)).current().map(|identity| (identity.id, identity.epoch))
+    }
+}
+
+#[test]
+fn registry_takes_a_later_epoch_and_rejects_reports_of_other_identities() {
+    let mut controllers = Controllers::new();
+    assert!(controllers.claim((7, 0), pb::Claim::Register) && controllers.recorded().is_none(), "not joined");
+    let joined = controllers.change(join(&[1])).unwrap();
+    assert!(controllers.claim((7, 0), pb::Claim::Register));
+    assert!(!controllers.report_as((7, 1), pb::Claim::None, joined, true), "a report claims nothing");
+    assert!(controllers.claim((7, 1), pb::Claim::Register));
+    assert!(
+        !controllers.claim((7, 0), pb::Claim::DataLost) && !controllers.claim((8, 2), pb::Claim::Register)
+    );
+    assert_ne!(
+        controllers.report(1, joined, true),
+        CtrlerReply::Reported,
+        "old members of an earlier version"
+    );
+    assert_eq!(controllers.recorded(), Some((7, 1)));
+    assert!(controllers.claim((8, 0), pb::Claim::DataLost));
+    assert_eq!(controllers.recorded(), Some((8, 0)));
+}
+
+#[test]
+fn registry_gives_the_number_of_a_group_that_left_to_a_new_group_but_not_to_its_old_members() {
+    let mut controllers = Controllers::new();
+    controllers.change(join(&[1])).unwrap();
+    assert!(controllers.claim((7, 1), pb::Claim::Register));
+    let left = controllers.change(leave(&[1])).unwrap();
+    assert!(controllers.report_as((7, 1), pb::Claim::None, left, false));
+    controllers.change(join(&[1])).unwrap();
+    assert_eq!(controllers.recorded(), None);
+    assert!(
+        !controllers.claim((7, 0), pb::Claim::Register) && controllers.claim((8, 0), pb::Claim::Register)
+    );
 }

@@ -24,6 +24,7 @@ mod machine;
 mod past;
 mod rebalance;
 mod records;
+pub(crate) mod registry;
 
 #[cfg(test)]
 mod change_tests;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `c/` config, 8 bytes big endian | [`pb::Config`] |
 //! | `g/` group, 8 bytes big endian | [`pb::Progress`] of a group that needs configs |
+//! | `i/` group, 8 bytes big endian | the group's identity, see `registry.rs` |
 //! | `m` | [`pb::State`]; absent until the first command that is accepted |
 //! | `s/` …, `t` | sessions, see [`crate::machine::session`] |
 
@@ -116,7 +117,7 @@ fn progress_key(group: GroupId) -> Vec<u8> {
     [PROGRESS_PREFIX, &group.0.to_be_bytes()].concat()
 }
 
-fn damaged(key: &[u8], reason: &str) -> ViewError {
+pub(super) fn damaged(key: &[u8], reason: &str) -> ViewError {
     let key = key.escape_ascii();
     ViewError(format!(
         "the record at key `{key}` of the state store is damaged: {reason}; rebuild this replica's state store"

@@ -187,7 +187,7 @@ impl Followed {
         else {
             panic!("no standing")
         };
-        let report = ctrlerpb::Report { group, reached: config.0, holds };
+        let report = ctrlerpb::Report { group, reached: config.0, holds, ..Default::default() };
         self.enter(command::Operation::Report(report));
         report
     }

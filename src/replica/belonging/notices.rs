@@ -31,15 +31,15 @@ pub(super) fn has_come(node: NodeId, membership: &Membership) -> String {
 fn claim(from: NodeId, own: NodeId) -> String {
     format!(
         "{from} belongs to another group, which knows {own} with another data directory; if the disk of {own} was replaced, stop \
-         it, delete its directory, and start it with all members in --cluster; if not, the --cluster of {from} is wrong"
+         {own}, move its directory aside, and start it with all members in --cluster; otherwise the --cluster of {from} is wrong"
     )
 }
 
 /// Says that `node` has come back, although an operator has let this node go on without it.
 fn has_returned(node: NodeId) -> String {
     format!(
-        "{node} belongs to the cluster that this node was recovered from, and with others of it may serve beside this one: stop \
-         those that are not to stay, and delete their data directories"
+        "{node} belongs to the cluster that this node was recovered from, and has contacted this node; check with \
+         `eraft status` that it is fenced, then stop it and keep its data directory, which may hold writes that this group lacks"
     )
 }
 
@@ -67,7 +67,10 @@ impl Belonging {
     /// Describes for operators how the group differs `now` from this node's configuration; empty if it does not.
     pub fn notice(&self, now: Moment) -> String {
         if self.is_removed() {
-            return format!("{} {REMOVED}; stop it, and delete its data directory", self.identity.id);
+            return format!(
+                "{} {REMOVED}; stop it, and keep its data directory until the group is healthy",
+                self.identity.id
+            );
         }
         let place = self.place();
         let Place::Group(Known { members: membership, .. }) = &*place else { return String::new() };
@@ -103,8 +106,8 @@ impl Belonging {
         let recorded = membership.store_of(self.id()).filter(|store| *store != self.store);
         if recorded.is_some() && self.store != StoreId(0) {
             notices.push(format!(
-                "the group has given up this data directory of {}, because its disk was gone: stop the node, delete the \
-                 directory, and start it again",
+                "the group has given up this data directory of {}, because its disk was gone: stop the node, move the \
+                 directory aside, and start it again",
                 self.id()
             ));
         }

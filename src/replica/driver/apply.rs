@@ -223,6 +223,7 @@ impl<M: StateMachine> Driver<M> {
             members: self.members(),
             store: store.0,
             run,
+            identities: Some(self.belonging.identities()),
             ..Status::default()
         }
     }

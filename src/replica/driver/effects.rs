@@ -2,6 +2,7 @@
 
 use tokio::sync::oneshot;
 
+use super::super::fencing::adopt::identities_in;
 use super::super::options::ms;
 use super::super::pointer;
 use super::{Alarm, Driver, Read, ReplicaError, SnapshotOrder, TransferError};
@@ -17,6 +18,11 @@ impl<M: StateMachine> Driver<M> {
         while !self.effects.is_empty() {
             let mut installed = None;
             for effect in std::mem::take(&mut self.effects) {
+                if let Effect::Apply(entries) = &effect {
+                    for news in entries.iter().filter_map(identities_in) {
+                        self.learn_identities(news).await?;
+                    }
+                }
                 if let Effect::InstallSnapshot { base } = effect {
                     planted!(self.raft.config().mutants, SnapshotLogResetFirst => {
                         installed = Some(base);

@@ -20,6 +20,10 @@ impl<M: StateMachine> Driver<M> {
         let is_short = self.surroundings.buggify.forces(Point::ShortBatch);
         for _ in 0..if is_short { 1 } else { self.options.inbox_batch_max } {
             let Some(event) = next.take().or_else(|| self.inbox.try_recv().ok()) else { break };
+            if let Event::Identities(news) = event {
+                self.learn_identities(news).await?;
+                continue;
+            }
             let Event::Propose { command, deadline, reply } = event else {
                 self.propose();
                 self.handle(event);
@@ -105,6 +109,7 @@ impl<M: StateMachine> Driver<M> {
                     sending.reopened.notify_waiters();
                 }
             }
+            Event::Identities(_) | Event::Fenced => {} // the loop handles them, because they write to disk
             Event::SummedUp { index, recorded, read } => self.summed_up(index, recorded, read),
             Event::Messages { from, store, condition, messages } => {
                 // All messages bring it, because an earlier stream may still bring what has changed since.

@@ -12,7 +12,7 @@ use crate::env::trace::Stages;
 use crate::machine::view::ViewError;
 use crate::machine::{Content, StateMachine};
 use crate::proto::admin::Status;
-use crate::proto::raft::Condition;
+use crate::proto::raft::{Condition, Identities};
 use crate::raft::{Message, Position, Refusal};
 use crate::storage::StorageError;
 use crate::types::{Index, NodeId, StoreId, Term};
@@ -99,6 +99,10 @@ pub(in crate::replica) enum Event<M: StateMachine> {
     PeerOpened {
         from: NodeId,
     },
+    /// A peer knows identities that this node does not.
+    Identities(Identities),
+    /// Wakes the driver, because this node has learned of a later epoch.
+    Fenced,
     /// The state as of `index` was read, to be compared.
     SummedUp {
         index: Index,
@@ -163,6 +167,31 @@ pub(in crate::replica) enum Event<M: StateMachine> {
         index: Index,
         result: Result<bool, SendError>,
     },
+}
+
+impl<M: StateMachine> Event<M> {
+    /// Rejects the event on a node that takes no part in a group, for `reason`. The sender may try another node. Only a
+    /// request for the `status` is answered.
+    pub(in crate::replica) fn reject(self, reason: &str, status: impl FnOnce() -> Status) {
+        match self {
+            Event::Propose { reply, .. } => reply.send(Decision::Refused(Denial::NotLeader(None))),
+            Event::Query { reply, .. } => reply.send(Decision::Refused(Denial::NotLeader(None))),
+            Event::Transfer { reply, .. } => drop(reply.send(Err(TransferError::NotLeader(None)))),
+            Event::Change { reply, .. } => drop(reply.send(Err(ChangeError::NotLeader(None)))),
+            Event::Status { reply } => drop(reply.send(status())),
+            Event::Tuning { reply, .. } => drop(reply.send(Err(reason.to_owned()))),
+            Event::SnapshotOffered { decision, .. } => drop(decision.send(Err(reason.to_owned()))),
+            Event::SnapshotReceived { installed, .. } => drop(installed.send(Err(reason.to_owned()))),
+            Event::CopyState { .. }
+            | Event::Unreadable(_)
+            | Event::PeerOpened { .. }
+            | Event::Identities(_)
+            | Event::Fenced
+            | Event::Messages { .. }
+            | Event::SummedUp { .. }
+            | Event::SnapshotSent { .. } => {}
+        }
+    }
 }
 
 /// The reason why a replica ended.

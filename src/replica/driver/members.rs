@@ -21,8 +21,8 @@ const HEARD_WITHIN_TIMEOUTS: u64 = 2;
 
 fn given_up(node: NodeId) -> String {
     format!(
-        "{node} runs on a data directory that the group has given up, and counts as a missing member: stop it, delete that \
-         directory, and start it again"
+        "{node} runs on a data directory that the group has given up, and counts as a missing member: stop it, move that \
+         directory aside, and start it again"
     )
 }
 

@@ -16,6 +16,7 @@ mod compare;
 mod damaged;
 mod effects;
 mod events;
+mod fence;
 mod forgetful;
 mod handover;
 mod inbox;
@@ -51,6 +52,7 @@ use crate::env::timers::{Moment, Wheel};
 use crate::machine::StateMachine;
 use crate::machine::view::ViewError;
 use crate::mutants::MutantId;
+use crate::proto::raft::GroupIdentity;
 use crate::raft::{Effect, Entry, Message, Persist, Raft, RequestId, Timer, WriteId};
 use crate::storage::{BoxFuture, StorageError, Volume};
 use crate::types::{Index, NodeId, StoreId, Term};
@@ -62,7 +64,6 @@ use inbox::{Changed, Offer, Read, Transferred};
 pub use inbox::{Decision, Denial, ReplicaError, TransferError};
 use install::Outgoing;
 pub(super) use open::open;
-#[cfg(not(madsim))]
 pub(super) use open::open_survivor;
 use timed::Timed;
 
@@ -292,7 +293,8 @@ impl<M: StateMachine> Driver<M> {
 
     /// Runs until `shutdown` resolves, every handle is dropped, or something fails.
     pub(super) async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), ReplicaError> {
-        let result = self.run_until(shutdown).await;
+        let mut shutdown = std::pin::pin!(shutdown);
+        let result = self.run_until(shutdown.as_mut()).await;
         // Mark the unreadable store as suspect, unless the state is being rebuilt: then the failed read was of the old store.
         if let Err(ReplicaError::View(_)) = &result
             && !self.raft.lacks_state()
@@ -303,11 +305,19 @@ impl<M: StateMachine> Driver<M> {
             }
         }
         let unhealthy = result.as_ref().err().map(ToString::to_string);
-        self.observer.observe(self.identity.id, &Observed::Stopped { unhealthy: unhealthy.as_deref() });
-        result
+        let (observer, id) = (self.observer.clone(), self.identity.id);
+        if let Ok(Some(by)) = result {
+            self.stand_by(by, shutdown).await;
+        }
+        observer.observe(id, &Observed::Stopped { unhealthy: unhealthy.as_deref() });
+        result.map(drop)
     }
 
-    async fn run_until(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), ReplicaError> {
+    /// The loop. Returns the later epoch if it ends because this member is fenced.
+    async fn run_until(
+        &mut self,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<Option<GroupIdentity>, ReplicaError> {
         self.state.set_apart(M::own_prefixes())?;
         let mut shutdown = std::pin::pin!(shutdown);
         let mut alarm: Option<(Moment, BoxFuture<()>)> = None;
@@ -326,6 +336,10 @@ impl<M: StateMachine> Driver<M> {
         }
         self.execute().await?;
         loop {
+            if let Some(by) = self.belonging.fencing.fenced_by() {
+                self.persist_fence(by).await?;
+                return self.stop().await.map(|()| Some(by));
+            }
             self.submit_writes();
             self.submit_flush();
             self.tell_load();
@@ -341,7 +355,7 @@ impl<M: StateMachine> Driver<M> {
             let goes_on = self.has_more_to_apply || self.has_ready_reads();
             let event = tokio::select! {
                 biased;
-                () = &mut shutdown => return self.stop().await,
+                () = &mut shutdown => return self.stop().await.map(|()| None),
                 result = completion(&mut self.writing) => {
                     let id = self.writing.take().expect("it completed").0;
                     self.or_planted(result)?;
@@ -357,7 +371,7 @@ impl<M: StateMachine> Driver<M> {
                 }
                 event = self.inbox.recv() => match event {
                     Some(event) => Some(event),
-                    None => return Ok(()),
+                    None => return Ok(None),
                 },
                 () = sleep => {
                     alarm = None;
@@ -367,6 +381,12 @@ impl<M: StateMachine> Driver<M> {
                 () = std::future::ready(()), if goes_on => None,
             };
             link.gate(self.identity.id).await;
+            if self.belonging.fencing.fenced_by().is_some() {
+                if let Some(event) = event {
+                    event.reject("this node is fenced", || self.status());
+                }
+                continue;
+            }
             // Lets other tasks that are ready add their requests first: all share messages, a write and a sync.
             #[cfg(not(madsim))]
             if event.is_some() || goes_on {

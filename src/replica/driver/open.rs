@@ -47,7 +47,6 @@ pub(in crate::replica) async fn open(
 
 /// As [`open`], for the last replica that is left of its group. No other copy of its state exists, so a damaged one is an
 /// error and stays as it is, also if an earlier start has put an empty one in its place.
-#[cfg(not(madsim))]
 pub(in crate::replica) async fn open_survivor(
     volume: &dyn Volume,
     config: Config,

@@ -112,7 +112,7 @@ impl Served for ShardMachine {
             ShardAnswer::Config(config) => {
                 let num = config.as_ref().map_or(0, |config| config.num.0);
                 let config = config.as_ref().map(Into::into);
-                let answer = ctrlerpb::Answer { config, latest: num, oldest: num, left: 0, lost: 0 };
+                let answer = ctrlerpb::Answer { config, latest: num, oldest: num, ..Default::default() };
                 Ok((done::Result::Query(answer), index.0))
             }
             ShardAnswer::Refused(detail) => Err(Refusal::malformed(detail)),

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::worker::{MigrationOptions, Worker};
+use super::worker::{MigrationOptions, Worker, ctrlers_client};
 use crate::env::Surroundings;
 use crate::env::names::written;
 use crate::env::observe::Observer;
 use crate::machine::kv::KvLimits;
 use crate::machine::shardkv::ShardMachine;
 use crate::replica::{Handle, Identity, Service};
-use crate::service::node::{Asked, Node, NodeError, NodeOptions, serve_with};
+use crate::service::node::{Asked, Ctrlers, Node, NodeError, NodeOptions, serve_with};
 use crate::storage::{BoxFuture, Volume};
 use crate::types::{GroupId, NodeId};
 
@@ -79,11 +79,13 @@ pub(crate) async fn serve_at(
     let GroupOptions { node, limits, ctrlers, migration } = options;
     let machine = ShardMachine::new(group, limits, node.raft.mutants)?;
     let (identity, around) = (node.identity.clone(), surroundings.clone());
-    let known = ctrlers.values().map(|address| written(*address)).collect();
+    let addresses = ctrlers.values().map(|address| written(*address)).collect();
+    let client = Arc::new(ctrlers_client(&identity, ctrlers, around.clone()));
+    let ctrlers = Some(Ctrlers { addresses, client: client.clone() });
     let data_lost = asked.data_lost;
-    let node = Node { machine, options: node, asked, volume, surroundings, observer, ctrlers: known, ready };
+    let node = Node { machine, options: node, asked, volume, surroundings, observer, ctrlers, ready };
     let work = |handle| -> BoxFuture<()> {
-        Box::pin(Worker::new(group, &identity, ctrlers, migration, around, handle, data_lost).run())
+        Box::pin(Worker::new(group, &identity, client, migration, around, handle, data_lost).run())
     };
     serve_with(node, |handle| Some(work(handle)), shutdown).await
 }

@@ -58,7 +58,7 @@ fn a_clients_request_names_its_shard() {
 fn another_group_is_answered_if_it_means_this_one() {
     let machine = machine();
     let pull = |source, by| {
-        request::Operation::Pull(pb::Pull { shard: 3, source, by, after: "k".into(), pairs_max: 0 })
+        request::Operation::Pull(pb::Pull { shard: 3, source, by, after: "k".into(), ..Default::default() })
     };
     match machine.take(pull(tenure(1, 4), tenure(2, 5)), None) {
         Action::Query { query: ShardQuery::Pull { shard, epoch, by, after, .. }, stale: true, .. } => {
@@ -67,7 +67,9 @@ fn another_group_is_answered_if_it_means_this_one() {
         }
         other => panic!("{other:?}"),
     }
-    let confirm = |source, by| request::Operation::Arrived(pb::ConfirmRequest { shard: 3, source, by });
+    let confirm = |source, by| {
+        request::Operation::Arrived(pb::ConfirmRequest { shard: 3, source, by, ..Default::default() })
+    };
     assert!(matches!(machine.take(confirm(tenure(1, 4), tenure(2, 5)), None), Action::Entry(_)));
     for (source, by, detail) in [
         (tenure(7, 4), tenure(2, 5), "this is group 1, not group 7"),
@@ -90,7 +92,7 @@ fn a_group_that_pulls_says_how_much_a_chunk_may_hold_and_the_source_bounds_it() 
         [(0, CHUNK_LIMIT.pairs_max), (1, 1), (7, 7), (u64::MAX, CHUNK_LIMIT.pairs_max)]
     {
         let (source, by) = (tenure(1, 4), tenure(2, 5));
-        let pull = pb::Pull { shard: 3, source, by, after: "k".into(), pairs_max };
+        let pull = pb::Pull { shard: 3, source, by, after: "k".into(), pairs_max, ..Default::default() };
         match machine.take(request::Operation::Pull(pull), None) {
             Action::Query { query: ShardQuery::Pull { limit, .. }, .. } => {
                 assert_eq!((limit.pairs_max, limit.bytes_max), (expected, CHUNK_LIMIT.bytes_max));

@@ -130,6 +130,8 @@ impl World {
             | Action::OpsOtherList
             | Action::OpsNoMount
             | Action::OpsOtherGroup
+            | Action::OpsRecover
+            | Action::OpsOtherCluster
             | Action::OpsJoin
             | Action::OpsLeave
             | Action::OpsMove

@@ -14,6 +14,8 @@ pub(super) const TOLD_AFTER_FAILURES: u32 = 6;
 pub(super) enum Topic {
     /// The group does not follow the configs.
     Configs,
+    /// The controllers record another identity for the group.
+    Identity,
     /// The group's data is older than it was.
     Older,
     /// Shards stand still on their way.

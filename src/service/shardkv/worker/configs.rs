@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use super::Worker;
 use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
+use super::registration::Checked;
 use crate::client::{Found, Which};
 use crate::env::buggify::Point;
 use crate::machine::ctrler::{CtrlerAnswer, CtrlerQuery, Past};
 use crate::machine::shardkv::{Follow, Follower, ShardAnswer, ShardQuery, ShardReply};
+use crate::proto::ctrler::Report;
 use crate::proto::shardkv::{self as pb, command};
 use crate::replica::Decision;
 use crate::types::ConfigNum;
@@ -42,7 +44,7 @@ impl Worker {
     pub(super) async fn follow_configs(&self) {
         let clock = &self.surroundings.clock;
         let poll = Duration::from_millis(self.options.config_poll_ms);
-        let mut reported = None;
+        let (mut reported, mut checked) = (None, None);
         let mut polled = clock.now();
         let mut failures = 0;
         let mut failures_told = 0;
@@ -54,7 +56,7 @@ impl Worker {
             if self.surroundings.buggify.forces(Point::LateConfig) {
                 clock.sleep(self.pause(LATE_AS_AFTER_FAILURES)).await;
             }
-            match self.follow(is_due, &mut reported).await {
+            match self.follow(is_due, &mut reported, &mut checked).await {
                 Ok(()) => {
                     failures = 0;
                     // Only what a majority of the controllers says shows that all is well.
@@ -92,11 +94,27 @@ impl Worker {
     }
 
     /// Waits for the next config for a while, and adopts it if it comes. Asks for it linearizably if that `is_due`.
-    async fn follow(&self, is_due: bool, reported: &mut Option<Reported>) -> Result<(), String> {
+    async fn follow(
+        &self,
+        is_due: bool,
+        reported: &mut Option<Reported>,
+        checked: &mut Option<Checked>,
+    ) -> Result<(), String> {
+        if is_due || checked.is_none() {
+            *checked = Some(self.register().await?);
+        }
         let follower = self.follower().await?;
         let mut progress = Reported { reached: follower.adopted(), holds: follower.holds };
-        let next = self.ctrlers.next_config(follower.adopted(), self.group, !is_due).await;
+        let next = self
+            .ctrlers
+            .next_config(follower.adopted(), (self.group, self.handle.identities()), !is_due)
+            .await;
         let (mut found, past) = next.into_result()?;
+        // A new config may have joined this group, or changed its addresses.
+        if checked.as_ref().is_none_or(|checked| checked.latest < found.latest) {
+            *checked = Some(self.register().await?);
+        }
+        let conflict = checked.as_ref().and_then(|checked| checked.conflict.clone());
         if is_due {
             follower.check_latest(found.latest).inspect_err(|why| self.tell_of_configs(why))?;
         }
@@ -113,7 +131,12 @@ impl Worker {
                     if let Some(reached) = follower.was_further(past).filter(|_| !self.data_lost) {
                         self.tell_of_older_data(reached);
                     }
-                    self.adopt(adopt, follower.may_serve_until_pulled(past)).await?;
+                    // Another group is recorded under this number. This one must not begin to serve shards, and no new
+                    // owner will pull the shards that it loses.
+                    if let Some(conflict) = conflict.as_ref().filter(|_| follower.is_stranger()) {
+                        return Err(conflict.clone());
+                    }
+                    self.adopt(adopt, conflict.is_none() && follower.may_serve_until_pulled(past)).await?;
                     self.nudge.notify_one();
                     let follower = self.follower().await?;
                     progress = Reported { reached: follower.adopted(), holds: follower.holds };
@@ -121,13 +144,16 @@ impl Worker {
                 }
                 Follow::Ask(_) | Follow::Wait => break,
             };
-            found = self.ctrlers.query(which).await.into_result()?;
+            found = self.ctrlers.query_as(self.handle.identities(), which).await.into_result()?;
         }
         let latest = found.latest;
         let told = reported.map_or(ConfigNum(0), |reported| reported.reached);
         let is_far = progress.reached.0 >= told.0 + REPORT_EVERY_CONFIGS;
-        if *reported != Some(progress) && (progress.reached >= latest || is_far) {
-            self.ctrlers.report(self.group, progress.reached, progress.holds).await.into_result()?;
+        if conflict.is_none() && *reported != Some(progress) && (progress.reached >= latest || is_far) {
+            let (group, reached, holds) = (self.group.0, progress.reached.0, progress.holds);
+            let report =
+                Report { group, reached, holds, sender: Some(self.handle.identities()), ..Report::default() };
+            self.ctrlers.send_report(report).await.into_result()?;
             *reported = Some(progress);
         }
         Ok(())

@@ -12,11 +12,12 @@ mod concerns;
 mod configs;
 mod moves;
 mod rate;
+mod registration;
 mod sources;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -123,7 +124,7 @@ pub(super) struct Worker {
     options: MigrationOptions,
     surroundings: Surroundings,
     handle: Handle<ShardMachine>,
-    ctrlers: Client,
+    ctrlers: Arc<Client>,
     sources: Sources,
     rate: Mutex<Rate>,
     jitter: Mutex<Site>,
@@ -132,34 +133,46 @@ pub(super) struct Worker {
     concerns: Mutex<Concerns>,
 }
 
+/// The options of the node's clients of other groups, without their nodes.
+fn client_options(identity: &Identity) -> ClientOptions {
+    ClientOptions {
+        cluster_id: cluster_name(&identity.cluster_id).to_owned(),
+        node: Some(identity.id),
+        ..ClientOptions::new(BTreeMap::new())
+    }
+}
+
+/// Creates a node's client of the controllers at `nodes`.
+pub(super) fn ctrlers_client(
+    identity: &Identity,
+    nodes: BTreeMap<NodeId, SocketAddr>,
+    surroundings: Surroundings,
+) -> Client {
+    let options = ClientOptions { nodes, deadline_ms: CTRLERS_DEADLINE_MS, ..client_options(identity) };
+    Client::new(options, surroundings, None)
+}
+
 impl Worker {
     pub(super) fn new(
         group: GroupId,
         identity: &Identity,
-        ctrlers: BTreeMap<NodeId, SocketAddr>,
+        ctrlers: Arc<Client>,
         options: MigrationOptions,
         surroundings: Surroundings,
         handle: Handle<ShardMachine>,
         data_lost: bool,
     ) -> Self {
-        let client = ClientOptions {
-            cluster_id: cluster_name(&identity.cluster_id).to_owned(),
-            node: Some(identity.id),
-            deadline_ms: CTRLERS_DEADLINE_MS,
-            ..ClientOptions::new(ctrlers)
-        };
         let of_sources = ClientOptions {
             deadline_ms: options.call_timeout_ms,
             attempt_ms: options.call_timeout_ms.div_ceil(2),
             backoff_ms: CALL_BACKOFF_MS,
-            nodes: BTreeMap::new(),
-            ..client.clone()
+            ..client_options(identity)
         };
         Self {
             group,
             node: identity.id,
             data_lost,
-            ctrlers: Client::new(client, surroundings.clone(), None),
+            ctrlers,
             sources: Sources::new(of_sources, surroundings.clone()),
             rate: Mutex::new(Rate::new(options.pull_bytes_per_second_max)),
             jitter: Mutex::new(surroundings.draws.site("migration-backoff", group.0)),
@@ -171,8 +184,12 @@ impl Worker {
         }
     }
 
-    /// Works whenever the replica leads. Never ends by itself.
+    /// Runs the worker; never returns.
     pub(super) async fn run(self) {
+        futures_util::future::join(self.check_at_start(), self.work_while_leading()).await;
+    }
+
+    async fn work_while_leading(&self) {
         let leadership = self.handle.leadership();
         loop {
             let term = leadership.begin().await;

@@ -13,10 +13,11 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
+use super::registration::explain;
 use super::sources::{Source, Turn};
 use super::{Failed, Worker};
 use crate::addresses::Addresses;
-use crate::client::{Outcome, Refused};
+use crate::client::{Handover, Outcome, Refused};
 use crate::env::buggify::Point;
 use crate::env::timers::Moment;
 use crate::machine::Content;
@@ -24,6 +25,7 @@ use crate::machine::shardkv::{
     Answered, BEHIND_ALL, Held, Pulled, ShardAnswer, ShardQuery, ShardReply, Task, TaskId, Tasks, TenureId,
     due_or_begun,
 };
+use crate::mutants::planted;
 use crate::proto::shardkv::{self as pb, pulled};
 use crate::types::{GroupId, ShardId};
 
@@ -188,12 +190,13 @@ impl Worker {
             }
             Task::Tell { by, source } => {
                 let from = from.ok_or_else(unknown)?;
-                let confirm = || from.client().confirm(shard, *source, *by);
+                let handover = self.handover(*by, *source).await?;
+                let confirm = || from.client().confirm(shard, handover);
                 let mut confirmed = confirm().await;
                 if let Outcome::Refused(Refused { unavailable: false, .. }) = confirmed {
                     // A source that was started on an older copy of its disks may serve the shard again. It stops when it is
                     // asked for the data.
-                    self.size(&from, shard, (*by, *source)).await?;
+                    self.size(&from, shard, handover).await?;
                     confirmed = confirm().await;
                 }
                 confirmed.into_result()?;
@@ -204,6 +207,24 @@ impl Worker {
             }
             Task::Delete { .. } => self.complete(&task, shard, None).await.map(drop),
         }
+    }
+
+    /// Asks the controllers for the identities of both sides of a move. Fails if they do not record this group's. The answer
+    /// is not cached, because either group may have been recovered since.
+    async fn handover(&self, by: TenureId, source: TenureId) -> Result<Handover, Failed> {
+        let sender = self.handle.identities();
+        let asked = self.ctrlers.registry(sender, &[self.group, source.group]).await;
+        let (registry, _) =
+            asked.map_err(|reason| format!("the controllers cannot verify the move: {reason}"))?;
+        let mut checked = registry.of(self.group).check(sender.of_group());
+        planted!(self.handle.mutants(), FencingOwnerUnchecked => checked = Ok(()));
+        if let Err(recorded) = checked {
+            return Err(Failed {
+                reason: explain(self.group, sender.of_group(), recorded),
+                is_refused: true,
+            });
+        }
+        Ok(Handover { source, by, sender, expected: registry.of(source.group).current() })
     }
 
     /// Proposes the command that follows from `task` and the answer to it.
@@ -236,12 +257,13 @@ impl Worker {
         if after.is_empty() && turn.is_none() {
             *turn = Some(source.turn().await);
         }
+        let handover = self.handover(by, from).await?;
         if source.is_silent() {
-            self.size(source, shard, (by, from)).await?;
+            self.size(source, shard, handover).await?;
         }
         let is_short = self.surroundings.buggify.forces(Point::ShortPull);
         let mut progress = Progress { since: self.surroundings.clock.now(), bytes: 0 };
-        let mut chunk = self.pull_chunk(source, shard, (by, from), after, is_short).await?;
+        let mut chunk = self.pull_chunk(source, shard, handover, after, is_short).await?;
         loop {
             let last = chunk.pairs.last().map(|pair| pair.key.to_vec());
             let is_whole = chunk.whole.is_some();
@@ -249,11 +271,11 @@ impl Worker {
                 *turn = Some(Turn::Over);
             }
             progress.bytes += bytes_of(&chunk) as u64;
-            self.log(source, shard, (by, from), &mut progress).await;
+            self.log(source, shard, handover, &mut progress).await;
             let inserted = self.complete(task, shard, Some(Answered::Chunk(chunk)));
             let (inserted, next) = match last.filter(|_| !is_whole) {
                 Some(after) => {
-                    let next = self.pull_chunk(source, shard, (by, from), after, is_short);
+                    let next = self.pull_chunk(source, shard, handover, after, is_short);
                     futures_util::future::join(inserted, next).await
                 }
                 None => return self.is_inserted(shard, inserted.await).map(drop),
@@ -283,10 +305,11 @@ impl Worker {
         &self,
         source: &Source,
         shard: ShardId,
-        (by, from): (TenureId, TenureId),
+        handover: Handover,
         after: Vec<u8>,
         is_short: bool,
     ) -> Result<pb::Chunk, Failed> {
+        let by = handover.by;
         if let Some(full) = self.handle.full().filter(|full| full.is_disk) {
             return Err(full.why.into());
         }
@@ -298,7 +321,7 @@ impl Worker {
         let (client, pace) = source.for_data();
         let pairs_max = if is_short { 1 } else { pace.pairs_max() };
         let asked = clock.now();
-        let answer = client.pull(shard, from, by, &after, pairs_max).await.into_result();
+        let answer = client.pull(shard, handover, &after, pairs_max).await.into_result();
         let now = clock.now();
         match &answer {
             Ok(_) => source.answered(pace, now.since(asked)),
@@ -333,13 +356,8 @@ impl Worker {
 
     /// Asks how much there is of a shard. The source stops serving it for that, as for its first chunk. The answer is small: a
     /// source that does not give it is gone, and not slow.
-    async fn size(
-        &self,
-        source: &Source,
-        shard: ShardId,
-        (by, from): (TenureId, TenureId),
-    ) -> Result<Content, Failed> {
-        let answer = source.for_small().pull(shard, from, by, BEHIND_ALL, 1).await.into_result()?;
+    async fn size(&self, source: &Source, shard: ShardId, handover: Handover) -> Result<Content, Failed> {
+        let answer = source.for_small().pull(shard, handover, BEHIND_ALL, 1).await.into_result()?;
         let whole = if let pulled::What::Chunk(chunk) = &answer { chunk.whole } else { None };
         let size: Content = whole.and_then(|whole| whole.content).unwrap_or_default().into();
         source.is_there(size);
@@ -350,22 +368,16 @@ impl Worker {
     }
 
     /// Logs how far a shard has got that takes long to come, and how fast it comes.
-    async fn log(
-        &self,
-        source: &Source,
-        shard: ShardId,
-        (by, from): (TenureId, TenureId),
-        progress: &mut Progress,
-    ) {
+    async fn log(&self, source: &Source, shard: ShardId, handover: Handover, progress: &mut Progress) {
         let clock = &self.surroundings.clock;
         let took = clock.now().since(progress.since);
         if took < LOGGED_EVERY {
             return;
         }
         let bytes_per_second = progress.bytes * 1_000 / u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-        let here = self.held(shard, by).await.map_or(0, |held| held.content.bytes);
-        let of = self.size(source, shard, (by, from)).await.map_or(0, |size| size.bytes);
-        let (node, from) = (self.node, from.group);
+        let here = self.held(shard, handover.by).await.map_or(0, |held| held.content.bytes);
+        let of = self.size(source, shard, handover).await.map_or(0, |size| size.bytes);
+        let (node, from) = (self.node, handover.source.group);
         tracing::info!(target: "eraft::node", %node, %shard, %from, bytes = here, of, bytes_per_second, "a shard is on its way");
         *progress = Progress { since: clock.now(), bytes: 0 };
     }
