@@ -1,7 +1,7 @@
-//! After the members of a group have changed: lets clients and other groups know where they are, or says how.
+//! Publishes a group's new addresses after a membership change, or prints the command that does so.
 //!
-//! Running clients of a single group, and nodes that follow the controllers, learn the new members by themselves. Those
-//! of a group of shards are found through the controllers' config, so the controllers are told.
+//! Running clients of a single group, and nodes that follow the controllers, discover new members automatically. Shard
+//! groups are found through the controllers' config, which must be updated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -41,11 +41,11 @@ impl Told {
         }
     }
 
-    /// As a part of the line that a command ends with.
+    /// Formats the result as a suffix of the command's final output line.
     pub(super) fn in_words(&self) -> String {
         match self {
             Told::Nothing | Told::Not(_) => String::new(),
-            Told::Config(num) => format!("; the controllers know it (config {num})"),
+            Told::Config(num) => format!("; the controllers were updated (config {num})"),
         }
     }
 }
@@ -70,10 +70,11 @@ pub(super) fn tell_operator(group: &Group, given: &Cluster, status: &Status) {
     }
     match status.service.as_str() {
         "kv" => note(&format!(
-            "commands and nodes that start later find the group with: export ERAFT_CLUSTER={now}"
+            "the group's addresses changed; for future commands and node starts, use: export ERAFT_CLUSTER={now}"
         )),
         "ctrler" => note(&format!(
-            "commands and nodes that start later, also those of the groups, find the controllers with: export ERAFT_CTRLERS={now}"
+            "the controller addresses changed; for future commands and node starts, including shard nodes, \
+             use: export ERAFT_CTRLERS={now}"
         )),
         _ => {}
     }
@@ -88,7 +89,8 @@ pub(super) async fn tell_controllers(group: &Group, status: &Status, given: Opti
     };
     let Ok(now) = Addresses::new(voters(status).into_values().collect()) else { return Told::Nothing };
     let followed = status.ctrlers.join(",").parse::<Cluster>().ok();
-    let (mut why, mut command) = ("the group's nodes do not say where they are".to_owned(), "eraft update");
+    let (mut why, mut command) =
+        ("the group's nodes did not report the controller addresses".to_owned(), "eraft update");
     for ctrlers in followed.iter().chain(given) {
         let mut options = ClientOptions::new(ctrlers.nodes());
         // The ID also tells the controllers from those of another cluster with the same name.
@@ -100,7 +102,9 @@ pub(super) async fn tell_controllers(group: &Group, status: &Status, given: Opti
         match tell(&client, gid, &now, &group.seen).await {
             Ok(told) => return told,
             Err(Untold::Left(known)) => {
-                why = format!("it has left, and others that still fetch shards from it look at {known}");
+                why = format!(
+                    "the group has left the cluster, and other groups still pull its shards from {known}"
+                );
                 command = "eraft join";
                 break;
             }
@@ -113,7 +117,7 @@ pub(super) async fn tell_controllers(group: &Group, status: &Status, given: Opti
     if command.starts_with("eraft join") {
         command += &format!(" && eraft leave {gid} --ctrlers {ctrlers}");
     }
-    note(&format!("the controllers do not know the new members yet ({why}); tell them: {command}"));
+    note(&format!("could not update the group's addresses in the controllers ({why}); run: {command}"));
     Told::Not(command)
 }
 
@@ -137,7 +141,7 @@ async fn tell(
 ) -> Result<Told, Untold> {
     let found = client.query(Which::Latest).await.into_result().map_err(Untold::Failed)?;
     let Found { config: Some(config), .. } = found else {
-        return Err(Untold::Failed("they have no config".to_owned()));
+        return Err(Untold::Failed("the controllers returned no config".to_owned()));
     };
     if !is_news(&config, gid, now, seen)? {
         return Ok(Told::Nothing);
@@ -165,7 +169,7 @@ fn is_news(config: &Config, gid: GroupId, now: &Addresses, seen: &BTreeSet<Strin
     }
     if !known.as_slice().iter().any(|address| seen.contains(address)) {
         return Err(Untold::Failed(format!(
-            "the controllers have the group at {known}, which none of its members calls its own address"
+            "the controllers list the group at {known}, but no member advertises any of these addresses"
         )));
     }
     Ok(true)

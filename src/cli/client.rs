@@ -1,4 +1,4 @@
-//! The flags that every client command has, and the clients that they create.
+//! Flags shared by all client commands, and client construction.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,7 +26,7 @@ pub(super) struct ClientArgs {
     pub target: Target,
     #[command(flatten)]
     pub reach: Reach,
-    /// The trace that this belongs to, as in the W3C's header; the nodes name it in their logs [default: a new one].
+    /// W3C traceparent for this request; nodes include the trace ID in their logs [default: a new trace].
     #[arg(long = "traceparent", value_name = "00-TRACE-PARENT-FLAGS", value_parser = trace)]
     pub trace: Option<TraceId>,
 }
@@ -34,13 +34,16 @@ pub(super) struct ClientArgs {
 /// Parses the text of a `traceparent`.
 fn trace(text: &str) -> Result<TraceId, String> {
     let id = TraceId::from_traceparent(text);
-    id.ok_or_else(|| "write it like 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned())
+    id.ok_or_else(|| {
+        "expected a W3C traceparent such as 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+            .to_owned()
+    })
 }
 
 /// The flags for reaching the controllers.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CtrlersArgs {
-    /// The controllers' addresses in the order of their ids, as HOST:PORT,HOST:PORT,…
+    /// Controller addresses in node ID order, as HOST:PORT,HOST:PORT,…
     #[arg(long, value_name = "A,B,C")]
     pub ctrlers: Cluster,
     #[command(flatten)]
@@ -50,7 +53,7 @@ pub(super) struct CtrlersArgs {
 /// The flags for reaching one group by its own nodes.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct GroupArgs {
-    /// The addresses of the group's nodes in the order of their ids, as HOST:PORT,HOST:PORT,…
+    /// Addresses of the group's nodes in node ID order, as HOST:PORT,HOST:PORT,…
     #[arg(long, value_name = "A,B,C")]
     pub cluster: Cluster,
     #[command(flatten)]
@@ -60,10 +63,10 @@ pub(super) struct GroupArgs {
 /// The flags for requests to any node.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Reach {
-    /// Talk only to nodes of the cluster with this name.
+    /// Expected cluster name; nodes of other clusters are rejected.
     #[arg(long, value_name = "NAME")]
     pub cluster_id: Option<String>,
-    /// Give up after this long.
+    /// Request timeout, including retries.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub timeout: Duration,
     #[command(flatten)]
@@ -73,7 +76,7 @@ pub(super) struct Reach {
 /// The flag for recording operations.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct HistoryArgs {
-    /// Record the operations into this file (it is replaced), as JSON Lines for eraft-check.
+    /// Record the operations to this file as JSON Lines for eraft-check. An existing file is overwritten.
     #[arg(long, value_name = "PATH")]
     pub history: Option<PathBuf>,
 }
@@ -87,7 +90,7 @@ impl Reach {
         options
     }
 
-    /// The surroundings of a command, which connects as the flags say.
+    /// Returns the command's environment, with connections configured by the TLS flags.
     pub(super) fn surroundings(&self) -> Result<Surroundings, Failure> {
         Ok(Surroundings { link: self.tls.link()?, ..surroundings()? })
     }
@@ -98,7 +101,7 @@ impl ClientArgs {
     pub(super) fn client(&self, recorder: Option<Arc<Recorder>>) -> Result<Client, Failure> {
         let around = self.reach.surroundings()?;
         let trace = self.trace.unwrap_or_else(|| TraceId::drawn(around.draws.site("trace", 0).next()));
-        tracing::debug!(target: "eraft::client", %trace, "the nodes name this trace in their logs");
+        tracing::debug!(target: "eraft::client", %trace, "search the node logs for this trace ID");
         let client = match &self.target {
             Target::Ctrlers(ctrlers) => {
                 let options = self.reach.options(ctrlers.nodes());
@@ -120,15 +123,17 @@ impl CtrlersArgs {
     }
 }
 
-/// The surroundings of a command that makes no connections, or makes them without TLS.
+/// Returns the environment for a command that does not use TLS.
 pub(super) fn surroundings() -> Result<Surroundings, Failure> {
-    process::surroundings("client")
-        .map_err(|error| Failure::new(Code::Internal, format!("no randomness from the system: {error}")))
+    process::surroundings("client").map_err(|error| {
+        Failure::new(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))
+    })
 }
 
 /// Catches the signals that end a command.
 pub(super) fn signals() -> Result<Signals, Failure> {
-    Signals::catch().map_err(|error| Failure::new(Code::Internal, format!("catching signals: {error}")))
+    Signals::catch()
+        .map_err(|error| Failure::new(Code::Internal, format!("cannot install signal handlers: {error}")))
 }
 
 impl HistoryArgs {
@@ -139,7 +144,7 @@ impl HistoryArgs {
         Ok(Some(Arc::new(Recorder::to(file))))
     }
 
-    /// Writes the rest of the history. Fails if the history is incomplete, because it would be judged wrongly.
+    /// Flushes the history. Fails if it is incomplete, because the checker could then reach a wrong verdict.
     pub(super) fn finish(&self, recorder: Option<&Recorder>) -> Result<(), Failure> {
         let (Some(path), Some(recorder)) = (&self.history, recorder) else { return Ok(()) };
         recorder

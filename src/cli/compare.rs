@@ -1,4 +1,4 @@
-//! `compare`: whether all replicas of each group have the same state.
+//! `compare`: checks that all replicas of each group have the same state.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,8 +22,8 @@ use crate::proto::admin::compare_reply::Outcome;
 use crate::proto::admin::{CompareRequest, Compared, Status};
 use crate::types::NodeId;
 
-/// A node that has come by the entry and shows no sum after this time will show none: it is of an older version, or got
-/// a snapshot instead.
+/// If a node has applied the entry but reports no hash within this time, it never will: it runs an older version, or it
+/// received a snapshot instead.
 const BEGINS_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, clap::Args)]
@@ -70,14 +70,17 @@ impl Compare {
         let (odd, unknown) = (of(&["differs", "damaged"]), of(&["unknown", "superseded"]));
         if !odd.is_empty() {
             let message = format!(
-                "compare: not the same state: {}; if a majority agrees, it is replaced by theirs: see `eraft status`",
+                "compare: state differs or is corrupt on {}; if a majority agrees, such replicas are repaired \
+                 automatically; check `eraft status`",
                 odd.join(", ")
             );
             return Err(Failure::new(Code::Unhealthy, message));
         }
         if !unknown.is_empty() {
-            let message =
-                format!("compare: no sum from {}; what the others have is the same", unknown.join(", "));
+            let message = format!(
+                "compare: no state hash received from {}; all other replicas match",
+                unknown.join(", ")
+            );
             return Err(Failure::new(Code::Unavailable, message));
         }
         Ok(())
@@ -91,7 +94,7 @@ impl Compare {
         loop {
             let (status, entry) = self.begin(&mut group).await?;
             let rows = self.rows(cluster, &group, &status, entry).await;
-            // The nodes show their last sum only, and the group may have been compared again meanwhile.
+            // Nodes report only their latest hash, and another comparison may have run in the meantime.
             let is_late = rows.iter().any(|row| row.result == "superseded");
             if !is_late || group.around.clock.now() >= until {
                 return Ok(rows);
@@ -147,10 +150,10 @@ impl Compare {
                 client.compare(request).await.map(|answer| answer.into_inner().outcome)
             };
             let answer = group.around.clock.timeout(self.reach.timeout, asking).await;
-            let why = match answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no answer"))) {
+            let why = match answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no response"))) {
                 Ok(Some(Outcome::Index(index))) => return Ok((status, index)),
                 Ok(Some(Outcome::Refused(why))) => why,
-                Ok(Some(Outcome::NotLeader(_)) | None) => "the leader is changing".to_owned(),
+                Ok(Some(Outcome::NotLeader(_)) | None) => "a leader election is in progress".to_owned(),
                 Err(error) if is_refusal(&error) => {
                     let message = format!("compare: refused: {}", error.message());
                     return Err(Failure::new(Code::Refused, message));
@@ -158,7 +161,10 @@ impl Compare {
                 Err(error) => error.message().to_owned(),
             };
             if group.around.clock.now() >= until {
-                return Err(Failure::new(Code::Unavailable, format!("compare: not begun: {why}")));
+                return Err(Failure::new(
+                    Code::Unavailable,
+                    format!("compare: could not start the comparison: {why}"),
+                ));
             }
             group.around.clock.sleep(LOOK_EVERY).await;
         }

@@ -1,4 +1,4 @@
-//! `get`, `put`, `append`, `delete`, `cas`: one operation each.
+//! The single-key commands: `get`, `put`, `append`, `delete` and `cas`.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -11,12 +11,12 @@ use super::values::{ValueSource, argument, shown, to_hex};
 use crate::client::Outcome;
 use crate::history::{Operation, OperationResult};
 
-/// What every data command has.
+/// Arguments shared by all single-key commands.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DataArgs {
     /// The key.
     key: String,
-    /// The key is hexadecimal.
+    /// Interpret the key as hexadecimal.
     #[arg(long)]
     key_hex: bool,
     #[command(flatten)]
@@ -55,11 +55,11 @@ pub(super) struct Delete {
 pub(super) struct Cas {
     #[command(flatten)]
     data: DataArgs,
-    /// OLD, what the key must hold, then NEW, its new value (or - for standard input); with --absent only NEW, with
-    /// --file only OLD.
+    /// The expected value OLD, then the new value NEW (or - for standard input). With --absent, pass only NEW. With
+    /// --file, pass only OLD.
     #[arg(value_name = "VALUE", allow_negative_numbers = true, num_args = 0..=2)]
     values: Vec<String>,
-    /// The key must not exist.
+    /// Set the key only if it does not exist.
     #[arg(long)]
     absent: bool,
     #[command(flatten)]
@@ -99,7 +99,7 @@ impl DataArgs {
 }
 
 fn unexpected(result: &OperationResult) -> Failure {
-    Failure::new(Code::Internal, format!("the answer does not fit the question: {result:?}"))
+    Failure::new(Code::Internal, format!("unexpected response type for this request: {result:?}"))
 }
 
 fn print(output: Output, json: &Value, plain: &str) -> Result<(), Failure> {
@@ -121,7 +121,7 @@ impl Get {
             output.json(&json!({ "key": Text(&key), "found": value.is_some(), "value": text }))?;
         }
         let Some(value) = value else {
-            return Err(Failure::new(Code::Refused, format!("get {}: there is no such key", shown(&key))));
+            return Err(Failure::new(Code::Refused, format!("get {}: no such key", shown(&key))));
         };
         match output.format {
             Format::Json => Ok(()),
@@ -169,7 +169,7 @@ impl Delete {
         if deleted {
             return Ok(());
         }
-        Err(Failure::new(Code::Refused, format!("delete {}: there is no such key", shown(&key))))
+        Err(Failure::new(Code::Refused, format!("delete {}: no such key", shown(&key))))
     }
 }
 
@@ -181,16 +181,19 @@ impl Cas {
             true => None,
             false => {
                 let old = values.next().ok_or_else(|| {
-                    Failure::usage("no OLD: give what the key must hold, or --absent if it must not exist")
+                    Failure::usage(
+                        "missing OLD: pass the expected value, or --absent if the key must not exist",
+                    )
                 })?;
                 Some(argument("OLD", old, self.source.hex)?)
             }
         };
         let value = self.source.read(values.next())?;
         if values.next().is_some() {
-            return Err(Failure::usage("too many values: --absent takes only the NEW one"));
+            return Err(Failure::usage("too many values: with --absent, pass only NEW"));
         }
-        let must = if self.absent { "it exists" } else { "it does not hold OLD" };
+        let must =
+            if self.absent { "the key already exists" } else { "the current value does not match OLD" };
         let operation = Operation::Cas { key: key.clone(), expected, value };
         let swapped = match self.data.run(operation).await? {
             OperationResult::Swapped(swapped) => swapped,

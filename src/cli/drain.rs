@@ -1,4 +1,4 @@
-//! `member drain`: takes a node out of service while it runs, or back into it.
+//! `member drain`: takes a running node out of service, or returns it to service.
 
 use serde_json::json;
 
@@ -13,10 +13,10 @@ use crate::types::NodeId;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Drain {
-    /// The member.
+    /// ID of the member.
     #[arg(value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
-    /// It is in service again.
+    /// End the drain and return the node to service.
     #[arg(long)]
     pub end: bool,
     #[command(flatten)]
@@ -32,7 +32,7 @@ impl Drain {
         }
     }
 
-    /// Has the node do it. Returns what was done.
+    /// Sends the request to the node and returns a message that describes the result.
     pub(super) async fn order(&self) -> Result<String, Failure> {
         let (mut group, node) = (Group::of(&self.group)?, NodeId(self.id));
         let (_, status) = group.leader().await?;
@@ -40,7 +40,8 @@ impl Drain {
         let address = member.and_then(|member| one_dialable(&member.address)).ok_or_else(|| {
             let members: Vec<String> =
                 status.members.iter().map(|member| NodeId(member.id).to_string()).collect();
-            let message = format!("member drain: {node} is none of the members: {}", members.join(", "));
+            let message =
+                format!("member drain: {node} is not a member; the members are {}", members.join(", "));
             Failure::new(Code::Refused, message)
         })?;
         let request = DrainRequest {
@@ -61,8 +62,8 @@ impl Drain {
         }
         if leads {
             let message = format!(
-                "member drain: {node} is drained, and leads on because nobody else can; its leadership is transferred as \
-                 soon as another member can take over"
+                "member drain: {node} is drained but is still the leader, because no other member can take \
+                 over; it will transfer leadership as soon as one can"
             );
             return Err(Failure::new(Code::Refused, message));
         }

@@ -1,4 +1,4 @@
-//! One group as seen by the commands that change its members: its leader, the next step, and what a command waits for.
+//! Shared logic of the membership commands: finding the leader, requesting a change and waiting for it to complete.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -114,7 +114,9 @@ impl Group {
                 Err(why) => why,
             };
             if self.around.clock.now() >= until {
-                let message = format!("member: it may have begun: {why}; the command may be run again");
+                let message = format!(
+                    "member: outcome unknown, the change may have started: {why}; it is safe to run the command again"
+                );
                 return Err(Failure::new(Code::Unknown, message));
             }
             self.around.clock.sleep(LOOK_EVERY).await;
@@ -138,13 +140,13 @@ impl Group {
         };
         let answer = self.around.clock.timeout(self.patience, asking).await;
         let refused = |why: &str| Err(Failure::new(Code::Refused, format!("member: refused: {why}")));
-        match answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no answer"))) {
+        match answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no response"))) {
             Ok(Some(Outcome::Begun(added))) => Ok(Ok(added)),
             Ok(Some(Outcome::Refused(why))) => refused(&why),
             Err(status) if is_refusal(&status) => refused(status.message()),
-            // Another change is under way, or the leader is changing; both end soon. A change that began without an answer
-            // is found complete, or is continued from where it is.
-            Ok(_) => Ok(Err("the members are changing, or the leader is".to_owned())),
+            // Another change or an election is in progress; both finish soon. If the change started but its response
+            // was lost, the retry finds it complete or resumes it.
+            Ok(_) => Ok(Err("another membership change or a leader election is in progress".to_owned())),
             Err(status) => Ok(Err(status.message().to_owned())),
         }
     }
@@ -188,17 +190,20 @@ impl Group {
         loop {
             let (_, status) = self.leader().await?;
             let Some(member) = status.members.iter().find(|member| member.id == id) else {
-                return Err(Failure::new(Code::Refused, format!("member: {node} was removed meanwhile")));
+                return Err(Failure::new(
+                    Code::Refused,
+                    format!("member: {node} was removed while this command was waiting for it"),
+                ));
             };
             if member.role == "awaited" {
                 self.wait(&expected(member, &status)).await;
             } else if !member.answers {
-                self.wait(&format!("no answer comes from {node}")).await;
+                self.wait(&format!("waiting for {node} to respond to the leader")).await;
             } else if round.is_last(member.matched, status.log_last, self.around.clock.now()) {
                 return Ok(());
             } else {
                 let part = self.part_of(member, &status);
-                self.wait(&format!("{node} gets the data{then}: {part}")).await;
+                self.wait(&format!("{node} is catching up{then}: {part}")).await;
             }
         }
     }
@@ -210,7 +215,7 @@ impl Group {
         let needs_state = member.matched + 1 < leader.log_first;
         match own.map(|own| own.snapshot_received_bytes) {
             Some(received) if needs_state => format!("{} of {}", ByteSize(received), ByteSize(leader.bytes)),
-            _ => format!("it lacks {} entries", behind(member, leader)),
+            _ => format!("{} entries behind", behind(member, leader)),
         }
     }
 
@@ -225,8 +230,8 @@ impl Group {
     }
 }
 
-/// The way of a member to the end of the log, which goes on growing (dissertation, section 4.2.1). In each round it gets
-/// what was there when the round began.
+/// Tracks a member's catch-up with a growing log (Raft dissertation, section 4.2.1). Each round replicates the entries
+/// that existed when the round started.
 #[derive(Default)]
 struct Round(Option<(u64, Moment)>);
 
@@ -244,11 +249,11 @@ impl Round {
     }
 }
 
-/// Says what the change does that is under way.
+/// Describes the membership change in progress.
 fn changing(status: &Status) -> String {
     let stays = |member: &&MemberStatus| ["voter", "joining"].contains(&member.role.as_str());
     let voters: Vec<u64> = status.members.iter().filter(stays).map(|member| member.id).collect();
-    format!("the members are changing; the voters will be {}", names(&voters))
+    format!("membership change in progress; the voters will be {}", names(&voters))
 }
 
 /// Says why no node leads, and what to do.
@@ -257,7 +262,7 @@ pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     let waiting = answers.iter().flatten().find(|status| status.role == "waiting");
     if let Some(status) = waiting.filter(|_| answers.iter().flatten().all(|status| status.role == "waiting"))
     {
-        return format!("there is no group yet: {}", status.notice);
+        return format!("the group is not bootstrapped yet: {}", status.notice);
     }
     // The node that has seen the latest term knows the members best.
     let latest = answers.iter().flatten().max_by_key(|status| (status.term, status.commit));
@@ -267,12 +272,12 @@ pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     let is_majority = up.len() > down.len();
     if up.is_empty() || is_majority {
         let why = answers.iter().find_map(|answer| answer.as_ref().err());
-        let why = why.map(|why| format!("; a node says: {}", why.message())).unwrap_or_default();
-        return format!("nobody leads{why}; try `eraft status`");
+        let why = why.map(|why| format!("; error from one node: {}", why.message())).unwrap_or_default();
+        return format!("no leader{why}; check `eraft status`");
     }
     format!(
-        "nobody leads: {} answer{}, and no answer comes from {}. Start them again; if the disks of a majority are gone \
-         for good, see `eraft data recover --help`",
+        "no leader: only {} respond{}, which is not a quorum. Restart {}; if a majority has permanently lost \
+         its data, see `eraft data recover --help`",
         names(&up),
         if up.len() == 1 { "s" } else { "" },
         names(&down)
@@ -294,7 +299,8 @@ pub(super) fn expected(member: &MemberStatus, status: &Status) -> String {
         name => format!(" --cluster-id {name}"),
     };
     format!(
-        "{node} is expected at {address}; start it there: eraft serve {service} --join {there}{cluster} --db DIR"
+        "waiting for {node} at {address}; start it on that host: eraft serve {service} --join \
+         {there}{cluster} --db DIR"
     )
 }
 
@@ -340,11 +346,11 @@ mod tests {
     fn without_a_leader_the_reason_and_a_remedy_are_told() {
         let down = || Err(tonic::Status::unavailable("connection refused"));
         let why = leaderless(&[Ok(status(1, "pre-candidate")), down(), down()]);
-        assert!(why.contains("n1 answers, and no answer comes from n2, n3"), "{why}");
+        assert!(why.contains("only n1 responds, which is not a quorum. Restart n2, n3"), "{why}");
         assert!(why.contains("eraft data recover"), "{why}");
         let waiting = Status { notice: "waits for n3".to_owned(), ..status(1, "waiting") };
-        assert_eq!(leaderless(&[Ok(waiting), down()]), "there is no group yet: waits for n3");
-        assert!(leaderless(&[down()]).contains("a node says: connection refused"));
+        assert_eq!(leaderless(&[Ok(waiting), down()]), "the group is not bootstrapped yet: waits for n3");
+        assert!(leaderless(&[down()]).contains("error from one node: connection refused"));
     }
 
     #[test]
@@ -359,7 +365,7 @@ mod tests {
             };
             expected(&status.members[2], &status)
         };
-        let kv = "n3 is expected at db3:5001; start it there: eraft serve kv --join db1:5001 --cluster-id mine --db DIR";
+        let kv = "waiting for n3 at db3:5001; start it on that host: eraft serve kv --join db1:5001 --cluster-id mine --db DIR";
         assert_eq!(of("kv"), kv);
         assert!(
             of("shard 100").contains("eraft serve shard --gid 100 --ctrlers c1:5001,c2:5001 --join db1:5001")

@@ -1,4 +1,4 @@
-//! The flags by which a node guards its data: against a full disk, and against damage that no read would notice.
+//! Flags that protect a node's data against a full disk and silent corruption.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use crate::replica::Options;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Guards {
-    /// Take only deletes once all keys and values have this size. What the leader is given counts; without it there is
-    /// no limit.
+    /// Storage quota for the total size of keys and values. Once it is reached, all writes except deletes are rejected.
+    /// The leader's setting applies. Unlimited by default.
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     quota: Option<usize>,
-    /// Take only deletes while a majority of the nodes does not have this much free on the disk, as 1GiB or 5%
-    /// [default: 256MiB, on small disks 1%].
+    /// Minimum free disk space, such as 1GiB or 5%. Unless a majority of voters has this much, all writes except
+    /// deletes are rejected [default: 256MiB, or 1% on small disks].
     #[arg(long, value_name = "BYTES|PERCENT")]
     disk_reserve: Option<Reserve>,
-    /// Compare the states of all replicas this often, in the background; one that differs from a majority gets its state
-    /// anew. 0s: never [default: 24h].
+    /// Interval between background consistency checks of all replicas. A replica that differs from the majority is
+    /// repaired from a snapshot. 0s disables the checks [default: 24h].
     #[arg(long, value_name = "TIME", value_parser = duration)]
     compare_every: Option<Duration>,
 }
 
-/// The replicas are compared this often if the user says nothing.
+/// The default interval between consistency checks.
 const COMPARE_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Guards {

@@ -1,4 +1,4 @@
-//! Finds the id of a node that was added to a group, and the addresses of the other members.
+//! `serve --join`: discovers the ID of a newly added node and the addresses of the other members.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -46,12 +46,13 @@ pub(super) async fn place(
         return Ok(joined);
     }
     for round in 0_u32.. {
-        let mut why = "no member answers".to_owned();
+        let mut why = "no member responds".to_owned();
         for address in join.nodes().into_values() {
             match status::ask(address, status::ANSWER_MAX, around).await {
                 Ok(status) if status.cluster_id != cluster_id => {
                     return Err(Failure::usage(format!(
-                        "--cluster-id {cluster_id:?}: the members at {join} are of cluster {:?}",
+                        "--cluster-id {cluster_id:?}: the members at {join} belong to cluster {:?}; correct \
+                         --cluster-id or --join",
                         status.cluster_id
                     )));
                 }
@@ -68,11 +69,11 @@ pub(super) async fn place(
             }
         }
         if round % SAY_EVERY == 0 {
-            tracing::warn!(target: "eraft::node", "waits for its place in the group: {why}");
+            tracing::warn!(target: "eraft::node", "waiting to join the group: {why}");
         }
         around.clock.sleep(ASK_EVERY).await;
     }
-    unreachable!("it asks for ever")
+    unreachable!("the loop only exits by returning")
 }
 
 /// Returns the place of the added member that is expected at an address of this machine. If the node
@@ -97,11 +98,16 @@ async fn awaited(status: &Status, listens_elsewhere: bool) -> Result<Joined, Str
                 .collect(),
         }),
         [] => Err(lost.unwrap_or_else(|| {
-            "no new member is expected at a free address of this machine; add it: eraft member add HOST:PORT".to_owned()
+            "the group is not expecting a new member at an unused address of this machine; add one with: \
+             eraft member add HOST:PORT"
+                .to_owned()
         })),
         _ => {
             let known: Vec<&str> = own.iter().map(|member| member.address.as_str()).collect();
-            Err(format!("several may be meant: {}; add and start them one by one", known.join(", ")))
+            Err(format!(
+                "several added members could be this node: {}; add and start them one at a time",
+                known.join(", ")
+            ))
         }
     }
 }
@@ -112,8 +118,8 @@ async fn lost(status: &Status) -> Option<String> {
         let address = look_up(&member.address).await.ok();
         if address.is_some_and(|address| TcpListener::bind(address).is_ok()) {
             return Some(format!(
-                "n{0} at {1} is a member that does not run; if its disk is gone: eraft member replace {0}; if this is one more \
-                 node: eraft member add HOST:PORT",
+                "member n{0} at {1} is not running; if this node is that member with a new disk, run: eraft \
+                 member replace {0}; if this is an additional node, run: eraft member add HOST:PORT",
                 member.id, member.address
             ));
         }
@@ -159,7 +165,7 @@ fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, Failure> {
         _ => Err(Failure::new(
             Code::Usage,
             format!(
-                "{}: several nodes that joined have their data here; give each a --db of its own",
+                "{}: contains the data of several nodes started with --join; use a separate --db for each",
                 below.display()
             ),
         )),
@@ -171,7 +177,7 @@ mod tests {
     use super::*;
     use crate::proto::admin::MemberStatus;
 
-    /// Adding the node as a new member would leave the old member in the group, silent for ever.
+    /// Adding the node as a new member would leave the old member in the group, permanently offline.
     #[tokio::test]
     async fn a_member_that_lost_its_disk_is_told_from_a_new_one() {
         let listen = || TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -8,9 +8,15 @@ use crate::types::NodeId;
 
 /// Parses the address to listen on. If a name has several addresses, the first one is used.
 pub(super) fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let mut found = text.to_socket_addrs().map_err(|error| format!("{error}; write it like 0.0.0.0:5001"))?;
-    let address = found.next().ok_or("the name has no address")?;
-    if address.port() == 0 { Err("port 0 is none that others could know".to_owned()) } else { Ok(address) }
+    let mut found = text
+        .to_socket_addrs()
+        .map_err(|error| format!("{error}; expected HOST:PORT, such as 0.0.0.0:5001"))?;
+    let address = found.next().ok_or("the host name does not resolve to an address")?;
+    if address.port() == 0 {
+        Err("port 0 is not allowed; specify a fixed port".to_owned())
+    } else {
+        Ok(address)
+    }
 }
 
 /// Returns a warning if nodes on other machines cannot reach this one at `address`.
@@ -23,7 +29,7 @@ pub(super) fn out_of_reach(address: SocketAddr, nodes: &BTreeMap<NodeId, SocketA
     address.ip().is_loopback().then(|| {
         let (at, port) = (written(*at), address.port());
         format!(
-            "{address} is reached from this machine only, and {peer} is at {at}; give --listen 0.0.0.0:{port}"
+            "{address} is reachable only from this machine, but {peer} is at {at}; use --listen 0.0.0.0:{port}"
         )
     })
 }
@@ -41,7 +47,8 @@ fn missing(name: &str, found: &[SocketAddr], listen: SocketAddr) -> Option<Strin
     (!others.is_empty()).then(|| {
         let (others, port) = (others.join(", "), listen.port());
         format!(
-            "{name} also means {others}, where this node does not listen; give --listen [::]:{port} for all"
+            "{name} also resolves to {others}, where this node does not listen; use --listen [::]:{port} to \
+             listen on all addresses"
         )
     })
 }
@@ -55,7 +62,7 @@ mod tests {
         let at = |text: &str| text.parse::<SocketAddr>().unwrap();
         let listen = at("[2001:db8::1]:5001");
         let warning = missing("db1:5001", &[listen, at("192.0.2.1:5001")], listen).unwrap();
-        assert!(warning.starts_with("db1:5001 also means 192.0.2.1:5001, where"), "{warning}");
+        assert!(warning.starts_with("db1:5001 also resolves to 192.0.2.1:5001, where"), "{warning}");
         assert_eq!(
             missing("localhost:5001", &[at("[::1]:5001"), at("127.0.0.1:5001")], at("[::1]:5001")),
             None
@@ -68,7 +75,7 @@ mod tests {
         let nodes = |texts: &[&str]| (1..).map(NodeId).zip(texts.iter().map(|text| at(text))).collect();
         let spread = nodes(&["127.0.1.1:5001", "192.0.2.2:5001"]);
         let warning = out_of_reach(at("127.0.1.1:5001"), &spread).unwrap();
-        assert!(warning.contains("n2 is at 192.0.2.2:5001; give --listen 0.0.0.0:5001"), "{warning}");
+        assert!(warning.contains("n2 is at 192.0.2.2:5001; use --listen 0.0.0.0:5001"), "{warning}");
         assert_eq!(out_of_reach(at("0.0.0.0:5001"), &spread), None);
         assert_eq!(out_of_reach(at("127.0.0.1:1"), &nodes(&["127.0.0.1:1", "127.0.0.1:2"])), None);
     }

@@ -1,7 +1,7 @@
-//! The settings of the node that this process runs: their values, and which of them change while it runs.
+//! The running node's settings, and changes to them at run time.
 //!
-//! What an operator sets with `config set` lasts until the node's next start, or until SIGHUP. Then the file is read again, and
-//! everything that changes at once is as it would be after a restart.
+//! A `config set` change lasts until the next restart or SIGHUP. SIGHUP reloads the configuration file and gives every
+//! reloadable setting the value that it would have after a restart.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -169,8 +169,8 @@ impl Live {
             let names: Vec<String> = state.settings.iter().map(|setting| setting.name.clone()).collect();
             if names.contains(&name) {
                 return Err(format!(
-                    "{name} counts from the node's next start: change it in the node's file or on its command line, and \
-                     start it again"
+                    "{name} cannot be changed at run time: set it in the node's configuration file or on its \
+                     command line, then restart the node"
                 ));
             }
             return Err(match nearest(&name, names.iter().map(String::as_str)) {
@@ -184,7 +184,7 @@ impl Live {
         for setting in self.lock().settings.iter_mut().filter(|setting| setting.name == name) {
             (setting.value, setting.from) = (Some(value.to_owned()), "set while it runs");
         }
-        tracing::info!(target: TARGET, name, value, "an operator has changed a setting");
+        tracing::info!(target: TARGET, name, value, "setting changed by an operator");
         Ok(())
     }
 
@@ -203,7 +203,7 @@ impl Live {
         let settings = match changed {
             Ok(settings) => settings,
             Err(reason) => {
-                tracing::warn!(target: TARGET, reason, "SIGHUP: the settings stay as they are");
+                tracing::warn!(target: TARGET, reason, "SIGHUP: reload failed, settings unchanged");
                 return;
             }
         };
@@ -222,7 +222,7 @@ impl Live {
         }
         drop(state);
         let (changed, later) = (changed.join(" "), later.join(" "));
-        tracing::info!(target: TARGET, changed, needs_restart = later, "SIGHUP: the settings were read again");
+        tracing::info!(target: TARGET, changed, needs_restart = later, "SIGHUP: settings reloaded");
     }
 }
 
@@ -241,10 +241,10 @@ impl Controls for Live {
     }
 
     fn log_for(&self, filter: &str, time: Duration) -> Result<(), String> {
-        let levels = logging::levels().ok_or("the node has no log")?;
+        let levels = logging::levels().ok_or("logging is not enabled on this node")?;
         let level = levels.add_for(filter, time)?;
         let time = humantime::format_duration(time).to_string();
-        tracing::info!(target: TARGET, levels = level.filter, time, "the log has other levels for a while");
+        tracing::info!(target: TARGET, levels = level.filter, time, "log levels temporarily overridden");
         Ok(())
     }
 

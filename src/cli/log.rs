@@ -1,4 +1,4 @@
-//! `log`: the levels of the logs of running nodes.
+//! `log`: shows and changes the log levels of running nodes.
 
 use std::time::Duration;
 
@@ -13,28 +13,29 @@ use crate::proto::admin::{LogLevelReply, LogLevelRequest};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Log {
-    /// Show the levels of running nodes, or add to them for a while.
+    /// Show the log levels of running nodes, or override them temporarily.
     #[command(after_help = "Examples:
-  eraft log level                                    what each node logs
-  eraft log level raft=debug --for 10m               elections and refused entries, for ten minutes
-  eraft log level apply=debug --node 10.0.0.2:5001   at one node
-  eraft log level --revert                           at once as before
+  eraft log level                                    show each node's log levels
+  eraft log level raft=debug --for 10m               log elections and rejected entries for ten minutes
+  eraft log level apply=debug --node 10.0.0.2:5001   on one node only
+  eraft log level --revert                           remove the override now
 
-The parts of a node are apply, client, node, process, raft, replica, request, service, settings and storage. A level without
-a part is for everything. `eraft config set log-level info` changes the levels until the next start.
-Exit codes: 1 a node refused, 3 a node does not answer.")]
+The components are apply, client, node, process, raft, replica, request, service, settings and storage. A level
+without a component applies to all of them. To change the levels until the next restart, use `eraft config set
+log-level info`.
+Exit codes: 1 a node refused the request, 3 a node does not respond.")]
     Level(Level),
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Level {
-    /// What to add: error, warn, info, debug, trace or off, or for a part of the node, as in raft=debug.
+    /// Level to apply: error, warn, info, debug, trace or off, optionally for one component, as in raft=debug.
     #[arg(value_name = "FILTER")]
     filter: Option<String>,
-    /// After this time the levels are as before.
+    /// Duration of the override.
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = positive_ms)]
     time_ms: u64,
-    /// End what was set for a while.
+    /// Remove the temporary override now.
     #[arg(long)]
     revert: bool,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! Formats the text below the flags in help and manual pages; and `man`, which makes the pages from clap's definitions.
+//! Formats the notes that follow the flags in `--help`, and implements `man`, which generates man pages from the clap
+//! definitions.
 
 use std::io;
 use std::path::Path;

@@ -29,79 +29,85 @@ use crate::types::NodeId;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Member {
-    /// Hand the leadership over to a member, without an outage.
+    /// Transfer leadership to another member without downtime.
     #[command(after_help = "Examples:
   eraft member transfer --to 2
 
-The leader brings the member up to date, which takes no new writes for that long, and has it elected. If that does not
-happen within an election timeout, the leader goes on. Clients retry by themselves.
-Exit codes: 0 it leads, 1 it does not (no voting member, too far behind, not reachable, or another one was elected),
-3 nobody leads, 4 unknown: look at `eraft status`.")]
+The leader pauses new writes, brings the target up to date and tells it to start an election. If the transfer does
+not finish within an election timeout, the old leader resumes. Clients retry automatically.
+Exit codes: 0 the target is the leader, 1 the transfer failed (the target is not a voter, is too far behind or is
+unreachable, or another node was elected), 3 there is no leader, 4 outcome unknown (check `eraft status`).")]
     Transfer(Transfer),
-    /// Take a node out of service while it runs: it transfers its leadership and is not ready for clients.
+    /// Drain a running node for maintenance: transfer its leadership and mark it not ready.
     #[command(after_help = "Examples:
-  eraft member drain 2                    before work on its machine
-  eraft member drain 2 --end              it is in service again
+  eraft member drain 2                    before maintenance on its host
+  eraft member drain 2 --end              return it to service
 
-A drained node keeps its vote and its data, and leads only if nobody else can. /readyz says 503, so that load balancers and
-Kubernetes send clients elsewhere. It lasts until --end, or until the node is started again.
-Exit codes: 0 done, 1 there is no such member, or it leads on because nobody can take over, 3 it does not answer.")]
+A drained node keeps its vote and its data, and is the leader only if no other node can be. Its /readyz returns 503,
+so load balancers and Kubernetes send clients elsewhere. The drain lasts until --end or until the node restarts.
+Exit codes: 0 success, 1 there is no such member, or it is still the leader because no other node can take over, 3
+the node does not respond.")]
     Drain(Drain),
     /// List the members of the group.
     #[command(after_help = "Examples:
   eraft member list --cluster db1:5001,db2:5001,db3:5001
 
-One address is enough. BEHIND is how many entries of the log a member still has to get.
-ROLE: voter; learner (gets the data and has no vote); awaited (was added, and has not come yet); joining, leaving (voters,
-while they change).")]
+One address is enough. BEHIND is the number of log entries that a member is missing.
+ROLE is one of: leader; voter; learner (replicates data but does not vote); awaited (added, but not started yet);
+joining or leaving (a voter being added or removed by joint consensus).")]
     List(List),
-    /// Add a node: it gets the data, and votes once it has it.
+    /// Add a node as a learner, and promote it to voter once it has caught up.
     #[command(after_help = "Examples:
   eraft member add db4:5001 --cluster db1:5001
-  eraft serve kv --join db1:5001 --db /var/lib/eraft      on db4, before or after
+  eraft serve kv --join db1:5001 --db /var/lib/eraft      run on db4, before or after the command above
 
-It waits until the node has come and has the data, however long that takes; --timeout is for a single answer. Interrupted, it may
-be run again and goes on where it was. The others serve meanwhile.")]
+Waits without a time limit until the node has started and caught up; --timeout applies to each request. If the
+command is interrupted, run it again to resume. The group continues to serve during the change.")]
     Add(Add),
-    /// Let learners vote.
+    /// Promote learners to voters.
     #[command(after_help = "Examples:
   eraft member promote 4 --cluster db1:5001
 
-For members that were added with --learner. It waits until they have the data. Refused if too few of the voters would answer
-then; --force does it all the same.")]
+Use this for members added with --learner. The command waits until they have caught up. It is refused if too few of
+the resulting voters are reachable to form a quorum; --force skips both checks.")]
     Promote(Promote),
     /// Remove members from the group. They cannot rejoin with the same data directories.
     #[command(after_help = "Examples:
   eraft member remove 3 --cluster db1:5001
 
-A leader that is removed lets another one lead. Refused if too few of the voters that are left answer; --force does it all the
-same. A removed node reports that and stops serving. Stop it, and keep its data directory until the group is healthy.")]
+If the leader is removed, it transfers leadership. The command is refused if too few of the remaining voters are
+reachable to form a quorum; --force skips this check. A removed node reports its removal and stops serving. Stop it,
+and keep its data directory until the group is healthy.")]
     Remove(Remove),
-    /// Put a new node in the place of a member, or an empty disk in the place of one that is gone.
+    /// Replace a member with a new node, or readmit a member that lost its disk.
     #[command(after_help = "Examples:
   eraft member replace 3 db4:5001 --cluster db1:5001
-  eraft serve kv --join db1:5001 --db /var/lib/eraft      on db4, before or after
+  eraft serve kv --join db1:5001 --db /var/lib/eraft      run on db4, before or after the command above
 
-  eraft member replace 3 --cluster db1:5001               the disk of n3 is gone
-  eraft serve kv --join db1:5001 --db /var/lib/eraft      on its machine, or as it was started ever
+  eraft member replace 3 --cluster db1:5001               n3 lost its disk
+  eraft serve kv --join db1:5001 --db /var/lib/eraft      run on its host, or use its original flags
 
-A new node gets the data first; then both change places at once, so the group never has a voter less. A member whose disk is gone
-keeps its number and address. What was on the old disk counts for nothing from then on, so do not put it back. Refused if the
-others would be no majority; --force does it all the same.")]
+With an address, the new node catches up first and is then swapped for the old member in one step, so the number of
+voters never drops.
+Without an address, the member keeps its ID and address and restarts with an empty data directory. Its old data is
+invalid from then on, so do not restore the old disk.
+The command is refused if the other members cannot form a quorum; --force skips this check.")]
     Replace(Replace),
-    /// Let a new group begin without nodes that will not come.
+    /// Bootstrap a new group without nodes that will never start.
     #[command(after_help = "Examples:
   eraft member found --without 3 --cluster db1:5001,db2:5001,db3:5001
 
-A group begins once all nodes of its list are there, so that none of them is one that has the data of an older group. Say
-so only of nodes that never had any. The others begin without them; `eraft status` shows for whom they wait.
-Exit codes: 0 the others begin, 1 refused (one of them is there, or the group has begun), 3 not all others answer.")]
+A new group normally bootstraps only when all listed nodes are running, because a missing node might hold data from
+an existing group. Exclude only nodes that have never held data. `eraft status` shows which nodes the bootstrap is
+waiting for.
+Exit codes: 0 the other nodes bootstrap, 1 refused (an excluded node is running, or the group is already
+bootstrapped), 3 one of the other nodes does not respond.")]
     Found(Found),
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Found {
-    /// The ids of the nodes that will not come.
+    /// IDs of the nodes to exclude from the bootstrap.
     #[arg(long, value_name = "N,…", required = true, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
     without: Vec<u64>,
     #[command(flatten)]
@@ -110,7 +116,7 @@ pub(super) struct Found {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Transfer {
-    /// The id of the member that is to lead.
+    /// ID of the new leader.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub to: u64,
     #[command(flatten)]
@@ -147,7 +153,9 @@ impl Found {
         let known = nodes.len();
         nodes.retain(|node, _| !self.without.contains(&node.0));
         if nodes.is_empty() || nodes.len() + self.without.len() != known {
-            let message = format!("--without has to name some of the {known} nodes of --cluster, each once");
+            let message = format!(
+                "--without must list some, but not all, of the {known} node IDs in --cluster, without duplicates"
+            );
             return Err(Failure::usage(message));
         }
         let request = LeaveOut {
@@ -164,7 +172,7 @@ impl Found {
                     asked.map(|answer| answer.into_inner())
                 };
                 let answer = clock.timeout(within, asking).await;
-                (*node, answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no answer"))))
+                (*node, answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no response"))))
             }
         });
         for (node, answer) in join_all(asked).await {
@@ -180,7 +188,7 @@ impl Found {
             return output.json(&json!({ "founders": founders }));
         }
         let names: Vec<String> = nodes.keys().map(ToString::to_string).collect();
-        output.line(&format!("OK: {} begin", names.join(", ")))
+        output.line(&format!("OK: bootstrapping with {}", names.join(", ")))
     }
 }
 
@@ -197,10 +205,10 @@ impl Transfer {
         if output.is_json() {
             return output.json(&json!({ "leader": now.0, "transferred": moved }));
         }
-        output.line(&format!("{now} leads{}", if moved { "" } else { " already" }))
+        output.line(&format!("{now} is {} the leader", if moved { "now" } else { "already" }))
     }
 
-    /// Has the member lead. Returns whether another one did before.
+    /// Transfers leadership to the member. Returns false if it was already the leader.
     pub(super) async fn carry_out(&self) -> Result<bool, Failure> {
         let (nodes, around) = (self.group.cluster.nodes(), self.group.reach.surroundings()?);
         let to = NodeId(self.to);
@@ -209,13 +217,13 @@ impl Transfer {
         if nodes.len() > 1 && !nodes.contains_key(&to) && !is_member(to, &nodes, &around).await {
             let known = nodes.len();
             return Err(Failure::usage(format!(
-                "--to {}: --cluster names {known} nodes, from 1 on",
+                "--to {}: no such member; --cluster lists {known} nodes, numbered from 1",
                 self.to
             )));
         }
         let mut known: Vec<SocketAddr> = nodes.into_values().collect();
         let deadline = around.clock.now().after(self.group.reach.timeout);
-        let (mut last, mut pin) = ("nobody leads".to_owned(), Pin::default());
+        let (mut last, mut pin) = ("no leader".to_owned(), Pin::default());
         loop {
             let left = deadline.since(around.clock.now());
             if left.is_zero() {
@@ -247,7 +255,7 @@ impl Transfer {
             match said {
                 Said::Leads(now) if now == to => return Ok(leader != Some(to)),
                 Said::Leads(other) => {
-                    let message = format!("member transfer: {other} was elected, not {to}; try again");
+                    let message = format!("member transfer: {other} was elected instead of {to}; try again");
                     return Err(Failure::new(Code::Refused, message));
                 }
                 Said::Refused(why) => {
@@ -263,7 +271,7 @@ impl Transfer {
                     known.push(leader);
                 }
                 Said::NotLeader(_) => {
-                    last = format!("{} does not lead; try `eraft status`", written(known[asked]));
+                    last = format!("{} is not the leader; check `eraft status`", written(known[asked]));
                     around.clock.sleep(LOOK_EVERY.min(left)).await;
                 }
             }
@@ -281,7 +289,7 @@ impl Transfer {
         };
         let mut client = AdminClient::new(channel);
         let Some(answer) = around.clock.timeout(within, client.transfer_leadership(request)).await else {
-            return Said::Unknown(format!("no answer within {}", humantime::format_duration(within)));
+            return Said::Unknown(format!("no response within {}", humantime::format_duration(within)));
         };
         let answer = answer.map(|answer| answer.into_inner());
         let leader = answer.as_ref().ok().and_then(|answer| one_dialable(&answer.leader_address));
@@ -290,7 +298,7 @@ impl Transfer {
             Ok(Some(Outcome::NotLeader(_))) => Said::NotLeader(leader),
             Ok(Some(Outcome::Refused(why))) => Said::Refused(why),
             Ok(Some(Outcome::Unknown(why))) => Said::Unknown(why),
-            Ok(None) => Said::Unknown("an answer without an outcome".to_owned()),
+            Ok(None) => Said::Unknown("the response has no outcome".to_owned()),
             Err(status) if is_refusal(&status) => Said::Refused(status.message().to_owned()),
             Err(status) => Said::Unknown(status.message().to_owned()),
         }

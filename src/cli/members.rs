@@ -1,7 +1,7 @@
-//! Changes the members of a group: `member list`, `add`, `promote`, `remove` and `replace`.
+//! Membership commands: `member list`, `add`, `promote`, `remove` and `replace`.
 //!
-//! Each command reads the state of the group, does the next step that is missing, and reads it again. So it can be
-//! interrupted at any moment and run again.
+//! Each command reads the group's state, performs the next missing step and repeats, so it can be interrupted at any
+//! point and run again.
 
 use serde_json::json;
 
@@ -27,18 +27,18 @@ pub(super) struct List {
 struct ChangeArgs {
     #[command(flatten)]
     group: GroupArgs,
-    /// Of a group of shards: the controllers, which are told where its members are [default: those that the group
-    /// follows].
+    /// For a shard group: the controllers to notify of the new member addresses [default: the controllers that the
+    /// group uses].
     #[arg(long, value_name = "X,Y,Z")]
     ctrlers: Option<Cluster>,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Add {
-    /// Where the others will reach the node.
+    /// Advertised address of the new node.
     #[arg(value_name = "HOST:PORT")]
     address: Cluster,
-    /// It keeps getting the data and never votes. The command does not wait for it.
+    /// Add the node as a non-voting learner, and do not wait for it to catch up.
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
@@ -47,10 +47,10 @@ pub(super) struct Add {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Promote {
-    /// The ids of the learners.
+    /// IDs of the learners to promote.
     #[arg(value_name = "N", required = true, value_parser = clap::value_parser!(u64).range(1..))]
     ids: Vec<u64>,
-    /// Even if too few of the voters would answer then.
+    /// Promote without waiting for catch-up, even if the group would lose its quorum.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -59,10 +59,10 @@ pub(super) struct Promote {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Remove {
-    /// The ids of the members.
+    /// IDs of the members to remove.
     #[arg(value_name = "N", required = true, value_parser = clap::value_parser!(u64).range(1..))]
     ids: Vec<u64>,
-    /// Even if too few of the others answer.
+    /// Proceed even if the reachable members cannot form a quorum.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -71,13 +71,13 @@ pub(super) struct Remove {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Replace {
-    /// The id of the member that goes, or whose disk is gone.
+    /// ID of the member to replace.
     #[arg(value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// Where the others will reach the new node. Without it the member stays and gets an empty disk.
+    /// Advertised address of the new node. Omit it to readmit the same member with an empty data directory.
     #[arg(value_name = "HOST:PORT")]
     address: Option<Cluster>,
-    /// Even if too few of the others answer.
+    /// Proceed even if the reachable members cannot form a quorum.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -128,7 +128,7 @@ impl List {
     }
 }
 
-/// Adds a node, waits until it has the data, and returns its id. `then` is what it gets next.
+/// Adds a node, waits until it has caught up, and returns its ID. `then` describes the next step in progress messages.
 async fn add(group: &mut Group, address: &Cluster, then: &str) -> Result<u64, Failure> {
     let id = group.change(ChangeRequest { add: address.to_string(), ..ChangeRequest::default() }).await?;
     group.caught_up(id, then, expected).await?;
@@ -143,9 +143,9 @@ impl Add {
             let id = group.change(request).await?;
             return done(&output, group, &self.at, &format!("{} is a learner", NodeId(id))).await;
         }
-        let id = add(&mut group, &self.address, ", and then a vote").await?;
+        let id = add(&mut group, &self.address, " before it becomes a voter").await?;
         group.change(ChangeRequest { promote: vec![id], ..ChangeRequest::default() }).await?;
-        done(&output, group, &self.at, &format!("{} votes", NodeId(id))).await
+        done(&output, group, &self.at, &format!("{} is a voter", NodeId(id))).await
     }
 }
 
@@ -157,13 +157,13 @@ impl Promote {
             let member = status.members.iter().find(|member| member.id == id);
             // Only a learner that answers is waited for. If anything else is wrong with the member, the leader reports it.
             if member.is_some_and(|member| member.role == "learner" && member.answers) && !self.force {
-                group.caught_up(id, ", and then a vote", expected).await?;
+                group.caught_up(id, " before it becomes a voter", expected).await?;
             }
         }
         let request =
             ChangeRequest { promote: self.ids.clone(), force: self.force, ..ChangeRequest::default() };
         group.change(request).await?;
-        let voting = if self.ids.len() == 1 { "votes" } else { "vote" };
+        let voting = if self.ids.len() == 1 { "is a voter" } else { "are voters" };
         done(&output, group, &self.at, &format!("{} {voting}", names(&self.ids))).await
     }
 }
@@ -174,8 +174,8 @@ impl Remove {
         let request =
             ChangeRequest { remove: self.ids.clone(), force: self.force, ..ChangeRequest::default() };
         group.change(request).await?;
-        let has = if self.ids.len() == 1 { "has" } else { "have" };
-        done(&output, group, &self.at, &format!("{} {has} left", names(&self.ids))).await
+        let was = if self.ids.len() == 1 { "was" } else { "were" };
+        done(&output, group, &self.at, &format!("{} {was} removed", names(&self.ids))).await
     }
 }
 
@@ -188,13 +188,13 @@ impl Replace {
         };
         let Some(address) = self.address.as_ref().filter(|address| !is_own(address)) else {
             self.disk(&mut group).await?;
-            return done(&output, group, &self.at, &format!("{} has the data", NodeId(self.id))).await;
+            return done(&output, group, &self.at, &format!("{} has caught up", NodeId(self.id))).await;
         };
         let old = NodeId(self.id);
         let remove = vec![self.id];
         let id = match next(&status, self.id, &address.to_string()) {
             Next::Add { votes } => {
-                let id = add(&mut group, address, &format!(", and then the place of {old}")).await?;
+                let id = add(&mut group, address, &format!(" before it replaces {old}")).await?;
                 let promote = if votes { vec![id] } else { Vec::new() };
                 let force = self.force;
                 group.change(ChangeRequest { promote, remove, force, ..ChangeRequest::default() }).await?;
@@ -204,14 +204,15 @@ impl Replace {
                 // The leader refuses it if there never was such a member.
                 group.change(ChangeRequest { remove, ..ChangeRequest::default() }).await?;
                 id.ok_or_else(|| {
-                    let message =
-                        format!("member: {old} has left already; to add a node: eraft member add {address}");
+                    let message = format!(
+                        "member: {old} was already removed; to add a node, run: eraft member add {address}"
+                    );
                     Failure::new(Code::Refused, message)
                 })?
             }
             Next::Refuse(why) => return Err(Failure::new(Code::Refused, format!("member: refused: {why}"))),
         };
-        done(&output, group, &self.at, &format!("{} has taken the place of {old}", NodeId(id))).await
+        done(&output, group, &self.at, &format!("{} has replaced {old}", NodeId(id))).await
     }
 
     /// Lets the member, whose disk is gone, in again with an empty one, and waits until it has the data.
@@ -222,7 +223,10 @@ impl Replace {
             let (_, status) = group.leader().await?;
             let Some(member) = status.members.iter().find(|member| member.id == self.id) else {
                 group.change(gone).await?; // the leader refuses it and names the members
-                return Err(Failure::new(Code::Refused, format!("member: {node} was removed meanwhile")));
+                return Err(Failure::new(
+                    Code::Refused,
+                    format!("member: {node} was removed while this command was waiting for it"),
+                ));
             };
             if member.role == "awaited" {
                 group.wait(&expected(member, &status)).await;
@@ -236,11 +240,23 @@ impl Replace {
             match own.filter(|own| own.node_id == self.id && own.role != "waiting" && group.pin.accepts(own))
             {
                 Some(_) if member.answers => return group.caught_up(self.id, "", expected).await,
-                Some(_) => group.wait(&format!("{node} answers, and the leader does not hear it yet")).await,
-                None if member.answers => group.wait(&format!("{node} was there a moment ago")).await,
+                Some(_) => {
+                    group.wait(&format!("{node} is running; waiting for the leader to reach it")).await
+                }
+                None if member.answers => {
+                    group
+                        .wait(&format!(
+                            "{node} was reachable recently; waiting for the leader to consider it offline"
+                        ))
+                        .await
+                }
                 None => {
                     if group.try_change(&gone).await?.is_err() {
-                        group.wait(&format!("{node} was there a moment ago")).await;
+                        group
+                            .wait(&format!(
+                                "{node} was reachable recently; waiting for the leader to consider it offline"
+                            ))
+                            .await;
                     }
                 }
             }
@@ -268,7 +284,8 @@ fn next(status: &Status, id: u64, address: &str) -> Next {
         (None, comes) => Next::Confirm(comes.map(|member| member.id)),
         (Some(goes), Some(comes)) if comes.role == "voter" && goes.role != "leaving" => {
             Next::Refuse(format!(
-                "{address} is {}, which votes already, so {} would only leave; to have that: eraft member remove {id}",
+                "{address} is {}, which is already a voter, so {} would be removed without a replacement; to \
+                 do that, run: eraft member remove {id}",
                 NodeId(comes.id),
                 NodeId(id)
             ))
@@ -302,7 +319,10 @@ mod tests {
         );
         assert_eq!(next(&group, 3, "db4:1"), Next::Add { votes: false });
         let Next::Refuse(why) = next(&group, 1, "db2:1") else { panic!("n2 votes already") };
-        assert!(why.contains("db2:1 is n2") && why.contains("n1 would only leave"), "{why}");
+        assert!(
+            why.contains("db2:1 is n2") && why.contains("n1 would be removed without a replacement"),
+            "{why}"
+        );
         assert_eq!(next(&[(2, "voter"), (3, "voter")], 1, "db3:1"), Next::Confirm(Some(3)), "it was done");
         assert_eq!(
             next(&group, 9, "db4:1"),

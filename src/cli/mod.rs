@@ -1,4 +1,4 @@
-//! The command line: every command, its flags, and the process that runs it.
+//! The `eraft` command line: command definitions, argument parsing and process setup.
 //!
 //! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
@@ -62,30 +62,30 @@ use failure::{Code, Failure};
 use output::{Format, Output};
 
 const EXAMPLES: &str = "Examples:
-  eraft up                                      a sharded cluster on this machine
+  eraft up                                      start a sharded cluster on this machine
   export ERAFT_CTRLERS=127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003
   eraft put greeting hello && eraft get greeting
   eraft status
 
-Every flag may also come from the environment, as ERAFT_<FLAG>.
-Exit codes: 0 done, 1 refused or not found, 2 wrong usage, 3 unavailable and certainly not executed,
-4 outcome unknown, 5 unhealthy, 70 a bug in this program.";
+Every flag can also be set with the environment variable ERAFT_<FLAG>.
+Exit codes: 0 success, 1 refused or not found, 2 usage error, 3 unavailable (the request was not executed), 4
+outcome unknown (the request may have been executed), 5 unhealthy, 70 internal error.";
 
-/// The heading of the flags that every command has.
-const COMMON: &str = "Options of every command";
+/// The help heading of the global flags.
+const COMMON: &str = "Global options";
 
 /// A strongly consistent key-value store.
 #[derive(Debug, Parser)]
 #[command(name = "eraft", version, after_help = EXAMPLES, arg_required_else_help = true)]
 struct Cli {
-    /// The form of the output [default: table at a terminal, plain elsewhere].
+    /// Output format [default: table on a terminal, otherwise plain].
     #[arg(short, long, global = true, value_enum, value_name = "FORMAT", help_heading = COMMON)]
     output: Option<Format>,
-    /// What to log: error, warn, info, debug, trace or off, also by part as in info,raft=debug [default: info, for
-    /// commands that are no servers error].
+    /// Log level: error, warn, info, debug, trace or off. Components can have their own levels, as in info,raft=debug
+    /// [default: info, or error for commands other than serve].
     #[arg(long, global = true, value_name = "LEVEL", help_heading = COMMON)]
     log_level: Option<String>,
-    /// The form of log lines.
+    /// Log line format.
     #[arg(long, global = true, value_enum, value_name = "FORMAT", default_value = "text", help_heading = COMMON)]
     log_format: LogFormat,
     #[command(subcommand)]
@@ -98,92 +98,93 @@ enum Command {
     /// Run one node of a cluster.
     #[command(subcommand)]
     Serve(serve::Serve),
-    /// Start a whole cluster on this machine; Ctrl-C stops it in order.
+    /// Start a local cluster; Ctrl-C shuts it down gracefully.
     #[command(after_help = "Examples:
-  eraft up                               three controllers, and two groups of three
+  eraft up                               three controllers and two groups of three nodes
   eraft up --groups 3 --shards 64 --data /tmp/three --port-base 7001
-  eraft up --single                      one group without controllers, for ERAFT_CLUSTER
-  eraft up --nodes 5                     five nodes in each group, also if it has had another size
-  eraft up --admin-port-base 9001        with /metrics and a page for each node
+  eraft up --single                      one group and no controllers; use it with ERAFT_CLUSTER
+  eraft up --nodes 5                     five nodes per group; resizes an existing cluster
+  eraft up --admin-port-base 9001        serve /metrics and a status page on each node
 
-Data stays in --data and is used again the next time, with the groups that have joined; groups that are new join.
-The nodes' logs are there too: ctrler/n1.log, g100/n1.log, ….
-A node that ends is reported and not started again; the cluster goes on without it.
-Exit codes: 0 stopped by a signal, 2 --data holds a group that would not be started, 3 --data or a port is in use, or the
-cluster does not serve in time, 5 all nodes ended.")]
+Data is kept in --data and reused on the next start. New groups join the cluster automatically.
+Node logs are in the same directory: ctrler/n1.log, g100/n1.log, and so on.
+If a node exits, it is reported but not restarted, and the cluster continues without it.
+Exit codes: 0 stopped by a signal, 2 --data contains a group that these flags would not start, 3 --data or a port is
+in use, or the cluster did not become ready in time, 5 all nodes exited.")]
     Up(up::Up),
     #[command(flatten)]
     Placement(placement::PlacementCommand),
-    /// Show every node: its role, term, progress and size.
+    /// Show the role, term, replication progress and size of every node.
     #[command(after_help = "Examples:
   eraft status
   eraft status --list-shards
   eraft status -o json | jq '.nodes[] | select(.online | not)'
 
-SHARDS are those that the node serves, and then those that are on their way: Pulling (they arrive), Leaving (another
-group is to fetch them, and this one serves them until then), BePulling (it fetches them), GCing and Deleting (what
-another group has now is cleaned up). LAG is how many committed entries a node has not applied yet. Exit code 3 if no
-node answers.")]
+LAG is the number of committed entries that the node has not applied yet.
+SHARDS lists the shards that the node serves, followed by migrating shards and their states. Pulling: being copied
+to this group. Leaving: still served here until the new owner starts copying. BePulling: being copied by the new
+owner. GCing and Deleting: the old copy is being removed.
+Exit code 3 if no node responds.")]
     Status(status::StatusArgs),
-    /// Look for what is wrong in a cluster, and say what to do.
+    /// Diagnose problems in a cluster and suggest fixes.
     #[command(after_help = "Examples:
   eraft inspect
   eraft inspect -o json | jq -r '.findings[] | select(.severity != \"advice\") | .what'
 
-SEVERITY: critical (something is not served, or data is in danger), warning (it will not be for long, or not after one
-more failure), advice (it could be better). Exit codes: 0 healthy, with or without advice; 1 an operator is needed; 3 no node
-answers.")]
+Each finding has a severity. critical: data is unavailable or at risk. warning: the cluster is serving, but may stop
+soon or after one more failure. advice: a possible improvement.
+Exit codes: 0 healthy (possibly with advice), 1 operator action is needed, 3 no node responds.")]
     Inspect(inspect::Inspect),
-    /// Show the cluster on a page in the browser, live.
+    /// Serve a live web dashboard for the cluster.
     #[command(after_help = "Examples:
   eraft dashboard                        at http://127.0.0.1:8080/
-  eraft dashboard --allow-changes        its page can also move shards and transfer leadership
-  ssh -L 8080:127.0.0.1:8080 db1         from another machine
+  eraft dashboard --allow-changes        also allow shard moves, leader transfers and drains
+  ssh -L 8080:127.0.0.1:8080 db1         access it from another machine
 
-It shows what `eraft inspect` finds, each node, the shards, the load and the last configs.
-Ctrl-C stops it. Exit code 3 if it cannot listen there.")]
+The dashboard shows the findings of `eraft inspect`, the nodes, the shards, the load and recent shard configs.
+Press Ctrl-C to stop it. Exit code 3 if it cannot listen on the address.")]
     Dashboard(dashboard::Dashboard),
-    /// The data directory of a node that is stopped.
+    /// Verify, dump or recover the data directory of a stopped node.
     #[command(subcommand)]
     Data(stopped::Data),
-    /// The settings of nodes: their files, and those that run.
+    /// Check configuration files, and show or change node settings.
     #[command(subcommand)]
     Config(config::Config),
-    /// What running nodes log.
+    /// Show or change the log levels of running nodes.
     #[command(subcommand)]
     Log(log::Log),
-    /// Show where a running node's processor time and memory go.
+    /// Profile the CPU and memory use of a running node.
     #[command(after_help = "Examples:
   eraft profile 10.0.0.2:5001
   eraft profile 10.0.0.2:5001 --seconds 30 --file cpu.pb.gz && go tool pprof -http : cpu.pb.gz
 
-It prints the functions that use the most time themselves. The file has the whole call graph, for `go tool pprof` and others
-that read its form, such as https://speedscope.app. A node takes one profile at a time, of 60 seconds at most.
-Exit codes: 1 the node refused, 3 it does not answer.")]
+Prints the functions with the highest self CPU time. --file saves the full call graph in pprof format, for `go tool
+pprof` or https://speedscope.app. A node runs one profile at a time, for at most 60 seconds.
+Exit codes: 1 the node refused the request, 3 the node does not respond.")]
     Profile(profile::Profile),
-    /// Make a CA and certificates for trying TLS out.
+    /// Generate a CA and certificates for testing TLS.
     #[command(subcommand)]
     Cert(cert::Cert),
-    /// The group's members and its leader.
+    /// Manage the members and the leadership of a Raft group.
     #[command(subcommand)]
     Member(member::Member),
-    /// Read the states of all replicas and say whether they are the same.
+    /// Check that all replicas of each group hold the same data.
     #[command(after_help = "Examples:
   eraft compare
   eraft compare -o json | jq '.nodes[] | select(.result != \"same\")'
 
-Each node reads its whole state, up to the same entry of the log, and goes on meanwhile. One that differs from a majority gets
-its state anew, by itself.
-Exit codes: 1 refused, 3 there is no leader, or a node gave no answer, 5 a state differs or is damaged.")]
+Each node hashes its entire state at the same log index while it continues to serve. A replica that differs from the
+majority is repaired automatically from a snapshot.
+Exit codes: 1 refused, 3 there is no leader or a node did not respond, 5 a replica differs or is corrupt.")]
     Compare(compare::Compare),
     /// Print the value of a key.
     #[command(after_help = "Examples:
   eraft get greeting
-  eraft get picture > picture.png        exactly the bytes of the value
+  eraft get picture > picture.png        write the raw value, with no added newline
   eraft get --hex flags
   eraft get greeting -o json             {\"key\":\"greeting\",\"found\":true,\"value\":\"hello\"}
 
-A key that does not exist is exit code 1; an empty value prints nothing and is exit code 0.")]
+Exit code 1 if the key does not exist. An empty value prints nothing and exits with code 0.")]
     Get(data::Get),
     /// Set a key.
     #[command(after_help = "Examples:
@@ -192,53 +193,55 @@ A key that does not exist is exit code 1; an empty value prints nothing and is e
   date | eraft put now -
   eraft put --hex flags ff00")]
     Put(data::Put),
-    /// Add to the end of a key's value; creates the key if it does not exist.
+    /// Append to the value of a key, creating the key if it does not exist.
     #[command(after_help = "Examples:
   eraft append log 'one more line'
   eraft append log --file more.txt")]
     Append(data::Put),
-    /// Remove a key; exit code 1 if it does not exist.
+    /// Delete a key; exit code 1 if it does not exist.
     #[command(after_help = "Examples:
   eraft delete greeting")]
     Delete(data::Delete),
-    /// Set a key if it holds OLD; exit code 1 if it does not.
+    /// Compare and swap: set a key only if its value is OLD; exit code 1 otherwise.
     #[command(
         override_usage = "eraft cas [OPTIONS] --ctrlers <A,B,C> <KEY> <OLD> <NEW>\n       \
                           eraft cas [OPTIONS] --ctrlers <A,B,C> --absent <KEY> <NEW>",
         after_help = "Examples:
   eraft cas counter 1 2
-  eraft cas lock --absent me             only if there is no such key
+  eraft cas lock --absent me             only if the key does not exist
   eraft cas page OLD --file new.html"
     )]
     Cas(data::Cas),
     /// List keys and values.
     #[command(after_help = "Examples:
   eraft scan --prefix user: --limit 100
-  eraft scan --hex                       for keys and values of any bytes
-  eraft scan -o json | jq -r .key        one object a line
+  eraft scan --hex                       for binary keys and values
+  eraft scan -o json | jq -r .key        one JSON object per line
 
-A line is KEY, a tab, VALUE; control characters are escaped there. The list is read page by page while others write:
-each page is true at one moment for each of its shards, the whole need not be.")]
+Each line is KEY, a tab and VALUE, with control characters escaped. Keys are read in pages while writes continue.
+Each page is consistent per shard, but the whole result is not a point-in-time snapshot.")]
     Scan(scan::Scan),
     /// Print keys and values as JSON Lines.
     #[command(after_help = "Examples:
   eraft export > all.jsonl
   eraft export --prefix user: | gzip > users.jsonl.gz
 
-A line is {\"key\":\"greeting\",\"value\":\"hello\"}; what is not UTF-8 stands there as {\"base64\":\"/wA=\"}. Keys
-are read page by page while others write, shard by shard; `eraft backup save` keeps one moment of each group.")]
+Each line looks like {\"key\":\"greeting\",\"value\":\"hello\"}. Data that is not valid UTF-8 is written as
+{\"base64\":\"/wA=\"}. Keys are read shard by shard, in pages, while writes continue. For a point-in-time copy of
+each group, use `eraft backup save`.")]
     Export(export::Export),
-    /// Set the keys of a file, as `eraft export`, etcd or Redis's tools print them.
+    /// Import keys from the output of `eraft export`, etcdctl or Redis dump tools.
     #[command(after_help = "Examples:
   eraft import all.jsonl
-  eraft import all.jsonl --dry-run       read it all, and write nothing
+  eraft import all.jsonl --dry-run       validate the file without writing
   etcdctl get --prefix '' -w json | eraft import - --from etcd
   redis-dump -d 0 | eraft import - --from redis --strings-only
   rdb --command json --db 0 dump.rdb | eraft import - --from rdbtools
 
-Keys that exist get the new value. After a mistake, which is told with its line, the same file may be imported again.")]
+Existing keys are overwritten. Errors are reported with their line number. After an error, it is safe to import the
+same file again.")]
     Import(import::Import),
-    /// Save all keys to files, and make a new cluster from them.
+    /// Back up all keys to files, or restore a backup into a new cluster.
     #[command(subcommand)]
     Backup(backup::Backup),
     /// Measure throughput and latency.
@@ -247,32 +250,32 @@ Keys that exist get the new value. After a mistake, which is told with its line,
   eraft bench --mix get=90,put=10 --zipf 0.99 --keys 100000 --value-bytes 1KiB
   eraft bench --clients 5 --keys 5 --history run.jsonl && eraft-check run.jsonl
 
-Ctrl-C ends it early and reports what was measured. Exit code 3 or 4 if no operation was answered.")]
+Ctrl-C stops the benchmark early and prints the results so far. Exit code 3 or 4 if no operation succeeded.")]
     Bench(bench::Bench),
-    /// Print a script that completes commands and flags in a shell.
+    /// Print a shell completion script.
     #[command(after_help = "Examples:
   eraft completion bash > /etc/bash_completion.d/eraft
   eraft completion zsh > ~/.zfunc/_eraft
   eraft completion fish > ~/.config/fish/completions/eraft.fish")]
     Completion {
-        /// The shell.
+        /// The shell to generate the script for.
         shell: clap_complete::Shell,
     },
-    /// Write a manual page for each command.
+    /// Generate a man page for each command.
     #[command(after_help = "Examples:
   eraft man /usr/local/share/man/man1 && man eraft-put")]
     Man {
-        /// Where the pages go; made if it does not exist.
+        /// Output directory; created if it does not exist.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
 }
 
-/// The most time that a stopped server waits for its stores to be closed. Commands have nothing to wait for. The limit
-/// is needed because a look-up of a name cannot be cancelled, and would hold the process until the resolver answers.
+/// How long a stopping server waits for its stores to close. Other commands do not wait. The limit is needed because a
+/// DNS lookup cannot be cancelled and would block the exit until the resolver answers.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
-/// The fewest threads of a process: verifying a store keeps one busy, and another one handles signals.
+/// The minimum number of worker threads: verifying a store occupies one, and another handles signals.
 const THREADS_MIN: usize = 2;
 
 /// Runs the command line of this process.
@@ -309,8 +312,8 @@ fn run() -> Result<(), Failure> {
         runtime.worker_threads(threads.max(THREADS_MIN));
     }
     let runtime = runtime.enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure::new(Code::Internal, format!("starting the runtime: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| Failure::new(Code::Internal, format!("cannot start the async runtime: {error}")))?;
     let ended = runtime.block_on(execute(cli.command, output));
     runtime.shutdown_timeout(if is_server { STOP_MAX } else { Duration::ZERO });
     if let Some(file) = logging::log_file() {
@@ -368,7 +371,7 @@ fn parse() -> Result<Option<Cli>, Failure> {
         Ok(cli) => Ok(Some(cli)),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-                // A reader that has gone away is no failure.
+                // A closed pipe is not an error.
                 let _ = error.print();
                 Ok(None)
             }

@@ -1,4 +1,4 @@
-//! `--node`, or a whole cluster: the nodes that an operator's command is for.
+//! Selects the nodes that an admin command targets: those in `--node`, or the whole cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl clap::Args for Nodes {
         let parser = |text: &str| text.parse::<Cluster>();
         let node = Arg::new(NODE).long(NODE).value_name("A,B").value_parser(parser);
         Target::augment_args(
-            command.arg(node.help("Only the nodes at these addresses, not all of the cluster")),
+            command.arg(node.help("Target only the nodes at these addresses instead of the whole cluster")),
         )
     }
 
@@ -82,12 +82,12 @@ pub(super) async fn groups(
     };
     let client = Client::new(reach.options(ctrlers.nodes()), around.clone(), None);
     let found = client.query(Which::Latest).await;
-    let Found { config, .. } = outcome("finding the groups", found, "look at `eraft query`")?;
+    let Found { config, .. } = outcome("finding the groups", found, "check `eraft query`")?;
     let groups = config.into_iter().flat_map(|config| config.groups.into_values().map(Cluster::from));
     Ok(std::iter::once(ctrlers.clone()).chain(groups).collect())
 }
 
-/// Opens a connection to the node at `address`. The error says whether that is refused for good, see [`is_refusal`].
+/// Connects to the node at `address`. Use [`is_refusal`] to tell whether an error is permanent.
 pub(super) fn dial(address: SocketAddr, around: &Surroundings) -> BoxFuture<Result<Channel, tonic::Status>> {
     let dialing = around.link.dial(address);
     Box::pin(async move {
@@ -122,7 +122,7 @@ pub(super) async fn ask_each<T>(
         // The future is polled here, so it need not be `Send`.
         let answer = match tokio::time::timeout(within, asking).await {
             Ok(answer) => answer.map_err(|status| failure(&status)),
-            Err(_) => Err(Failure::new(Code::Unavailable, "no answer")),
+            Err(_) => Err(Failure::new(Code::Unavailable, "no response")),
         };
         (written(address), answer)
     }))
@@ -144,7 +144,9 @@ pub(super) fn failure(status: &tonic::Status) -> Failure {
     let is_refused = is_refusal(status) || status.code() == tonic::Code::Unimplemented;
     let code = if is_refused { Code::Refused } else { Code::Unavailable };
     match (status.code(), status.message()) {
-        (tonic::Code::Unimplemented, "") => Failure::new(code, "its version does not know this command yet"),
+        (tonic::Code::Unimplemented, "") => {
+            Failure::new(code, "the node's version does not support this command; upgrade the node")
+        }
         (_, message) => Failure::new(code, message),
     }
 }

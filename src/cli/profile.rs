@@ -1,4 +1,4 @@
-//! `profile`: where a running node's processor time and memory go.
+//! `profile`: reports the CPU and memory use of a running node.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,13 +19,13 @@ const FUNCTIONS_MAX: usize = 15;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Profile {
-    /// The node.
+    /// Address of the node to profile.
     #[arg(value_name = "HOST:PORT")]
     node: Cluster,
-    /// How long to look.
+    /// Profiling duration in seconds.
     #[arg(long, value_name = "N", default_value = "10", value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: u64,
-    /// Write the profile to this file, which is replaced.
+    /// Write the profile to this file in pprof format. An existing file is overwritten.
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -51,8 +51,9 @@ impl Profile {
             let written = fs::write(path, &profile.processor);
             written.map_err(|error| Failure::from_io(format!("--file {}", path.display()), &error))?;
         }
-        let functions = top(&profile.processor, FUNCTIONS_MAX)
-            .map_err(|error| Failure::usage(format!("profile: the node's answer is none: {error}")))?;
+        let functions = top(&profile.processor, FUNCTIONS_MAX).map_err(|error| {
+            Failure::usage(format!("profile: cannot decode the node's response: {error}"))
+        })?;
         let heap = Heap { used: profile.heap_used_bytes, free: profile.heap_free_bytes };
         if output.is_json() {
             let function = |(share, name): &(f64, String)| json!({ "share": share, "function": name });
@@ -66,7 +67,7 @@ impl Profile {
             output.line(&format!("memory: {heap}"))?;
         }
         if functions.is_empty() {
-            return output.line("the node has not used the processor");
+            return output.line("no CPU samples: the node was idle");
         }
         let row = |(share, name): (f64, String)| vec![format!("{:.1} %", 100.0 * share), name];
         output.rows(&["TIME", "FUNCTION"], functions.into_iter().map(row).collect())

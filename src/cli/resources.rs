@@ -1,4 +1,4 @@
-//! The flags for what a node takes of its machine: its log, memory and threads.
+//! Flags for a node's logging, memory and threads.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use super::values::{byte_count, duration};
 use crate::process::logging::{FileOptions, LogFile};
 use crate::storage::leveldb::Sizes;
 
-/// What a node logs, and where to.
+/// Logging flags.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LogArgs {
-    /// Log to this file and not to standard error. SIGHUP opens it again, as logrotate wants.
+    /// Log to this file instead of standard error. SIGHUP reopens the file, for use with logrotate.
     #[arg(long, value_name = "PATH")]
     log_file: Option<PathBuf>,
-    /// A log file that would become larger gets the name PATH.1, and a new one begins.
+    /// Maximum log file size. A full file is renamed to PATH.1 and a new one is started.
     #[arg(long, value_name = "BYTES", value_parser = byte_count, default_value = "100MiB")]
     log_file_bytes_max: usize,
-    /// How many log files are kept, with the one that is being written.
+    /// Number of log files to keep, including the current one.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), default_value = "5")]
     log_files_max: u16,
-    /// Requests that take this long are logged, with where the time went. 0s: none.
+    /// Log requests that take at least this long, with a latency breakdown. 0s disables this.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1s")]
-    #[allow(dead_code, reason = "as of `drain`")]
+    #[allow(dead_code, reason = "it can change at run time, so it is read from `Live`")]
     slow_request: Duration,
 }
 
@@ -44,19 +44,20 @@ impl LogArgs {
 /// Memory and threads. The defaults are the library's.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ResourceArgs {
-    /// Memory for parts of tables that were read, for each of the node's two stores [default: 8MiB].
+    /// LevelDB block cache size for each of the node's two stores [default: 8MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     block_cache: Option<usize>,
-    /// Each store writes a table whenever it has collected this much; a start reads as much again [default: 16MiB].
+    /// LevelDB write buffer (memtable) size for each store. Up to this much data is replayed at startup [default:
+    /// 16MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     write_buffer: Option<usize>,
-    /// Threads that serve requests, at least 2; if it is not given, one for each processor.
+    /// Number of worker threads (at least 2 are used). Defaults to one per CPU.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     threads: Option<u16>,
 }
 
 impl ResourceArgs {
-    /// The threads that the runtime is to have; `None`: one for each processor.
+    /// The number of worker threads; `None` means one per CPU.
     pub(super) fn threads(&self) -> Option<usize> {
         self.threads.map(usize::from)
     }

@@ -14,13 +14,13 @@ const PAGE_PAIRS_MAX: u64 = 256;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Scan {
-    /// Only keys that begin with this.
+    /// List only keys with this prefix.
     #[arg(long, value_name = "TEXT", default_value = "")]
     prefix: String,
-    /// The prefix is hexadecimal.
+    /// Interpret the prefix as hexadecimal.
     #[arg(long)]
     key_hex: bool,
-    /// At most so many.
+    /// Maximum number of keys to list.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     /// Print keys and values as hexadecimal.

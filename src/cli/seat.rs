@@ -1,9 +1,8 @@
-//! `--id` and `--cluster`, or `--join`: which member of which group a node is.
+//! Parses a node's identity: `--id` and `--cluster`, or `--join`.
 //!
-//! `ERAFT_CLUSTER` is also the variable of the commands for a group, so it is often set where a node is started with
-//! `--join`. What is said more explicitly counts: a flag more than a variable, and that more than the configuration
-//! file. Only two flags, or two variables, are an error. Clap cannot express that, so this module reads the flags by
-//! hand.
+//! Client commands also use `ERAFT_CLUSTER`, so it is often set where a node is started with `--join`. A flag therefore
+//! takes precedence over an environment variable, and a variable over the configuration file. Only a conflict at the
+//! same level is an error. Clap cannot express this, so the flags are parsed manually.
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -42,14 +41,14 @@ impl clap::Args for Seat {
         };
         let id = Arg::new(ID).long(ID).value_name("N").value_parser(value_parser!(u64));
         command
-            .arg(id.help("Which of the addresses in --cluster this node is, counted from 1"))
+            .arg(id.help("Node ID: the position of this node's address in --cluster, starting at 1"))
             .arg(list(CLUSTER, "A,B,C").help(
-                "The addresses of all nodes as HOST:PORT,HOST:PORT,…; the same list on all of them. If numbers are \
-                 missing, because members have left: 1=HOST:PORT,4=HOST:PORT,…",
+                "Addresses of all nodes as HOST:PORT,HOST:PORT,…; use the same list on every node. If removed \
+                 members left gaps in the IDs, write 1=HOST:PORT,4=HOST:PORT,…",
             ))
             .arg(list(JOIN, "A,B").help(
-                "Instead of --id and --cluster, for a node that `eraft member add` or `replace` lets into a group: the \
-                 addresses of some members",
+                "Addresses of existing members, for a node added with `eraft member add` or `replace`. Use \
+                 instead of --id and --cluster",
             ))
     }
 
@@ -70,7 +69,7 @@ impl clap::FromArgMatches for Seat {
         let error = |kind, text: &str| Err(clap::Error::raw(kind, text));
         let (joins, told) = (weight(JOIN), weight(ID).max(weight(CLUSTER)));
         if joins > 0 && joins == told {
-            let text = "--join is instead of --id and --cluster: the node learns both from the members";
+            let text = "--join cannot be used with --id or --cluster: a joining node gets both from the existing members";
             return error(ErrorKind::ArgumentConflict, text);
         }
         if let Some(members) = list(JOIN).filter(|_| joins > told) {
@@ -80,8 +79,8 @@ impl clap::FromArgMatches for Seat {
             (Some(id), Some(nodes)) => Ok(Self::Told { id: NodeId(*id), nodes }),
             _ => error(
                 ErrorKind::MissingRequiredArgument,
-                "which node is it? --id <N> and --cluster <A,B,C> are required, or --join <A,B> for one that is added \
-                 to a group",
+                "no node identity given: --id <N> and --cluster <A,B,C> are required, or --join <A,B> for a \
+                 node that is being added to a group",
             ),
         }
     }
@@ -117,7 +116,7 @@ mod tests {
         assert_eq!((seat(&told, &[]), seat(&joins, &[])), (Ok(place.clone()), Ok(join.clone())));
         assert_eq!(seat(&joins, &[("cluster", "a:1,b:1")]), Ok(join));
         assert_eq!(seat(&told, &[("join", "a:1")]), Ok(place));
-        assert!(seat(&[&told[..], &joins[..]].concat(), &[]).unwrap_err().contains("--join is instead"));
+        assert!(seat(&[&told[..], &joins[..]].concat(), &[]).unwrap_err().contains("--join cannot be used"));
         assert!(seat(&["--id", "2"], &[]).unwrap_err().contains("--cluster <A,B,C> are required"));
     }
 }

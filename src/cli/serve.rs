@@ -1,4 +1,4 @@
-//! `serve`: one node of a cluster.
+//! `serve`: runs one node of a cluster.
 
 mod check;
 
@@ -56,34 +56,34 @@ const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Serve {
-    /// A node of a cluster with one Raft group that keeps all keys.
+    /// Run a node of an unsharded cluster, in which one Raft group stores all keys.
     #[command(after_help = "Examples:
   eraft serve kv --id 1 --cluster 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft
   eraft serve kv --id 1 --cluster 127.0.0.1:5001
   eraft serve kv --id 1 --cluster db1:5001,db2:5001,db3:5001 --listen 0.0.0.0:5001
 
-When it is ready it prints one line to standard output: n1 listens on 127.0.0.1:5001 …
-SIGTERM and SIGINT stop it in order (exit code 0); a second one ends it at once (exit code 1).
-Exit codes: 2 the flags make no sense or do not fit the data directory, 3 the address is in use,
-5 the data directory is damaged or cannot be written, 70 a bug.")]
+When ready, the node prints one line to standard output: n1 listens on 127.0.0.1:5001 …
+SIGTERM or SIGINT shuts it down gracefully (exit code 0). A second signal stops it immediately (exit code 1).
+Exit codes: 2 the flags are invalid or do not match the data directory, 3 the address is in use, 5 the data
+directory is corrupt or not writable, 70 internal error.")]
     Kv(ServeKv),
-    /// A controller: one of the nodes that say which group keeps which shard.
+    /// Run a controller node. The controllers assign shards to groups.
     #[command(after_help = "Examples:
   eraft serve ctrler --id 1 --cluster 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft
 
-When it is ready it prints one line to standard output: n1 listens on 10.0.0.1:5001 …
-SIGTERM and SIGINT stop it in order (exit code 0); a second one ends it at once (exit code 1).
-Exit codes: as of eraft serve kv.")]
+When ready, the node prints one line to standard output: n1 listens on 10.0.0.1:5001 …
+SIGTERM or SIGINT shuts it down gracefully (exit code 0). A second signal stops it immediately (exit code 1).
+Exit codes are the same as for `eraft serve kv`.")]
     Ctrler(ServeCtrler),
-    /// A node of a group that keeps some of the shards.
+    /// Run a node of a shard group, which stores the shards assigned to it.
     #[command(after_help = "Examples:
   eraft serve shard --id 1 --gid 100 --cluster 10.0.0.4:6001,10.0.0.5:6001,10.0.0.6:6001 \\
     --ctrlers 10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001 --db /var/lib/eraft
 
-A group keeps no shard until it has joined (eraft join).
-When it is ready it prints one line to standard output: n1 listens on 10.0.0.4:6001 …
-SIGTERM and SIGINT stop it in order (exit code 0); a second one ends it at once (exit code 1).
-Exit codes: as of eraft serve kv.")]
+A group has no shards until it is added with `eraft join`.
+When ready, the node prints one line to standard output: n1 listens on 10.0.0.4:6001 …
+SIGTERM or SIGINT shuts it down gracefully (exit code 0). A second signal stops it immediately (exit code 1).
+Exit codes are the same as for `eraft serve kv`.")]
     Shard(ServeShard),
 }
 
@@ -96,7 +96,7 @@ impl Serve {
         }
     }
 
-    /// The threads that the runtime is to have; `None`: one for each processor.
+    /// The number of worker threads; `None` means one per CPU.
     pub(super) fn threads(&self) -> Option<usize> {
         self.node().resources.threads()
     }
@@ -117,29 +117,29 @@ pub(super) struct ServeKv {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ServeShard {
-    /// The group's number, 1 or more; the same on all its nodes.
+    /// Shard group ID (1 or higher); must be the same on all nodes of the group.
     #[arg(long, value_name = "G", value_parser = group_id)]
     gid: GroupId,
-    /// The addresses of the controllers, in the order of their ids.
+    /// Controller addresses in node ID order.
     #[arg(long, value_name = "X,Y,Z")]
     ctrlers: Cluster,
     #[command(flatten)]
     node: NodeArgs,
     #[command(flatten)]
     limits: LimitArgs,
-    /// Bytes per second that the group takes over from others, of all shards together [default: 64MiB].
+    /// Rate limit for incoming shard migrations, in bytes per second across all shards [default: 64MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     pull_bytes_per_second_max: Option<usize>,
-    /// The group asks the controllers this often whether there is a new config; it also learns of one at once from any
-    /// controller that has it [default: 2s].
+    /// Interval for polling the controllers for a new shard config. The group is also notified immediately by any
+    /// controller that has one [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = positive_ms)]
     config_poll: Option<u64>,
-    /// The group looks for shards to move or to delete after the first time if it has written anything, and after the
-    /// second in any case [default: 50ms..1s].
+    /// Interval between checks for shards to migrate or delete: LOW if the group has written anything since the last
+    /// check, otherwise HIGH [default: 50ms..1s].
     #[arg(long, value_name = "LOW..HIGH", value_parser = range_ms)]
     shard_poll: Option<(u64, u64)>,
-    /// The data of the group is gone for good: its shards begin with what other groups still have of them. Give this to all of
-    /// its nodes, and leave it out again once `eraft status` shows no shard in Pulling.
+    /// Declare this group's data permanently lost. Its shards restart from whatever copies other groups still hold. Set
+    /// this on all nodes of the group, and remove it once `eraft status` shows no shard in the Pulling state.
     #[arg(long, default_value_t = false)]
     data_lost: bool,
 }
@@ -147,7 +147,7 @@ pub(super) struct ServeShard {
 /// The limits for clients.
 #[derive(Clone, Debug, clap::Args)]
 struct LimitArgs {
-    /// Larger values are refused; what the leader is given counts for all [default: 1MiB, at most 8MiB].
+    /// Maximum size of a value. The leader's setting applies to the whole group [default: 1MiB, at most 8MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     value_bytes_max: Option<usize>,
 }
@@ -171,29 +171,30 @@ pub(super) struct ServeCtrler {
 pub(super) struct NodeArgs {
     #[command(flatten)]
     seat: Seat,
-    /// Listen here and not on the node's own address in --cluster: if that is of a router, of a container's host, or a
-    /// name that means 127.0.1.1 on this machine. 0.0.0.0:PORT is every IPv4 address, [::]:PORT every address.
+    /// Address to bind instead of this node's address in --cluster. Use it behind NAT, in a container, or if the host
+    /// name resolves to 127.0.1.1 locally. 0.0.0.0:PORT binds all IPv4 addresses and [::]:PORT all addresses.
     #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
-    /// The name of the cluster; nodes and data directories of another one are refused.
+    /// Cluster name. Peers and data directories with a different name are rejected.
     #[arg(long, value_name = "NAME", default_value = DEFAULT_CLUSTER_ID)]
     cluster_id: String,
-    /// Data goes to DIR/n<ID> (of a controller: DIR/ctrler/n<ID>, of a group: DIR/g<GID>/n<ID>), so nodes may share
-    /// DIR.
+    /// Base data directory, which several nodes can share. Data is stored in DIR/n<ID> (kv), DIR/ctrler/n<ID> (ctrler)
+    /// or DIR/g<GID>/n<ID> (shard).
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DB)]
     db: PathBuf,
-    /// Answer /metrics, /livez and /readyz over HTTP here. They change nothing and show no data.
+    /// HTTP address for /metrics, /livez and /readyz. These endpoints are read-only and expose no keys or values.
     #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     admin: Option<SocketAddr>,
-    /// Before it stops, a leader has another member take over; it waits for that this long at most. 0s: not at all.
+    /// Maximum time that a leader waits to transfer leadership during shutdown. 0s skips the transfer.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     #[allow(dead_code, reason = "it may change while the node runs, so it is taken from `Live`")]
     drain: Duration,
-    /// Take what is not given here from this file. `eraft config example` prints one.
+    /// Configuration file. Flags and environment variables take precedence over it. `eraft config example` prints a
+    /// template.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The most requests that one client may make in a second; it has to wait with more. Clients are told apart by their
-    /// certificates, or else by their IP addresses. Without this flag there is no limit.
+    /// Per-client rate limit, in requests per second. Excess requests are rejected as overloaded and the client
+    /// retries. Clients are identified by certificate, or else by IP address. Unlimited by default.
     #[arg(long, value_name = "N")]
     client_requests_max: Option<NonZeroU32>,
     #[command(flatten)]
@@ -211,17 +212,17 @@ pub(super) struct NodeArgs {
 /// Timings and bounds. The defaults are the library's.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Tuning {
-    /// A leader sends a heartbeat this often [default: 50ms].
+    /// Interval between leader heartbeats [default: 50ms].
     #[arg(long, value_name = "TIME", value_parser = positive_ms)]
     heartbeat: Option<u64>,
-    /// A follower that hears of no leader for a time drawn from this range stands for election [default:
-    /// 300ms..600ms].
+    /// Election timeout range. A follower starts an election if it has not heard from a leader for a random time in
+    /// this range [default: 300ms..600ms].
     #[arg(long, value_name = "LOW..HIGH", value_parser = range_ms)]
     election_timeout: Option<(u64, u64)>,
-    /// Applied entries are written to the state store at the latest after this long [default: 200ms].
+    /// Maximum delay before applied entries are flushed to the state store [default: 200ms].
     #[arg(long, value_name = "TIME", value_parser = positive_ms)]
     apply_flush: Option<u64>,
-    /// The log is compacted above this size [default: 64MiB].
+    /// Raft log size that triggers compaction [default: 64MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     log_bytes_max: Option<usize>,
 }
@@ -308,8 +309,8 @@ async fn serve_machine<M: Served>(machine: M, start: Start<M>) -> Result<(), Nod
     serve_with(node, |_| None, shutdown).await
 }
 
-/// Waits until the node has to stop, and lets another one lead. A node that is still opening its stores, which may take
-/// long, ends at once: it has acknowledged nothing yet, and the next start repeats the work.
+/// Waits for a stop signal, then transfers leadership. A node that is still opening its stores, which can be slow,
+/// exits immediately: it has acknowledged nothing yet, and the next start repeats the work.
 async fn stopped<M: Served>(
     id: NodeId,
     mut signals: Signals,
@@ -325,7 +326,7 @@ async fn stopped<M: Served>(
             Err(_) => return std::future::pending().await, // the node has failed and reports that itself
         },
         signal = signals.next() => {
-            says(signal, "stopping before it was open");
+            says(signal, "stopping before startup completed");
             exit_now(0);
         }
     };
@@ -339,7 +340,7 @@ async fn stopped<M: Served>(
     }
 }
 
-/// Warns of certificates that end soon, and notes in `metrics` when, for as long as the node runs.
+/// Periodically warns about certificates that expire soon and records the expiry time in `metrics`.
 async fn watch_certificates(server: Server, metrics: Arc<Metrics>) {
     loop {
         if let Some(ends) = server.ends() {
@@ -363,14 +364,15 @@ impl NodeArgs {
         let internal =
             |what: &str, error: std::io::Error| Failure::new(Code::Internal, format!("{what}: {error}"));
         let tls = self.tls.files()?;
-        let around = surroundings("node").map_err(|error| internal("randomness from the system", error))?;
+        let around = surroundings("node")
+            .map_err(|error| internal("cannot get random bytes from the operating system", error))?;
         let credentials = tls.load()?;
         let around = Surroundings { link: credentials.link(), ..around };
         let mut signals = signals()?;
-        // A node without a configuration file or log file ends on SIGHUP, when its terminal closes. Other nodes have to
-        // survive the signal even while they wait to start, because systemd takes such an end for an orderly one.
+        // A node with no configuration file or log file exits on SIGHUP, when its terminal closes. Other nodes must
+        // survive the signal even during startup, because systemd treats an exit on SIGHUP as a clean shutdown.
         let hangups = (self.config.is_some() || log_file().is_some()).then(Hangups::catch).transpose();
-        let hangups = hangups.map_err(|error| internal("catching signals", error))?;
+        let hangups = hangups.map_err(|error| internal("cannot install signal handlers", error))?;
         let (Joined { id, nodes }, joins) = match &self.seat {
             Seat::Joins(members) => {
                 let listens_elsewhere = self.listen.is_some();
@@ -418,7 +420,10 @@ impl NodeArgs {
             let page = of_node(service, id, known, watch.clone()).merge(admin::debug_pages(tls.has_roles()));
             let serving = admin::serve_with(admin, watch.clone(), page).await;
             serving.map_err(|error| {
-                Failure::new(Code::Unavailable, format!("--admin {admin}: cannot listen there: {error}"))
+                Failure::new(
+                    Code::Unavailable,
+                    format!("--admin {admin}: cannot listen on this address: {error}"),
+                )
             })?;
         }
         let (open, opened) = oneshot::channel();
@@ -427,7 +432,7 @@ impl NodeArgs {
             .map_err(|error| from_node(&NodeError::from(error), &directory))?;
 
         let listens = match self.listen {
-            Some(_) => format!("{listen}, for others {}", written(known)),
+            Some(_) => format!("{listen}, advertised as {}", written(known)),
             None => listen.to_string(),
         };
         let elsewhere = if self.listen.is_none() { is_elsewhere_too(known, listen).await } else { None };

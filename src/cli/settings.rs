@@ -1,4 +1,4 @@
-//! `config show` and `config set`: the settings of nodes, as they would count and as they do.
+//! `config show` and `config set`: display and change node settings.
 
 use serde_json::json;
 
@@ -14,10 +14,10 @@ use crate::proto::admin::{Setting, SettingsReply, SettingsRequest};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Set {
-    /// The setting, as on the command line of the node, without the dashes in front.
+    /// Name of the setting: its `eraft serve` flag without the leading dashes.
     #[arg(value_name = "SETTING")]
     setting: String,
-    /// What it is to be.
+    /// New value.
     #[arg(value_name = "VALUE")]
     to: String,
     #[command(flatten)]
@@ -26,7 +26,7 @@ pub(super) struct Set {
     reach: Reach,
 }
 
-/// When a change of a setting counts.
+/// Describes when a change to a setting takes effect.
 pub(super) fn changes(is_at_once: bool) -> &'static str {
     if is_at_once { "at once" } else { "at the next start" }
 }
@@ -79,7 +79,7 @@ impl Set {
             output.json(&json!({ "setting": self.setting, "value": self.to, "nodes": changed }))?;
         } else if !changed.is_empty() {
             let (setting, to, nodes) = (&self.setting, &self.to, changed.join(", "));
-            output.line(&format!("OK: {setting} is {to} at {nodes}, until the next start"))?;
+            output.line(&format!("OK: {setting} is {to} on {nodes}, until the next restart"))?;
         }
         first_failure("config set", answers)
     }

@@ -35,21 +35,22 @@ command on its data directory, and start it with its original flags. The command
 Exit codes: 1 the node is not fenced or --epoch is too low, 2 the directory is missing or belongs to another user, 3 the node is
 running, 5 the data is corrupt.")]
     Unfence(Unfence),
-    /// Read everything and say whether it is whole; changes nothing.
+    /// Check a data directory for corruption (read-only).
     #[command(after_help = "Examples:
   eraft data verify /var/lib/eraft/n1
 
-It reads log and state with their checksums, compares the state with its own sum, and the log with the state. Small files are
-copied to TMPDIR for that; without it to /tmp or, if that is not writable, next to the data directory.
-Exit codes: 2 there is no such directory, 3 the node runs, 5 the data is damaged.")]
+Verifies the checksums of the Raft log and the state store, recomputes the state hash, and checks that the log and
+the state are consistent. Small files are temporarily copied to TMPDIR. If TMPDIR is unset, /tmp is used, or the
+parent of the data directory if /tmp is not writable.
+Exit codes: 2 the directory does not exist, 3 the node is running, 5 the data is corrupt.")]
     Verify(Stopped),
-    /// Print what is there: members, term and vote, the log, and all keys; changes nothing.
+    /// Print the members, term, vote, log entries and keys in a data directory (read-only).
     #[command(after_help = "Examples:
   eraft data dump /var/lib/eraft/n1 | grep ^key
   eraft data dump /var/lib/eraft/n1 -o json | jq -r 'select(.what == \"entry\") | .index'
 
-One line each. Keys are shown as they are stored: those of users begin with k/, the rest is the service's own.
-Exit codes: as of eraft data verify.")]
+Prints one item per line. Keys are shown as stored: user keys start with k/, and all other keys are internal.
+Exit codes are the same as for `eraft data verify`.")]
     Dump(Stopped),
 }
 

@@ -1,7 +1,7 @@
-//! `--ctrlers` or `--cluster`: a sharded cluster, found through its controllers, or a single group by its own nodes.
+//! Parses `--ctrlers` (a sharded cluster, found through its controllers) or `--cluster` (a single group).
 //!
-//! Both variables may be set, and a flag on the command line counts more than a variable. Only two flags, or two
-//! variables, are an error. Clap cannot express that, so this module reads the flags by hand.
+//! A flag takes precedence over an environment variable, so both variables may be set if a flag is given. Two flags, or
+//! two variables and no flag, are an error. Clap cannot express this, so the flags are parsed manually.
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -27,15 +27,9 @@ impl clap::Args for Target {
             let parser = |text: &str| text.parse::<Cluster>();
             Arg::new(name).long(name).value_name("A,B,C").value_parser(parser).help(help)
         };
-        command
-            .arg(list(
-                CTRLERS,
-                "The controllers' addresses in the order of their ids, as HOST:PORT,HOST:PORT,…",
-            ))
-            .arg(list(
-                CLUSTER,
-                "Instead of --ctrlers, if there is one group only: the addresses of its nodes",
-            ))
+        command.arg(list(CTRLERS, "Controller addresses in node ID order, as HOST:PORT,HOST:PORT,…")).arg(
+            list(CLUSTER, "Node addresses of an unsharded (single-group) cluster; use instead of --ctrlers"),
+        )
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -56,17 +50,18 @@ impl clap::FromArgMatches for Target {
                 (false, true) => Ok(Self::Group(cluster)),
                 (true, true) => error(
                     ErrorKind::ArgumentConflict,
-                    "--ctrlers and --cluster are too much: a cluster has controllers or is a single group",
+                    "--ctrlers and --cluster cannot be used together: use --ctrlers for a sharded cluster or \
+                     --cluster for a single group",
                 ),
                 (false, false) => error(
                     ErrorKind::ArgumentConflict,
-                    "ERAFT_CTRLERS and ERAFT_CLUSTER are both set: unset one, or give --ctrlers or --cluster",
+                    "ERAFT_CTRLERS and ERAFT_CLUSTER are both set: unset one, or pass --ctrlers or --cluster",
                 ),
             },
             (None, None) => error(
                 ErrorKind::MissingRequiredArgument,
-                "where is the cluster? --ctrlers <A,B,C> (or ERAFT_CTRLERS) is required, \
-                 or --cluster <A,B,C> for a single group",
+                "no cluster address given: --ctrlers <A,B,C> (or ERAFT_CTRLERS) is required, or --cluster \
+                 <A,B,C> for a single group",
             ),
         }
     }
@@ -94,7 +89,11 @@ mod tests {
         let at = |text: &str| text.parse().unwrap();
         assert_eq!(target(&["--ctrlers", "a:1"]), Ok(Target::Ctrlers(at("a:1"))));
         assert_eq!(target(&["--cluster", "a:1"]), Ok(Target::Group(at("a:1"))));
-        assert!(target(&["--cluster", "a:1", "--ctrlers", "b:1"]).unwrap_err().contains("too much"));
+        assert!(
+            target(&["--cluster", "a:1", "--ctrlers", "b:1"])
+                .unwrap_err()
+                .contains("cannot be used together")
+        );
         assert!(target(&[]).unwrap_err().contains("--ctrlers <A,B,C>"));
         assert!(target(&["--ctrlers", "a"]).unwrap_err().contains("HOST:PORT"));
     }

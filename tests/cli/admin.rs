@@ -80,7 +80,9 @@ fn a_group_counts_its_elections_and_the_bytes_between_its_nodes() {
     let (elections, sent) = ("eraft_raft_elections_total", "eraft_raft_entry_bytes_sent_total");
     let [next, _] = Watched::others(group.leader());
     let before = (group.sum(elections), group.metric(next, elections));
-    group.run(&["member", "transfer", "--to", &next.to_string()]).printed(&format!("n{next} leads\n"));
+    group
+        .run(&["member", "transfer", "--to", &next.to_string()])
+        .printed(&format!("n{next} is now the leader\n"));
     assert_eq!((group.sum(elections), group.metric(next, elections)), (before.0 + 1.0, before.1 + 1.0));
 
     // A member that has not answered its new leader yet may get an entry twice.
@@ -108,7 +110,7 @@ fn a_node_without_its_group_lives_and_is_not_ready() {
     let (code, said) = get(admin, "/readyz");
     assert!(code == 503 && said.contains("[-] member: the node has not joined a group yet"), "{said}");
     let taken = run(with_admin(&mut serve(2, &cluster, directory.path()), admin));
-    taken.failed(3, &["--admin 127.0.0.1:", "cannot listen there"]);
+    taken.failed(3, &["--admin 127.0.0.1:", "cannot listen on this address"]);
 }
 
 fn start(id: u64, cluster: &str, db: &Path) -> Server {

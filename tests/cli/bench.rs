@@ -74,5 +74,5 @@ fn a_benchmark_for_people_is_a_line_and_columns() {
     assert!(lines[1].starts_with("KIND\tOPS\tOPS/S\tP50") && lines[2].starts_with("put\t"), "{said:?}");
     let refused = node.run(&["bench", "--seconds", "1", "--value-bytes", "2MiB", "--mix", "put=1"]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
-    assert!(refused.err.contains("no operation was answered") && refused.err.contains("at most 1048576"));
+    assert!(refused.err.contains("no operation succeeded") && refused.err.contains("at most 1048576"));
 }

@@ -87,7 +87,7 @@ fn what_a_node_would_refuse_is_found_without_starting_it() {
     };
     for (text, told) in [
         ("id = 5\ncluster = \"a:1,b:1\"", "--cluster has nodes 1 to 2"),
-        ("id = 1\ncluster = \"a:1\"\njoin = \"a:1\"", "--join is instead of --id and --cluster"),
+        ("id = 1\ncluster = \"a:1\"\njoin = \"a:1\"", "--join cannot be used with --id or --cluster"),
         ("tls-cert = \"n1.crt\"", "--tls-key"),
         ("value-bytes-max = \"1GiB\"", "value_bytes_max"),
         ("gid = 100\nshard-poll = \"1s..50ms\"", "1s is more than 50ms"),
@@ -121,11 +121,12 @@ fn settings_change_while_a_node_runs_or_say_why_not() {
     let shown = || run(eraft().args(["config", "show", "-o", "json", "--node", &cluster])).json();
     let set = |name: &str, value: &str| run(eraft().args(["config", "set", name, value, "--node", &cluster]));
     assert_eq!(shown()["heartbeat"]["value"], "70ms");
-    set("heartbeat", "90ms").printed(&format!("OK: heartbeat is 90ms at {cluster}, until the next start\n"));
+    set("heartbeat", "90ms")
+        .printed(&format!("OK: heartbeat is 90ms on {cluster}, until the next restart\n"));
     assert_eq!(shown()["heartbeat"]["from"], "set while it runs");
     set("heartbeat", "200ms").failed(1, &["heartbeat_ms: 200 must be", "half the shortest election timeout"]);
     set("heartbeat", "fast").failed(1, &["heartbeat: "]);
-    set("db", "/elsewhere").failed(1, &["db counts from the node's next start"]);
+    set("db", "/elsewhere").failed(1, &["db cannot be changed at run time"]);
     set("hartbeat", "1s").failed(1, &["did you mean \"heartbeat\"?"]);
     assert_eq!(shown()["heartbeat"]["value"], "90ms", "what was refused changed nothing");
 

@@ -116,7 +116,7 @@ fn a_node_may_listen_elsewhere_than_others_reach_it() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let at = format!("127.0.0.1:{}", port + 1);
     let (_server, line) = Server::start(&mut serve_elsewhere(directory.path(), port, &at));
-    assert!(line.starts_with(&format!("n1 listens on {at}, for others 127.0.0.1:{port} (")), "{line}");
+    assert!(line.starts_with(&format!("n1 listens on {at}, advertised as 127.0.0.1:{port} (")), "{line}");
     run(eraft().args(["put", "a", "1", "--cluster", &at])).printed("OK\n");
     let other = tempfile::tempdir().unwrap();
     run(serve_elsewhere(other.path(), port, &at).args(["--log-level", "off"])).failed(3, &[&at, "--listen"]);

@@ -70,10 +70,13 @@ fn the_page_shows_a_cluster_and_what_is_wrong_with_it() {
     });
     let mut page = shown.browse(1280);
     if let Some(page) = &mut page {
-        for text in ["of 3 nodes answer", "● leader", "group 101", "Shard 9, ", "group 100 joined"] {
+        for text in ["of 3 nodes online", "● leader", "group 101", "Shard 9, ", "group 100 joined"] {
             wait_for(text, || shows(page, text));
         }
-        assert!(shows(page, "does not answer").is_none() && shows(page, "data-move").is_none());
+        assert!(
+            ["is offline", "is not responding"].iter().all(|text| shows(page, text).is_none())
+                && shows(page, "data-move").is_none()
+        );
     }
     let of_group = |node: &&Value| node["group"] == 101;
     let node = shown.nodes.as_array().unwrap().iter().find(of_group).expect("a node of group 101");
@@ -81,7 +84,7 @@ fn the_page_shows_a_cluster_and_what_is_wrong_with_it() {
     shown.wait("the group is missed", |state| state["verdict"] == "critical");
     if let Some(page) = &mut page {
         // It is the same page: it follows by itself.
-        for text in ["group 101 has no majority", "eraft serve shard --gid 101", "its group does not answer"]
+        for text in ["group 101 has no quorum", "eraft serve shard --gid 101", "its group is not responding"]
         {
             wait_for(text, || shows(page, text));
         }
@@ -131,7 +134,7 @@ fn the_page_fits_a_phone_and_is_used_by_keyboard_and_in_the_dark() {
     let moved = run(eraft().args(["move", "0", &to.to_string(), "--ctrlers", &shown.ctrlers]));
     assert_eq!(moved.code, Some(0), "{moved:?}");
     wait_for("the shard that does not arrive", || {
-        shows(&mut page, &format!("on its way from group {from}, not served yet"))
+        shows(&mut page, &format!("migrating from group {from}, unavailable"))
     });
     assert_eq!(page.says("document.documentElement.scrollWidth"), 390);
     kill(node["pid"].as_u64().unwrap() as u32, libc::SIGCONT);
@@ -170,17 +173,17 @@ fn only_the_page_itself_changes_the_cluster_and_only_if_it_may() {
     assert_eq!(shown.state()["shards"][0]["pinned"], false, "nothing was done");
 
     let (code, said) = ask(&[&host, &token, &origin]);
-    assert!(code == 200 && said.starts_with("shard 0 goes to group"), "{code} {said}");
+    assert!(code == 200 && said.starts_with("shard 0 is moving to group"), "{code} {said}");
     shown.wait("the shard moves", |state| {
         let shard = &state["shards"][0];
         shard["group"] == to && shard["state"] == "Serving" && shard["pinned"] == true
     });
     let other = json!({ "move": { "shard": 1, "group": to } }).to_string();
     let (code, said) = http(shown.port, "POST /change", &[&host, &token, &origin], &other);
-    assert!(code == 200 && said.starts_with("shard 1 goes to group"), "a second one: {code} {said}");
+    assert!(code == 200 && said.starts_with("shard 1 is moving to group"), "a second one: {code} {said}");
     let lead = json!({ "lead": { "group": to, "node": 1 } }).to_string();
     let (code, said) = http(shown.port, "POST /change", &[&host, &token, &origin], &lead);
-    assert_eq!((code, &said[..]), (200, "n1 leads already"));
+    assert_eq!((code, &said[..]), (200, "n1 is already the leader"));
     let drain = json!({ "drain": { "group": to, "node": 1, "end": true } }).to_string();
     let (code, said) = http(shown.port, "POST /change", &[&host, &token, &origin], &drain);
     assert_eq!((code, &said[..]), (200, "n1 is in service"));

@@ -18,8 +18,8 @@ fn every_data_command_does_what_it_says() {
     node.run(&["append", "b", "-5"]).printed("OK\n");
     node.run(&["get", "a"]).printed("12");
     node.run(&["cas", "a", "12", "x"]).printed("OK\n");
-    node.run(&["cas", "a", "12", "y"]).failed(1, &["cas \"a\"", "does not hold OLD"]);
-    node.run(&["cas", "a", "--absent", "y"]).failed(1, &["it exists"]);
+    node.run(&["cas", "a", "12", "y"]).failed(1, &["cas \"a\"", "does not match OLD"]);
+    node.run(&["cas", "a", "--absent", "y"]).failed(1, &["the key already exists"]);
     node.run(&["cas", "new", "--absent", "y"]).printed("OK\n");
     node.run(&["delete", "new"]).printed("OK\n");
     node.run(&["delete", "new"]).failed(1, &["delete \"new\"", "no such key"]);
@@ -99,7 +99,7 @@ fn nobody_to_ask_is_exit_code_3() {
         said.failed(3, &[arguments[0], "not executed", &cluster, "Connection refused"]);
     }
     run(eraft().args(["bench", "--seconds", "1", "--timeout", "300ms", "--cluster", &cluster]))
-        .failed(3, &["no operation was answered", "Connection refused"]);
+        .failed(3, &["no operation succeeded", "Connection refused"]);
 }
 
 #[test]
@@ -178,5 +178,5 @@ fn status_shows_the_node_and_its_fields_are_stable() {
     let said = run(eraft().args(["status", "--cluster", &reversed]));
     let second = said.text().lines().nth(2).expect("two nodes");
     assert!(second.starts_with("n1\t") && second.contains("\tleader\t"), "a node knows its number: {said:?}");
-    run(eraft().args(["status", "--cluster", &addresses(offline, 1)])).failed(3, &["no node answers"]);
+    run(eraft().args(["status", "--cluster", &addresses(offline, 1)])).failed(3, &["no node responds"]);
 }

@@ -70,7 +70,7 @@ fn sigterm_is_obeyed_while_a_node_opens_its_stores() {
     wait_until(|| std::net::TcpStream::connect(("127.0.0.1", port)));
     server.signal(libc::SIGTERM);
     assert_eq!(server.wait().code(), Some(0));
-    assert!(server.rest_of_stderr().contains("stopping before it was open"));
+    assert!(server.rest_of_stderr().contains("stopping before startup completed"));
 }
 
 /// Once its reader has gone, a scan makes no more requests. The node is gone too, and still the scan does not fail.

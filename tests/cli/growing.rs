@@ -73,11 +73,11 @@ fn the_three_ways_to_grow_work_as_the_page_says() {
     let mut shell = Shell::start(home.path(), &script);
     let said = shell.until_over(home.path(), WITHIN);
     for step in [
-        "OK: n2 votes; the voters are n1, n2\n",
-        "OK: n3 votes; the voters are n1, n2, n3\n",
-        "OK: n5 votes; the voters are n1, n2, n3, n4, n5\n",
-        "OK: n6 has taken the place of n1; the voters are n2, n3, n4, n5, n6\n",
-        "OK: n8 has taken the place of n3; the voters are n4, n5, n6, n7, n8\n",
+        "OK: n2 is a voter; the voters are n1, n2\n",
+        "OK: n3 is a voter; the voters are n1, n2, n3\n",
+        "OK: n5 is a voter; the voters are n1, n2, n3, n4, n5\n",
+        "OK: n6 has replaced n1; the voters are n2, n3, n4, n5, n6\n",
+        "OK: n8 has replaced n3; the voters are n4, n5, n6, n7, n8\n",
     ] {
         assert!(said.contains(step), "{step:?} is missing in {said}");
     }

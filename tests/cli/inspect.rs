@@ -58,7 +58,7 @@ fn a_node_that_is_down_is_found_and_its_command_brings_it_back() {
     let report = said.json();
     let found = needing(&report);
     let online = found.iter().find(|finding| finding["check"] == "online").expect("the node that is down");
-    assert_eq!((&online["severity"], &online["what"]), (&"warning".into(), &"n2 does not answer".into()));
+    assert_eq!((&online["severity"], &online["what"]), (&"warning".into(), &"n2 is offline".into()));
     assert_eq!((report["nodes"].as_u64(), report["online"].as_u64()), (Some(3), Some(2)));
     let command = online["command"].as_str().expect("a command");
     let _back = paste(command, directory.path());
@@ -70,7 +70,7 @@ fn without_an_answer_it_exits_3() {
     let cluster = addresses(free_ports(1), 1);
     let said = run(eraft().args(["inspect", "--cluster", &cluster]));
     assert_eq!(said.code, Some(3));
-    assert!(said.err.starts_with("eraft: inspect: no node answers; n1 at 127.0.0.1:"), "{said:?}");
-    assert!(said.text().starts_with("1 finding needs an operator; the node does not answer\n"), "{said:?}");
-    assert!(said.text().contains("critical: the group has no majority"), "{said:?}");
+    assert!(said.err.starts_with("eraft: inspect: no node responds; n1 at 127.0.0.1:"), "{said:?}");
+    assert!(said.text().starts_with("1 finding needs attention; the node is offline\n"), "{said:?}");
+    assert!(said.text().contains("critical: the group has no quorum"), "{said:?}");
 }

@@ -47,10 +47,11 @@ fn leadership_goes_where_the_operator_says_and_nowhere_else() {
     let first = trio.leader();
     trio.run(&["put", "a", "1"]).printed("OK\n");
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
-    trio.run(&["member", "transfer", "--to", &second.to_string()]).printed(&format!("n{second} leads\n"));
+    trio.run(&["member", "transfer", "--to", &second.to_string()])
+        .printed(&format!("n{second} is now the leader\n"));
     assert_eq!(trio.leader(), second);
     trio.run(&["member", "transfer", "--to", &second.to_string()])
-        .printed(&format!("n{second} leads already\n"));
+        .printed(&format!("n{second} is already the leader\n"));
     let again = trio.run(&["member", "transfer", "--to", &third.to_string(), "-o", "json"]).json();
     assert_eq!(again, answer(third, true));
     let already = trio.run(&["member", "transfer", "--to", &third.to_string(), "-o", "json"]).json();
@@ -68,7 +69,7 @@ fn leadership_goes_where_the_operator_says_and_nowhere_else() {
     assert_eq!(trio.leader(), third);
     trio.run(&["put", "a", "2"]).printed("OK\n");
 
-    trio.run(&["member", "transfer", "--to", "4"]).failed(2, &["--to 4", "--cluster names 3 nodes"]);
+    trio.run(&["member", "transfer", "--to", "4"]).failed(2, &["--to 4", "--cluster lists 3 nodes"]);
     trio.run(&["member", "transfer", "--to", "0"]).failed(2, &["--to", "0"]);
     let other = trio.run(&[
         "member",
@@ -88,7 +89,7 @@ fn leadership_goes_where_the_operator_says_and_nowhere_else() {
         trio.servers[number as usize - 1].wait();
     }
     trio.run(&["member", "transfer", "--to", "1", "--timeout", "500ms"])
-        .failed(3, &["nobody leads", "eraft status"]);
+        .failed(3, &["no leader", "eraft status"]);
 }
 
 #[test]
@@ -102,7 +103,7 @@ fn a_new_group_waits_for_all_its_nodes_or_is_told_who_will_not_come() {
     let notice = node["notice"].as_str().unwrap_or_default();
     assert!(node["role"] == "waiting" && notice.contains("member found --without 3"), "{node}");
     ask(&["put", "a", "1", "--timeout", "500ms"]).failed(3, &["not executed"]);
-    ask(&["member", "found", "--without", "3"]).printed("OK: n1, n2 begin\n");
+    ask(&["member", "found", "--without", "3"]).printed("OK: bootstrapping with n1, n2\n");
     ask(&["put", "a", "1"]).printed("OK\n");
     ask(&["member", "found", "--without", "3"]).failed(1, &["belongs to a group already"]);
 }
@@ -122,7 +123,7 @@ fn a_drained_node_hands_over_and_stays_until_it_is_put_back() {
     wait_for("another leader", || (trio.leader() != first).then_some(()));
     trio.run(&["member", "drain", id, "--end"]).printed(&format!("n{first} is in service\n"));
     assert!(!drained());
-    trio.run(&["member", "drain", "4"]).failed(1, &["n4 is none of the members: n1, n2, n3"]);
+    trio.run(&["member", "drain", "4"]).failed(1, &["n4 is not a member; the members are n1, n2, n3"]);
 }
 
 #[test]
@@ -134,7 +135,8 @@ fn a_drained_node_that_nobody_can_replace_leads_on_and_is_not_ready() {
         Server::start(node.args(["--admin", &format!("127.0.0.1:{admin}"), "--log-level", "off"]));
     let ask = |arguments: &[&str]| run(eraft().args(arguments).args(["--cluster", &cluster]));
     ask(&["put", "a", "1"]).printed("OK\n");
-    ask(&["member", "drain", "1"]).failed(1, &["n1 is drained, and leads on because nobody else can"]);
+    ask(&["member", "drain", "1"])
+        .failed(1, &["n1 is drained but is still the leader, because no other member can take over"]);
     let (code, said) = get(admin, "/readyz");
     assert!(code == 503 && said.contains("[-] not_draining"), "{said}");
     assert_eq!(get(admin, "/livez").0, 200);

@@ -73,7 +73,7 @@ impl Members {
     fn grow(&mut self, to: u16) {
         for id in 2..=to {
             let done = self.run_and_start(&["member", "add", &self.address(id)], id);
-            assert!(done.text().starts_with(&format!("OK: n{id} votes; ")), "{done:?}");
+            assert!(done.text().starts_with(&format!("OK: n{id} is a voter; ")), "{done:?}");
         }
     }
 }
@@ -95,7 +95,7 @@ fn a_member_whose_disk_is_gone_comes_back_by_one_command() {
     // n3 has joined, so nothing but the command makes a place for its empty disk.
     group.kill(3);
     wipe(&group.disk(3));
-    let back = "OK: n3 has the data; the voters are n1, n2, n3\n";
+    let back = "OK: n3 has caught up; the voters are n1, n2, n3\n";
     let done = group.run_and_start(&["member", "replace", "3"], 3);
     assert_eq!((done.code, done.text()), (Some(0), back), "{done:?}");
     group.run(&["member", "replace", "3"]).printed(back); // as after an interruption
@@ -107,7 +107,7 @@ fn a_member_whose_disk_is_gone_comes_back_by_one_command() {
     let done = group.run(&["member", "replace", "1", &group.address(1)]);
     assert_eq!(
         (done.code, done.text()),
-        (Some(0), "OK: n1 has the data; the voters are n1, n2, n3\n"),
+        (Some(0), "OK: n1 has caught up; the voters are n1, n2, n3\n"),
         "{done:?}"
     );
     group.kill(2);
@@ -150,7 +150,7 @@ fn a_leader_leaves_without_a_pause() {
     assert_eq!(group.run(&["status", "-o", "json"]).json()["leader"], 1);
     let begun = Instant::now();
     let left = group.run(&["member", "remove", "1"]);
-    assert_eq!(left.text(), "OK: n1 has left; the voters are n2, n3\n", "{left:?}");
+    assert_eq!(left.text(), "OK: n1 was removed; the voters are n2, n3\n", "{left:?}");
     group.run(&["put", "a", "1"]).printed("OK\n");
     assert!(begun.elapsed() < Duration::from_secs(3), "an election timeout passed: {:?}", begun.elapsed());
     let now = format!("export ERAFT_CLUSTER=2={},3={}", group.address(2), group.address(3));
@@ -165,7 +165,7 @@ fn a_node_that_was_away_when_it_was_removed_learns_it_and_disturbs_nobody() {
     group.grow(3);
     group.kill(3);
     let removed = group.run(&["member", "remove", "3"]);
-    assert_eq!(removed.text(), "OK: n3 has left; the voters are n1, n2\n", "{removed:?}");
+    assert_eq!(removed.text(), "OK: n3 was removed; the voters are n1, n2\n", "{removed:?}");
     let node = |group: &Members, id| {
         run(eraft().args(["status", "-o", "json", "--cluster", &group.address(id)])).json()["nodes"][0]
             .clone()
@@ -190,14 +190,17 @@ fn what_is_refused_says_what_would_have_happened() {
     for_nobody.failed(1, &["refused: n9 is no member; the members are n1"]);
     group.run(&["member", "add", "--learner", &group.address(2)]);
     group.run(&["member", "promote", "2"]).failed(1, &["refused: n2 has not come yet, so it cannot vote"]);
-    assert_eq!(group.run(&["member", "remove", "2"]).text(), "OK: n2 has left; the voters are n1\n");
+    assert_eq!(group.run(&["member", "remove", "2"]).text(), "OK: n2 was removed; the voters are n1\n");
     let port = group.port;
     for id in [3, 4] {
         let done = group.run_and_start(&["member", "add", &addresses(port + id - 1, 1)], id);
         assert_eq!(done.code, Some(0), "{done:?}");
     }
     let taken = group.run(&["member", "replace", "1", &group.address(3)]);
-    taken.failed(1, &["refused: ", "is n3, which votes already, so n1 would only leave"]);
+    taken.failed(
+        1,
+        &["refused: ", "is n3, which is already a voter, so n1 would be removed without a replacement"],
+    );
     group.kill(4);
     wait_for("n4 is missed", || {
         let members = group.run(&["member", "list", "-o", "json"]).json();
@@ -208,7 +211,7 @@ fn what_is_refused_says_what_would_have_happened() {
     group.run(&["member", "remove", "1"]).failed(1, &would);
     group.kill(3);
     let none = group.run(&["member", "replace", "4", "--timeout", "2s"]);
-    let why = "nobody leads: n1 answers, and no answer comes from n3, n4";
+    let why = "no leader: only n1 responds, which is not a quorum. Restart n3, n4";
     assert!(
         none.code == Some(3) && none.err.contains(why) && none.err.contains("eraft data recover"),
         "{none:?}"
@@ -223,7 +226,7 @@ fn the_controllers_hear_where_a_group_is_and_otherwise_the_command_for_it_is_tol
     ctrlers.run(&["join", &format!("100={}", group.address(1))]).printed("OK: config 1\n");
     ctrlers.run(&["put", "a", "kept"]).printed("OK\n");
     let done = group.run_and_start(&["member", "add", &group.address(2)], 2);
-    let told = "OK: n2 votes; the voters are n1, n2; the controllers know it (config 2)\n";
+    let told = "OK: n2 is a voter; the voters are n1, n2; the controllers were updated (config 2)\n";
     assert_eq!((done.code, done.text()), (Some(0), told), "{done:?}");
     let known =
         |ctrlers: &Ctrlers| ctrlers.run(&["query", "-o", "json"]).json()["groups"][0]["addresses"].clone();
@@ -239,7 +242,7 @@ fn the_controllers_hear_where_a_group_is_and_otherwise_the_command_for_it_is_tol
     let alone = alone.args(["--timeout", "1s"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     group.start(3);
     let done = said(alone.unwrap());
-    assert_eq!((done.code, done.text()), (Some(0), "OK: n3 votes; the voters are n2, n3\n"), "{done:?}");
+    assert_eq!((done.code, done.text()), (Some(0), "OK: n3 is a voter; the voters are n2, n3\n"), "{done:?}");
     let command = format!("eraft update 100={},{} --ctrlers {at}", group.address(2), group.address(3));
     assert!(done.err.contains(&command), "{done:?}");
 }
@@ -264,7 +267,7 @@ fn a_group_follows_the_controllers_that_take_the_place_of_others() {
     at(&first, &["join", &format!("100={}", group.address(1))]).printed("OK: config 1\n");
     at(&first, &["put", "a", "kept"]).printed("OK\n");
     ctrlers.grow(2);
-    assert_eq!(ctrlers.run(&["member", "remove", "1"]).text(), "OK: n1 has left; the voters are n2\n");
+    assert_eq!(ctrlers.run(&["member", "remove", "1"]).text(), "OK: n1 was removed; the voters are n2\n");
     // The first one runs until the group has learned of the second.
     at(&second, &["move", "0", "100"]).printed("OK: config 2\n");
     adopts(2);

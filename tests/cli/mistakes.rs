@@ -70,7 +70,7 @@ fn a_group_that_joins_at_a_wrong_address_takes_nothing_away() {
     say(&ctrler, &["join", &format!("100={group}")]).printed("OK: config 1\n");
     let joined = say(&ctrler, &["join", &format!("101={nobody}")]);
     assert_eq!((joined.code, joined.text()), (Some(0), "OK: config 2\n"), "it may be started later");
-    assert!(joined.err.contains("no node of group 101 answers from here"), "{joined:?}");
+    assert!(joined.err.contains("no node of group 101 is reachable from this machine"), "{joined:?}");
     say(&ctrler, &["move", "1", "101"]).printed("OK: config 3\n"); // that of the key
     wait_for_group(&ctrler, |node| node["config"] == 3);
     say(&ctrler, &["put", "a", "kept"]).printed("OK\n");
@@ -104,10 +104,10 @@ fn a_group_does_not_join_at_the_addresses_of_somebody_else() {
     ];
     for (address, who) in [
         (&here, "is a controller"),
-        (&single, "is a node of a single group"),
+        (&single, "is a node of an unsharded cluster"),
         (&group, "is a node of group 100"),
-        (&other, "is a node of group 101 that follows other controllers"),
-        (&named, "is of cluster \"named\""),
+        (&other, "is a node of group 101 that uses different controllers"),
+        (&named, "is in cluster \"named\""),
     ] {
         let join = ["join", &format!("101={address}")];
         say(&here, &join).failed(1, &["join 101: refused", address, who, "--force"]);
@@ -115,7 +115,7 @@ fn a_group_does_not_join_at_the_addresses_of_somebody_else() {
     say(&here, &["join", &format!("100={group}")]).printed("OK: config 1\n");
     let update = ["update", &format!("100={single}")];
     say(&here, &update)
-        .failed(1, &["update 100: refused", &single, "is a node of a single group", "--force"]);
+        .failed(1, &["update 100: refused", &single, "is a node of an unsharded cluster", "--force"]);
     say(&here, &["join", "--force", &format!("101={other}")]).printed("OK: config 2\n");
 }
 
@@ -169,7 +169,7 @@ fn a_group_without_its_disks_waits_for_them_or_for_its_operator() {
 
     drop(node);
     let _node = group_on("empty", &["--data-lost"]);
-    say(&ctrler, &["get", "a", "--timeout", "30s"]).failed(1, &["there is no such key"]);
+    say(&ctrler, &["get", "a", "--timeout", "30s"]).failed(1, &["no such key"]);
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -114,13 +114,13 @@ fn eraft_b08_b09_b10_bad_input_is_a_sentence_and_harms_nothing() {
     let before = ctrlers.run(&["query", "-o", "json"]).json();
     let taken = "102=10.0.0.9:1,10.0.0.100:6002";
     let cases: [(&[&str], i32, &[&str]); 16] = [
-        (&["join", "100:typo"], 2, &["100:typo", "write it like 100=HOST:PORT,HOST:PORT"]),
+        (&["join", "100:typo"], 2, &["100:typo", "such as 100=HOST:PORT,HOST:PORT"]),
         (&["join", "102="], 2, &["102=", "HOST:PORT"]),
         (&["move", "abc", "1"], 2, &["abc"]),
         (
             &["move", "10", "100"],
             1,
-            &["move 10 100", "refused", "shard 10 does not exist", "0 to 9; give one of these"],
+            &["move 10 100", "refused", "shard 10 does not exist", "0 to 9; use a shard in that range"],
         ),
         (
             &["move", "3", "999"],
@@ -130,7 +130,7 @@ fn eraft_b08_b09_b10_bad_input_is_a_sentence_and_harms_nothing() {
         (&["move", "3", "0"], 1, &["group 0 is nobody"]),
         (&["leave", "999"], 1, &["leave 999", "refused", "group 999 is not joined", "eraft query"]),
         (&["leave", "100", "999"], 1, &["group 999 is not joined"]),
-        (&["query", "99999"], 1, &["query 99999", "no such config", "0 to 1 are kept"]),
+        (&["query", "99999"], 1, &["query 99999", "no such config", "0 to 1 are available"]),
         (&["rollback", "99999"], 1, &["config 99999 is not there", "0 to 1 are kept"]),
         (&["rollback", "1"], 1, &["change nothing"]),
         (&["unpin", "3"], 1, &["shard 3 is not pinned", "eraft move"]),
@@ -205,7 +205,7 @@ fn eraft_b25_controllers_that_are_down_cost_a_deadline_and_no_cpu() {
     let cpu_ms = ms(used.ru_utime) + ms(used.ru_stime);
     assert!(cpu_ms < 500, "{cpu_ms} ms of CPU in 2 s of waiting");
     let said = run(eraft().args(["status", "--timeout", "300ms", "--ctrlers", &nobody]));
-    said.failed(3, &["the controllers give no config", "groups are not shown"]);
+    said.failed(3, &["cannot get the shard config from the controllers", "groups are not shown"]);
     let offline = said.text().lines().filter(|line| line.starts_with("ctrler/n") && line.contains("offline"));
     assert_eq!(offline.count(), 3, "{said:?}");
     let said = run(eraft().args(["join", "1=a:1", "--timeout", "100ms", "--ctrlers", &nobody]));

@@ -34,7 +34,7 @@ fn the_address_of_any_node_is_enough_for_every_command() {
     assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
     let (first, next) = (trio.cluster.split(',').next().unwrap(), leader % 3 + 1);
     run(eraft().args(["member", "transfer", "--to", &next.to_string(), "--cluster", first]))
-        .printed(&format!("n{next} leads\n"));
+        .printed(&format!("n{next} is now the leader\n"));
     assert_eq!(trio.leader(), next);
 }
 

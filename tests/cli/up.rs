@@ -64,7 +64,7 @@ fn a_cluster_starts_survives_its_leader_stops_and_starts_again() {
     server.signal(libc::SIGTERM);
     assert_eq!(server.wait().code(), Some(0));
     let said = server.rest_of_stderr();
-    assert!(said.contains(&format!("n{leader} ended: signal: 9")), "{said}");
+    assert!(said.contains(&format!("n{leader} exited: signal: 9")), "{said}");
     let its_log = format!("n{leader}.log:\n  ");
     assert!(said.contains(&its_log) && said.contains("INFO eraft::node"), "the end of its log: {said}");
     let stopped: Vec<&str> = said.lines().filter(|line| line.ends_with(" stopped")).collect();
@@ -107,7 +107,7 @@ fn when_all_nodes_have_ended_so_does_up() {
     }
     assert_eq!(server.wait().code(), Some(5));
     let said = server.rest_of_stderr();
-    assert!(said.contains("all nodes have ended") && said.contains("n3.log"), "{said}");
+    assert!(said.contains("all nodes have exited") && said.contains("n3.log"), "{said}");
 }
 
 #[cfg(target_os = "linux")]
@@ -250,12 +250,16 @@ fn bad_commands_are_refused_and_a_cluster_goes_on_as_if_nothing_had_been() {
     let keys: Vec<String> = (0..20).map(|key| format!("k{key}")).collect();
     keys.iter().for_each(|key| client(&["put", key, "0"]).printed("OK\n"));
     let cases: [(&[&str], i32, &[&str]); 6] = [
-        (&["join", "100:typo"], 2, &["100:typo", "write it like 100=HOST:PORT"]),
-        (&["move", "10", "100"], 1, &["move 10 100: refused: shard 10 does not exist", "give one of these"]),
+        (&["join", "100:typo"], 2, &["100:typo", "such as 100=HOST:PORT"]),
+        (
+            &["move", "10", "100"],
+            1,
+            &["move 10 100: refused: shard 10 does not exist", "use a shard in that range"],
+        ),
         (&["move", "3", "999"], 1, &["move 3 999: refused: group 999 is not joined", "eraft query"]),
         (&["move", "abc", "1"], 2, &["'abc'", "--help"]),
         (&["leave", "999"], 1, &["leave 999: refused: group 999 is not joined", "eraft query"]),
-        (&["query", "99999"], 1, &["query 99999: there is no such config", "0 to 1 are kept"]),
+        (&["query", "99999"], 1, &["query 99999: no such config", "0 to 1 are available"]),
     ];
     let mut expected = "0".to_owned();
     for (arguments, code, words) in cases {
@@ -301,7 +305,7 @@ fn a_group_whose_directory_is_gone_is_missed() {
     std::fs::rename(&place, &elsewhere).unwrap();
     let said = run(&mut up(directory.path(), port, &small));
     assert_eq!(said.code, Some(5), "{said:?}");
-    assert!(said.err.contains("g101 was not there") && said.err.contains("--data-lost"), "{said:?}");
+    assert!(said.err.contains("g101 was missing") && said.err.contains("--data-lost"), "{said:?}");
 
     std::fs::remove_dir_all(&place).unwrap();
     std::fs::rename(&elsewhere, &place).unwrap();

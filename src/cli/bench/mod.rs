@@ -1,4 +1,4 @@
-//! `bench`: runs many clients for some seconds and reports their results.
+//! `bench`: runs a timed workload with concurrent clients and reports the results.
 
 mod report;
 mod workload;
@@ -28,29 +28,28 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Bench {
-    /// So many clients, each with connections and a session of its own.
+    /// Number of clients, each with its own connections and session.
     #[arg(long, value_name = "N", default_value = "10", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: u32,
-    /// Operations that each client has under way at a time.
+    /// Number of in-flight operations per client.
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=64))]
     pipeline: u32,
-    /// The shares of get, put, append, delete and cas.
+    /// Relative weights of get, put, append, delete and cas operations.
     #[arg(long, value_name = "KIND=SHARE,…", default_value = "get=50,put=50")]
     mix: Mix,
-    /// The size of a value.
+    /// Size of each value.
     #[arg(long, value_name = "BYTES", default_value = "100", value_parser = byte_count)]
     value_bytes: usize,
-    /// So many different keys.
+    /// Number of distinct keys.
     #[arg(long, value_name = "N", default_value = "1000", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     keys: u64,
-    /// Choose keys by Zipf's law with this exponent, such as 0.99; without it, all alike.
+    /// Choose keys from a Zipf distribution with this exponent, such as 0.99. The default is uniform.
     #[arg(long, value_name = "S", value_parser = exponent)]
     zipf: Option<f64>,
-    /// For so long.
+    /// Duration in seconds.
     #[arg(long, value_name = "S", default_value = "10", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// What the keys begin with [default: something new each time, because a history must begin with keys that do
-    /// not exist].
+    /// Key prefix [default: random, because a recorded history must start with keys that do not exist].
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     #[command(flatten)]
@@ -61,7 +60,11 @@ pub(super) struct Bench {
 
 fn exponent(text: &str) -> Result<f64, String> {
     let exponent: f64 = text.parse().map_err(|_| format!("{text:?} is not a number"))?;
-    if (0.0..=10.0).contains(&exponent) { Ok(exponent) } else { Err("it must be 0 to 10".to_owned()) }
+    if (0.0..=10.0).contains(&exponent) {
+        Ok(exponent)
+    } else {
+        Err("the exponent must be between 0 and 10".to_owned())
+    }
 }
 
 /// The state that all workers share.
@@ -179,8 +182,9 @@ impl Bench {
     ) -> Result<(), Failure> {
         let report = counts.report(took);
         if output.is_json() {
-            let mut json = serde_json::to_value(&report)
-                .map_err(|error| Failure::new(Code::Internal, format!("making JSON: {error}")))?;
+            let mut json = serde_json::to_value(&report).map_err(|error| {
+                Failure::new(Code::Internal, format!("cannot encode the report as JSON: {error}"))
+            })?;
             json["clients"] = json!(self.clients);
             json["pipeline"] = json!(self.pipeline);
             json["keys"] = json!(self.keys);
@@ -205,7 +209,7 @@ impl Bench {
                     (false, true) => Code::Refused,
                     (false, false) => Code::Unavailable,
                 };
-                Err(Failure::new(code, format!("bench: no operation was answered; the first one, {error}")))
+                Err(Failure::new(code, format!("bench: no operation succeeded; first error: {error}")))
             }
             _ => Ok(()),
         }

@@ -22,15 +22,17 @@ impl FromStr for Mix {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut weights = [0; KINDS.len()];
         for part in text.split(',') {
-            let (kind, weight) = part.split_once('=').ok_or("write it like get=50,put=50")?;
+            let (kind, weight) =
+                part.split_once('=').ok_or("expected KIND=SHARE pairs, such as get=50,put=50")?;
             let place = KINDS.iter().position(|known| *known == kind.trim());
-            let place = place.ok_or_else(|| format!("{kind:?} is none of {}", KINDS.join(", ")))?;
+            let place = place
+                .ok_or_else(|| format!("unknown operation {kind:?}; expected one of {}", KINDS.join(", ")))?;
             let weight: u32 =
                 weight.trim().parse().map_err(|_| format!("{weight:?} is not a whole number"))?;
             weights[place] = u64::from(weight);
         }
         if weights.iter().sum::<u64>() == 0 {
-            return Err("all shares are zero".to_owned());
+            return Err("at least one share must be greater than zero".to_owned());
         }
         Ok(Self { weights })
     }

@@ -1,4 +1,4 @@
-//! What the page may change, if the dashboard was started with `--allow-changes`.
+//! Cluster changes that the dashboard offers when started with `--allow-changes`.
 
 use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
@@ -51,8 +51,9 @@ pub(super) struct Actor {
 /// Lets pages change the cluster `at`, once the [`Actor`] runs.
 pub(super) fn changes(at: At, around: Surroundings) -> Result<(Changes, Actor), Failure> {
     let mut token = [0; 16];
-    getrandom::fill(&mut token)
-        .map_err(|error| Failure::new(Code::Internal, format!("no randomness from the system: {error}")))?;
+    getrandom::fill(&mut token).map_err(|error| {
+        Failure::new(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))
+    })?;
     let (sender, asks) = mpsc::channel(1);
     Ok((Changes { token: to_hex(&token), asks: sender }, Actor { asks, at, around }))
 }
@@ -68,7 +69,7 @@ impl Changes {
 }
 
 impl Actor {
-    /// Does one action after the other, for ever.
+    /// Runs the requested actions one at a time.
     pub(super) async fn run(mut self) {
         while let Some((action, reply)) = self.asks.recv().await {
             let _ = reply.send(self.act(action).await); // the page may have gone away
@@ -84,7 +85,7 @@ impl Actor {
                 let client = Client::new(self.at.reach.options(ctrlers.nodes()), self.around.clone(), None);
                 let change = Change::Move(Move { shard, group });
                 let config = make(&client, &format!("move {shard}"), change).await?;
-                Ok(format!("shard {shard} goes to group {group} (config {config})"))
+                Ok(format!("shard {shard} is moving to group {group} (config {config})"))
             }
             Action::Drain { group, node, end } => {
                 Drain { id: node, end, group: self.nodes_of(group).await? }.order().await
@@ -92,7 +93,7 @@ impl Actor {
             Action::Lead { group, node } => {
                 let transfer = Transfer { to: node, group: self.nodes_of(group).await? };
                 let moved = transfer.carry_out().await?;
-                Ok(format!("{} leads{}", NodeId(node), if moved { "" } else { " already" }))
+                Ok(format!("{} is {} the leader", NodeId(node), if moved { "now" } else { "already" }))
             }
         }
     }

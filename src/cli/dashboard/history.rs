@@ -1,4 +1,4 @@
-//! What the dashboard remembers: the load of the last hour, and the last configs.
+//! The dashboard's history: the last hour of load, and recent configs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Load {
     }
 }
 
-/// What was counted between two answers. If a counter went back, the process has begun anew.
+/// The counter increments between two responses. If a counter decreased, the process has restarted.
 fn since(before: &[u64], now: &[u64]) -> Vec<u64> {
     let differences: Option<Vec<u64>> =
         now.iter().enumerate().map(|(at, now)| now.checked_sub(*before.get(at).unwrap_or(&0))).collect();
@@ -149,7 +149,9 @@ fn changes(before: &Config, now: &Config) -> Vec<String> {
     for (group, addresses) in &now.groups {
         match before.groups.get(group) {
             None => all.push(format!("group {group} joined")),
-            Some(known) if known != addresses => all.push(format!("group {group} is at {addresses}")),
+            Some(known) if known != addresses => {
+                all.push(format!("group {group} changed its addresses to {addresses}"))
+            }
             Some(_) => {}
         }
     }
@@ -168,11 +170,12 @@ fn changes(before: &Config, now: &Config) -> Vec<String> {
             _ => {}
         }
     }
-    let name = |group: Option<GroupId>| group.map_or_else(|| "nobody".to_owned(), |group| group.to_string());
+    let name =
+        |group: Option<GroupId>| group.map_or_else(|| "unassigned".to_owned(), |group| group.to_string());
     for ((from, to), shards) in moved {
         all.push(format!("{} from {} to {}", of(shards), name(from), name(to)));
     }
-    for (shards, what) in [(pinned, "pinned"), (unpinned, "not pinned any more")] {
+    for (shards, what) in [(pinned, "pinned"), (unpinned, "unpinned")] {
         if !shards.is_empty() {
             all.push(format!("{} {what}", of(shards)));
         }
@@ -228,7 +231,7 @@ mod tests {
             (changes(before, &after), after)
         };
         let (said, config) = apply(join(100), &Config::empty(4));
-        assert_eq!(said, ["group 100 joined", "shards 0-3 from nobody to 100"]);
+        assert_eq!(said, ["group 100 joined", "shards 0-3 from unassigned to 100"]);
         let (said, config) = apply(join(101), &config);
         assert_eq!((said.len(), &said[0][..]), (2, "group 101 joined"));
         let (shard, _) = config.placements().find(|(_, at)| at.owner == Some(GroupId(100))).unwrap();

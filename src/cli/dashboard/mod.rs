@@ -1,7 +1,7 @@
-//! `dashboard`: a page that shows a whole cluster, live.
+//! `dashboard`: a live web page for a whole cluster.
 //!
-//! One gatherer asks the nodes, however many pages are open, and each page gets what it finds as a stream of events. The
-//! page is three plain files in this folder, and loads nothing from elsewhere.
+//! One task polls the nodes, however many pages are open, and streams the results to each page as server-sent events.
+//! The page consists of three static files in this directory and loads no external resources.
 
 mod actions;
 mod history;
@@ -31,16 +31,16 @@ use crate::env::Surroundings;
 
 /// The pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// What may pass by itself is shown as a finding once it has stood still for this long.
+/// A transient condition is shown as a finding once it has made no progress for this long.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Dashboard {
-    /// The address of the page. Any visitor sees the state of the cluster, but no data.
+    /// Address to serve the dashboard on. Anyone who can reach it sees the cluster's status, but no keys or values.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     listen: String,
-    /// Let the page move shards, transfer leadership and drain nodes. Only for an address that is reached from this
-    /// machine alone.
+    /// Allow moving shards, transferring leadership and draining nodes from the dashboard. Requires a loopback --listen
+    /// address.
     #[arg(long)]
     allow_changes: bool,
     #[command(flatten)]
@@ -61,11 +61,12 @@ impl Dashboard {
         let around = self.cluster.reach.surroundings()?;
         let signals = signals()?;
         let unavailable = |error: io::Error| match error.kind() {
-            io::ErrorKind::InvalidInput => {
-                Failure::usage(format!("--listen {}: write it like 127.0.0.1:8080", self.listen))
-            }
+            io::ErrorKind::InvalidInput => Failure::usage(format!(
+                "--listen {}: expected HOST:PORT, such as 127.0.0.1:8080",
+                self.listen
+            )),
             _ => {
-                let message = format!("--listen {}: cannot listen there: {error}", self.listen);
+                let message = format!("--listen {}: cannot listen on this address: {error}", self.listen);
                 Failure::new(Code::Unavailable, message)
             }
         };
@@ -73,8 +74,8 @@ impl Dashboard {
         let address = listener.local_addr().map_err(unavailable)?;
         if self.allow_changes && !address.ip().is_loopback() {
             return Err(Failure::usage(format!(
-                "--allow-changes: anybody who reaches {address} could change the cluster; listen on 127.0.0.1, and come \
-                 through `ssh -L`"
+                "--allow-changes requires a loopback address, because anyone who can reach {address} could \
+                 change the cluster; listen on 127.0.0.1 and connect through `ssh -L`"
             )));
         }
         let (latest, views) = watch::channel(Arc::from("{}"));
@@ -84,7 +85,7 @@ impl Dashboard {
         let router = server::router(name, self.allow_changes.then_some(changes), views);
         match output.is_json() {
             true => output.json(&serde_json::json!({ "url": format!("http://{address}/") }))?,
-            false => output.line(&format!("the dashboard is at http://{address}/ (Ctrl-C stops it)"))?,
+            false => output.line(&format!("the dashboard is at http://{address}/ (press Ctrl-C to stop)"))?,
         }
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! The page of a single node, on its admin port. It shows what that node knows, and changes nothing.
+//! The read-only status page of a single node, served on its admin port.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -47,7 +47,8 @@ pub(in crate::cli) fn of_node(
 
 impl Own {
     async fn view(&self, load: &mut Load) -> String {
-        let status = self.watch.status().await.ok_or_else(|| "it is not open yet, or has stopped".to_owned());
+        let status =
+            self.watch.status().await.ok_or_else(|| "the node is still starting or has stopped".to_owned());
         let commit = status.as_ref().map_or(0, |status| status.commit);
         let nodes = vec![Node::new(self.service, self.id, self.address, status, commit)];
         let found = Gathered { config: None, without_config: None, nodes };

@@ -1,5 +1,5 @@
 "use strict";
-// Draws what /events sends. Everything from the cluster becomes text, never markup.
+// Renders the /events stream. Data from the cluster is always inserted as text, never as markup.
 
 const token = document.querySelector("meta[name=token]").content;
 const byId = (id) => document.getElementById(id);
@@ -70,9 +70,9 @@ const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 const groupName = (group) =>
   group.group != null ? `group ${group.group}` : group.service === "ctrler" ? "controllers" : "nodes";
 
-// ---- what is wrong ----
+// ---- findings ----
 
-/** What stands between backticks is a command. */
+/** Renders text between backticks as code. */
 const marked = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", null, part) : part));
 
 function finding({ severity, what, why, remedy, command }) {
@@ -90,13 +90,13 @@ function drawVerdict({ verdict, summary, findings }) {
   draw("verdict", verdict,
     h("h2", { role: "status" }, `${mark} ${summary}`),
     urgent.length > 0 && h("ul", null, urgent.map(finding)),
-    advice.length > 0 && h("details", null, h("summary", { class: "soft" }, `${count(advice.length, "hint")} for quiet times`),
+    advice.length > 0 && h("details", null, h("summary", { class: "soft" }, count(advice.length, "suggestion")),
       h("ul", null, advice.map(finding))));
 }
 
 // ---- load ----
 
-/** The points that a chart has room for: five minutes of them at first, an hour in the end. */
+/** The width of a chart in points: five minutes at first, growing to an hour. */
 const span = (points) => Math.max(30, points.length);
 const POINT_MS = 10000;
 
@@ -116,20 +116,20 @@ function chart(title, now, top, unit, points, values, label) {
     h("svg", { viewBox: "0 0 300 60", preserveAspectRatio: "none", role: "img", "aria-label": label },
       h("line", { x1: 0, x2: 300, y1: 2, y2: 2 }), h("line", { x1: 0, x2: 300, y1: 59, y2: 59 }),
       values.map((value, at) => line(points, value, top, at ? "second" : null))),
-    h("p", { class: "axis" }, h("span", null, `${lasted(span(points) * POINT_MS)} ago`), h("span", null, `top: ${short(top)} ${unit}`), h("span", null, "now")));
+    h("p", { class: "axis" }, h("span", null, `${lasted(span(points) * POINT_MS)} ago`), h("span", null, `max: ${short(top)} ${unit}`), h("span", null, "now")));
 }
 
 function drawLoad({ load }) {
   const last = load.at(-1);
-  if (!last) return draw("load", null, h("h2", null, "Load"), h("p", { class: "soft" }, "The first numbers come after ten seconds."));
+  if (!last) return draw("load", null, h("h2", null, "Load"), h("p", { class: "soft" }, "Collecting data; the first sample takes ten seconds."));
   const most = Math.max(1, ...load.map((point) => point.per_second));
   const slowest = Math.max(1, ...load.map((point) => point.p99_ms ?? 0));
   const times = last.p50_ms == null ? "no requests" : `${short(last.p50_ms)} ms, ${short(last.p99_ms)} ms`;
   draw("load", null, h("h2", null, "Load"), h("div", { class: "charts" },
-    chart("Reads and writes per second", short(last.per_second), most, "a second", load, [(point) => point.per_second],
-      `Reads and writes per second of late: now ${short(last.per_second)}, at most ${short(most)}`),
-    chart("Their time: half of them, 99 % (grey)", times, slowest, "ms", load, [(point) => point.p50_ms, (point) => point.p99_ms],
-      `Time of requests of late: now ${times}; 99 % took at most ${short(slowest)} ms`)));
+    chart("Reads and writes per second", short(last.per_second), most, "ops/s", load, [(point) => point.per_second],
+      `Reads and writes per second: currently ${short(last.per_second)}, peak ${short(most)}`),
+    chart("Latency: p50, p99 (grey)", times, slowest, "ms", load, [(point) => point.p50_ms, (point) => point.p99_ms],
+      `Request latency (p50, p99): currently ${times}; peak p99 ${short(slowest)} ms`)));
 }
 
 // ---- shards ----
@@ -137,16 +137,16 @@ function drawLoad({ load }) {
 let chosen = null; // the shard whose details are shown
 let heat = location.hash === "#requests" ? "requests" : "bytes"; // what the colours of the shards stand for
 
-/** The requests of a minute as those of a second, in words. */
-const perSecond = (requests) => `${short(requests / 60)} requests a second`;
+/** Formats a per-minute request count as a per-second rate. */
+const perSecond = (requests) => `${short(requests / 60)} requests/s`;
 
 function shardState({ group, state, from, bytes: here, of_bytes: whole }) {
-  if (group == null) return "no group has it";
-  if (state == null) return `its group does not answer`;
-  if (state === "Serving") return "served";
-  if (state === "Leaving") return `served by group ${from} until it is on its way from there`;
-  const part = whole ? `, ${Math.min(100, Math.floor(100 * here / whole))} % is there` : "";
-  return state === "Pulling" ? `on its way from group ${from}, not served yet${part}` : `served; group ${from} still has a copy`;
+  if (group == null) return "unassigned";
+  if (state == null) return "its group is not responding";
+  if (state === "Serving") return "serving";
+  if (state === "Leaving") return `served by group ${from} until the migration starts`;
+  const part = whole ? `, ${Math.min(100, Math.floor(100 * here / whole))} % copied` : "";
+  return state === "Pulling" ? `migrating from group ${from}, unavailable${part}` : `serving; group ${from} has not deleted its old copy yet`;
 }
 
 function cell(shard, most) {
@@ -164,12 +164,12 @@ function cell(shard, most) {
 
 function chosenShard(shards, groups) {
   const shard = shards[chosen];
-  if (!shard) return h("p", { class: "soft" }, `Stronger colour: more ${heat === "bytes" ? "data" : "requests of late"}. Dashed and ←: on its way. Underlined: pinned. Choose a shard for details.`);
+  if (!shard) return h("p", { class: "soft" }, `Stronger colour: more ${heat === "bytes" ? "data" : "recent requests"}. Dashed with ←: migrating. Underlined: pinned. Select a shard for details.`);
   const others = groups.filter(({ group, left }) => group != null && !left && group !== shard.group);
   return h("div", null,
-    h("p", null, h("strong", null, `Shard ${shard.shard}`), ` at group ${shard.group ?? "–"}: ${shardState(shard)}${shard.pinned ? "; pinned" : ""}`),
+    h("p", null, h("strong", null, `Shard ${shard.shard}`), ` in group ${shard.group ?? "–"}: ${shardState(shard)}${shard.pinned ? "; pinned" : ""}`),
     h("p", { class: "soft" }, `${count(shard.keys, "key")}, ${bytes(shard.bytes)}, ${perSecond(shard.requests)}`),
-    token && others.length > 0 && h("div", null, h("label", null, "Move it to ",
+    token && others.length > 0 && h("div", null, h("label", null, "Move to ",
       h("select", { id: "target" }, others.map(({ group }) => h("option", { value: group }, `group ${group}`)))), " ",
       h("button", { type: "button", "data-move": shard.shard }, "Move …")));
 }
@@ -183,21 +183,21 @@ function drawShards({ shards, groups }) {
     const own = shards.filter(({ group }) => group === owner);
     const sum = own.reduce((sum, shard) => sum + shard[heat], 0);
     return h("div", { class: "owner" },
-      h("p", null, owner == null ? "nobody" : `group ${owner}`, h("br"), h("small", { class: "soft" }, `${own.length} · ${heat === "bytes" ? bytes(sum) : `${short(sum / 60)} / s`}`)),
+      h("p", null, owner == null ? "unassigned" : `group ${owner}`, h("br"), h("small", { class: "soft" }, `${own.length} · ${heat === "bytes" ? bytes(sum) : `${short(sum / 60)} / s`}`)),
       h("div", { class: "cells" }, own.map((shard) => cell(shard, most))));
   });
   const choice = (kind, name) => h("button", { type: "button", "data-heat": kind, "aria-pressed": String(kind === heat) }, name);
   draw("shards", shards.length > 200 ? "many" : null,
     h("div", { class: "head" },
-      h("h2", null, "Shards ", h("small", null, moving ? `${count(moving, "shard")} on the way` : "none on the way")),
-      h("div", { class: "switch", role: "group", "aria-label": "What the colours show" }, choice("bytes", "Size"), choice("requests", "Requests"))),
+      h("h2", null, "Shards ", h("small", null, moving ? `${count(moving, "shard")} migrating` : "no migrations in progress")),
+      h("div", { class: "switch", role: "group", "aria-label": "Colour shards by" }, choice("bytes", "Size"), choice("requests", "Requests"))),
     rows, h("div", { class: "chosen", "aria-live": "polite" }, chosenShard(shards, groups)));
 }
 
 // ---- nodes ----
 
 const COLUMNS = [["Node"], ["Address", "wide"], ["Role"], ["Term", "n wide"], ["Lag", "n"], ["Log", "n wide"], ["Keys", "n wide"],
-  ["Size", "n wide"], ["Disk free", "n"], ["Version", "wide"], ["Up", "n wide"]];
+  ["Size", "n wide"], ["Disk free", "n"], ["Version", "wide"], ["Uptime", "n wide"]];
 
 const LAG_MAX = 1000; // less is usual under load
 
@@ -217,9 +217,9 @@ function nodeRow(node, group) {
       const kind = [COLUMNS[at + 1][1], at === 1 && "role", at === 3 && node.lag > LAG_MAX && "behind"].filter(Boolean).join(" ");
       return h("td", { class: kind || null }, String(text));
     }),
-    token && h("td", { class: "do" }, node.role === "follower" && !node.drained && button("Lead …", `Make ${node.name} the leader`, "lead"),
+    token && h("td", { class: "do" }, node.role === "follower" && !node.drained && button("Make leader …", `Make ${node.name} the leader`, "lead"),
       ["leader", "follower"].includes(node.role) && (node.drained
-        ? button("Back …", `Put ${node.name} into service again`, "back")
+        ? button("Undrain …", `Return ${node.name} to service`, "back")
         : button("Drain …", `Take ${node.name} out of service`, "drain"))));
 }
 
@@ -227,13 +227,13 @@ function drawNodes({ groups }) {
   const all = groups.flatMap(({ nodes }) => nodes);
   const bodies = groups.map((group) => {
     const leader = group.nodes.find(({ role }) => role === "leader") ?? group.nodes.find((node) => all.length === 1 && node.leader);
-    const title = `${groupName(group)}${group.left ? " (has left)" : ""}`;
+    const title = `${groupName(group)}${group.left ? " (left the cluster)" : ""}`;
     return h("tbody", null, h("tr", null, h("th", { scope: "rowgroup", colspan: COLUMNS.length + 1 },
-      title, h("small", { class: "soft" }, leader ? ` · n${leader.leader} leads in term ${leader.term}` : " · no leader"))),
+      title, h("small", { class: "soft" }, leader ? ` · leader n${leader.leader}, term ${leader.term}` : " · no leader"))),
     group.nodes.map((node) => nodeRow(node, group)));
   });
   draw("nodes", null,
-    h("h2", null, "Nodes ", h("small", null, `${all.filter(({ error }) => error == null).length} of ${all.length} answer`)),
+    h("h2", null, "Nodes ", h("small", null, `${all.filter(({ error }) => error == null).length} of ${all.length} online`)),
     h("div", { class: "scroll" }, h("table", null,
       h("thead", null, h("tr", null, COLUMNS.map(([name, kind]) => h("th", { scope: "col", class: kind }, name)), token && h("td"))), bodies)));
 }
@@ -242,7 +242,7 @@ function drawNodes({ groups }) {
 
 function drawConfigs({ configs, config }) {
   if (config == null) return draw("configs", null);
-  draw("configs", null, h("h2", null, "Configs ", h("small", null, `the latest is ${config}`)),
+  draw("configs", null, h("h2", null, "Configs ", h("small", null, `latest: ${config}`)),
     h("ol", null, configs.map(({ num, at_ms: at, changes }) => h("li", null, h("span", null, `config ${num}`),
       h("span", { class: "soft when" }, at == null ? "earlier" : clock(at)), h("span", null, changes.join("; ") || "no change")))));
 }
@@ -270,7 +270,7 @@ function say(text, isLost) {
 
 let source = null;
 
-/** Opens the stream, and closes it while nobody looks. */
+/** Opens the stream, and closes it while the page is hidden. */
 function follow() {
   if (document.hidden) {
     source?.close();
@@ -278,13 +278,13 @@ function follow() {
   } else if (!source) {
     source = new EventSource("events");
     source.onmessage = ({ data }) => take(data);
-    source.onerror = () => say(`no news${view ? ` since ${clock(view.at_ms)}` : ""}: is the dashboard still running?`, true);
+    source.onerror = () => say(`no updates${view ? ` since ${clock(view.at_ms)}` : ""}: is the dashboard still running?`, true);
   }
 }
 
 // ---- changes ----
 
-/** Asks, and then has the dashboard do it. */
+/** Asks for confirmation, then sends the action to the server. */
 function ask(question, effect, button, action) {
   byId("question").textContent = question;
   byId("effect").textContent = effect;
@@ -298,7 +298,7 @@ function ask(question, effect, button, action) {
       if (answer.ok) return byId("ask").close();
       byId("answer").textContent = await answer.text();
     } catch (error) {
-      byId("answer").textContent = `no answer: ${error.message}; look whether it was done before trying again`;
+      byId("answer").textContent = `No response: ${error.message}. Check whether the change was applied before retrying.`;
     }
     byId("yes").disabled = false;
   };
@@ -309,23 +309,23 @@ function askToMove(number) {
   const shard = view.shards[number];
   const group = Number(byId("target").value);
   ask(`Move shard ${number} from group ${shard.group} to group ${group}?`,
-    `It is not served until its ${bytes(shard.of_bytes ?? shard.bytes)} are there, and it stays pinned to group ${group}.`,
+    `The shard is unavailable while its data (${bytes(shard.of_bytes ?? shard.bytes)}) is copied. It will be pinned to group ${group}.`,
     "Move", { move: { shard: number, group } });
 }
 
 function askToLead({ lead, group }) {
   const number = group === "" ? null : Number(group);
   ask(`Make n${lead} the leader of ${number == null ? "its group" : `group ${number}`}?`,
-    "Writes wait for a moment; clients retry by themselves.", "Transfer", { lead: { group: number, node: Number(lead) } });
+    "Writes pause briefly. Clients retry automatically.", "Transfer", { lead: { group: number, node: Number(lead) } });
 }
 
 function askToDrain(node, group, end) {
   const number = group === "" ? null : Number(group);
   const name = `n${node}${number == null ? "" : ` of group ${number}`}`;
   const action = { drain: { group: number, node: Number(node), end } };
-  if (end) return ask(`Put ${name} into service again?`, "Clients are sent to it again, and it may lead.", "Put back", action);
+  if (end) return ask(`Return ${name} to service?`, "The node reports ready again and can become the leader.", "Undrain", action);
   ask(`Drain ${name}?`,
-    "If it leads, another node takes over. It is not ready for clients until it is put back. It keeps its vote and its data.", "Drain", action);
+    "If the node is the leader, it transfers leadership. It reports not ready until it is undrained. It keeps its vote and its data.", "Drain", action);
 }
 
 document.addEventListener("click", async ({ target }) => {

@@ -1,8 +1,7 @@
-//! The HTTP server of the page.
+//! The dashboard's HTTP server.
 //!
-//! Another page in the same browser must neither read this one nor act through it. So requests under a foreign name are
-//! refused, which is how a page gets round the browser's rules (DNS rebinding), and changes need a token that only this
-//! page has.
+//! Other sites open in the same browser must not read the dashboard or act through it. Requests with an unknown Host
+//! header are therefore rejected, which prevents DNS rebinding, and changes require a CSRF token.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -113,7 +112,7 @@ async fn guard(State(site): State<Arc<Site>>, request: Request, next: Next) -> R
     match text(request.headers(), HOST) {
         Some(host) if is_own(host, &site.name) => next.run(request).await,
         _ => {
-            let message = "this name is not the dashboard's; use its address, or give the name in --listen\n";
+            let message = "unrecognized Host header; use the dashboard's IP address, or pass this host name in --listen\n";
             (StatusCode::FORBIDDEN, message).into_response()
         }
     }
@@ -125,7 +124,7 @@ async fn index(State(site): State<Arc<Site>>) -> Response {
     page(token, &view)
 }
 
-/// The latest view by itself, for programs.
+/// Returns the latest view as JSON, for scripts.
 async fn state(State(site): State<Arc<Site>>) -> Response {
     let view = site.views.borrow().to_string();
     ([(CONTENT_TYPE, "application/json")], view).into_response()
@@ -150,7 +149,7 @@ async fn change(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) 
     };
     let own = text(&headers, HOST).map(|host| format!("http://{host}"));
     if text(&headers, TOKEN) != Some(&changes.token) || text(&headers, ORIGIN) != own.as_deref() {
-        return (StatusCode::FORBIDDEN, "only the dashboard's own page may ask for this; load it again\n")
+        return (StatusCode::FORBIDDEN, "missing or invalid dashboard token; reload the page\n")
             .into_response();
     }
     let action: Action = match serde_json::from_slice(&body) {

@@ -1,4 +1,4 @@
-//! The state of the cluster as the page gets it.
+//! The cluster state that is sent to the dashboard page.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -58,9 +58,9 @@ pub(super) struct Shard {
     shard: ShardId,
     /// The group that owns it.
     group: Option<GroupId>,
-    /// Where it is on its way; `None` if the group has no leader that tells.
+    /// The migration state; `None` if no leader of the group reports one.
     state: Option<String>,
-    /// The group that it comes from, while it is on its way.
+    /// The source group, during a migration.
     from: Option<GroupId>,
     keys: u64,
     bytes: u64,

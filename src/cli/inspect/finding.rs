@@ -1,4 +1,4 @@
-//! What a check finds, and how long it has to last before it counts.
+//! Findings of `inspect`, and the filter that suppresses transient ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,8 +48,8 @@ pub(in crate::cli) struct Finding {
     /// The command for it, to be pasted into a shell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// Set if the finding may pass by itself. It then counts only once this text has stayed the same for a while, so the
-    /// text names the subject and its progress.
+    /// Set if the finding may be transient. It is then reported only after this text has stayed the same for a while,
+    /// so the text must identify the subject and its progress.
     #[serde(skip)]
     pub standstill: Option<String>,
 }
@@ -71,13 +71,13 @@ impl Finding {
         Self { command: Some(command.into()), ..self }
     }
 
-    /// Lets it count only if it lasts; see [`Finding::standstill`].
+    /// Reports the finding only if it persists; see [`Finding::standstill`].
     pub(super) fn if_lasting(self, standstill: impl Into<String>) -> Self {
         Self { standstill: Some(standstill.into()), ..self }
     }
 }
 
-/// Tells apart what passes from what lasts, over several looks at the same cluster.
+/// Separates transient findings from persistent ones across repeated checks of a cluster.
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Patience {
     /// When each standstill was seen first.
@@ -85,8 +85,8 @@ pub(in crate::cli) struct Patience {
 }
 
 impl Patience {
-    /// Takes what was found `now`. Returns what counts, the worst first, and whether there is more that may yet come to
-    /// count because it has not lasted for `enough` so far.
+    /// Takes the findings at `now`. Returns the reportable ones, most severe first, and whether others are pending
+    /// because they have not yet lasted for `enough`.
     pub(in crate::cli) fn judge(
         &mut self,
         found: Vec<Finding>,

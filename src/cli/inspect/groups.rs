@@ -62,7 +62,7 @@ impl<'a> RaftGroup<'a> {
     pub(super) fn name(&self) -> String {
         match (self.id, self.service) {
             (Some(id), _) => format!("group {id}"),
-            (None, "ctrler") => "the controllers' group".to_owned(),
+            (None, "ctrler") => "the controller group".to_owned(),
             (None, _) => "the group".to_owned(),
         }
     }

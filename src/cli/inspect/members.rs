@@ -1,4 +1,4 @@
-//! Checks of one Raft group: which members answer, which one leads, and which are behind.
+//! Checks of one Raft group: availability, leadership, replication lag and membership.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use crate::types::NodeId;
 
 /// A learner that lacks no more entries than this has the data.
 const BEHIND_MAX: u64 = 1_000;
-/// A member that lacks more entries than this is behind, even if it goes on.
+/// A member that is missing more entries than this is reported even if it is making progress.
 const LAG_MAX: u64 = 10_000;
-/// So many leaders within ten minutes are too many. A restart of each of three nodes brings three.
+/// This many leaders within ten minutes is reported. A rolling restart of three nodes causes three.
 const LEADERS_MAX: u64 = 6;
 
 pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
@@ -54,9 +54,9 @@ pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
     }
     let mut found: Vec<Finding> = waiting(group).into_iter().chain(restless(group)).collect();
     for (node, _) in group.answers().filter(|(_, status)| status.leader == 0) {
-        let what = format!("{} knows no leader", group.of(&[node.id]));
-        let why = "it cannot serve without one";
-        let remedy = "`eraft inspect` says what is wrong with its group";
+        let what = format!("{} has no known leader", group.of(&[node.id]));
+        let why = "the node cannot serve requests without a leader";
+        let remedy = "run `eraft inspect` to diagnose its group";
         found.push(Finding::new(Critical, "leader", what, why, remedy));
     }
     found.extend(notices(group));
@@ -68,8 +68,8 @@ fn waiting(group: &RaftGroup<'_>) -> Option<Finding> {
     let first = group.nodes.iter().find_map(|node| node.status())?;
     let is_new = group.answers().next().is_none();
     is_new.then(|| {
-        let what = format!("{} has not begun", group.name());
-        let remedy = r#"see "How a group begins" in docs/OPERATIONS.md"#;
+        let what = format!("{} is not bootstrapped yet", group.name());
+        let remedy = "start all of its nodes, or see `eraft member found --help` if some will never start";
         Finding::new(Critical, "begun", what, first.notice.clone(), remedy).if_lasting(group.name())
     })
 }
@@ -79,10 +79,11 @@ fn refusing(group: &RaftGroup<'_>) -> Option<Finding> {
     let refusing = group.refusing();
     (!refusing.is_empty()).then(|| {
         let ids: Vec<u64> = refusing.iter().map(|node| node.id).collect();
-        let run = if ids.len() == 1 { "runs, and does" } else { "run, and do" };
-        let what = format!("{} {run} not answer this command", group.of(&ids));
+        let are = if ids.len() == 1 { "is" } else { "are" };
+        let what = format!("{} {are} running but cannot be queried by this command", group.of(&ids));
         let why = refusing.iter().map(|node| node.in_words()).collect::<Vec<_>>().join("; ");
-        let remedy = "put that right, here or there; nothing is to be started or replaced";
+        let remedy = "fix the addresses, cluster name or certificates on this side or on the node; do not start or replace \
+         any node";
         Finding::new(Warning, "refused", what, why, remedy)
     })
 }
@@ -102,18 +103,19 @@ fn leaderless(group: &RaftGroup<'_>) -> Option<Finding> {
         return None; // all refuse this command
     }
     let serves = match group.service {
-        "ctrler" => "no shard can move, and clients that start do not find their groups",
-        _ => "nothing that it keeps can be read or written",
+        "ctrler" => "shards cannot be moved, and new clients cannot locate the groups",
+        _ => "its keys cannot be read or written",
     };
     if there.len() > voters.len() / 2 {
-        let what = format!("{} has no leader, although {} answer", group.name(), group.of(&there));
-        let remedy = "look whether the nodes reach each other, and what they log about elections";
+        let what =
+            format!("{} has no leader, although a quorum is online ({})", group.name(), group.of(&there));
+        let remedy = "check connectivity between the nodes, and look for election messages in their logs";
         return Some(Finding::new(Critical, "leader", what, serves, remedy).if_lasting(group.name()));
     }
     let refuses = |id: &u64| group.refusing().iter().any(|node| node.id == *id);
     let missing: Vec<u64> = voters.iter().copied().filter(|id| !there.contains(id) && !refuses(id)).collect();
     let what = format!(
-        "{} has no majority: it needs {} of {} members, and {} {} missing",
+        "{} has no quorum: it needs {} of {} members, and {} {} unavailable",
         group.name(),
         voters.len() / 2 + 1,
         voters.len(),
@@ -122,8 +124,7 @@ fn leaderless(group: &RaftGroup<'_>) -> Option<Finding> {
     );
     let why = std::iter::once(serves.to_owned()).chain(silent.iter().map(|node| node.in_words()));
     let why = why.collect::<Vec<_>>().join("; ");
-    let remedy =
-        "start them again; if the disks of a majority are gone for good, see `eraft data recover --help`";
+    let remedy = "restart the offline members; if a majority has permanently lost its data, see `eraft data recover --help`";
     let finding = Finding::new(Critical, "majority", what, why, remedy);
     Some(match silent.first() {
         Some(node) => finding.command(group.start(node.id)),
@@ -137,15 +138,15 @@ fn silent(group: &RaftGroup<'_>) -> Vec<Finding> {
     let is_silent = |id: &u64| silent.iter().any(|node| node.id == *id);
     let there = voters.iter().filter(|id| !is_silent(id)).count();
     let why = match there.saturating_sub(voters.len() / 2 + 1) {
-        0 => format!("{} stops serving if one more fails", group.name()),
-        1 => format!("{} serves, and goes on serving if one more fails", group.name()),
-        spare => format!("{} serves, and goes on serving if {spare} more fail", group.name()),
+        0 => format!("{} loses its quorum if one more member fails", group.name()),
+        1 => format!("{} is available and can tolerate 1 more failure", group.name()),
+        spare => format!("{} is available and can tolerate {spare} more failures", group.name()),
     };
     let finding = |node: &&Node| {
-        let what = format!("{} does not answer", group.of(&[node.id]));
+        let what = format!("{} is offline", group.of(&[node.id]));
         let why = format!("{why}; {}", node.in_words());
         let remedy = format!(
-            "start it again at {}; if its disk is gone, `{}`, and start it with an empty one",
+            "restart it at {}; if it lost its disk, run `{}` and start it with an empty data directory",
             node.address,
             group.member(&["replace", &node.id.to_string()])
         );
@@ -167,9 +168,13 @@ fn unheard(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
     });
     let finding = |(node, _): (&Node, &Status)| {
         let (what, leader) = (group.of(&[node.id]), group.of(&[leader.node_id]));
-        let what = format!("{what} and its leader do not hear each other, although both answer here");
-        let why = format!("{leader} leads; without the other it has a copy less");
-        let remedy = format!("look at the network between them, and whether {} is open there", node.address);
+        let what =
+            format!("{what} and its leader cannot reach each other, although both respond to this command");
+        let why = format!("{leader} is the leader and is replicating to one fewer member");
+        let remedy = format!(
+            "check the network between the two nodes, and that {} is reachable from the leader",
+            node.address
+        );
         Finding::new(Warning, "reach", what, why, remedy).if_lasting(group.of(&[node.id]))
     };
     cut.map(finding).collect()
@@ -183,12 +188,12 @@ fn lagging(group: &RaftGroup<'_>) -> Vec<Finding> {
             _ if lag > LAG_MAX => (format!("{name} is {lag} entries behind"), name),
             _ => {
                 let what =
-                    format!("{name} stands still at entry {}, {lag} behind the others", status.applied);
+                    format!("{name} is stalled at entry {}, {lag} behind the commit index", status.applied);
                 (what, format!("{name} {}", status.applied))
             }
         };
-        let why = "until it has caught up, it is no replacement for a member that fails";
-        let remedy = "if LAG in `eraft status` does not fall, look at its disk, its load and its log";
+        let why = "until it catches up, it cannot take over for a failed member";
+        let remedy = "if LAG in `eraft status` does not decrease, check the node's disk, load and log output";
         Some(Finding::new(Warning, "lag", what, why, remedy).if_lasting(standstill))
     };
     group.answers().filter_map(finding).collect()
@@ -200,21 +205,21 @@ fn unfinished(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
         let (id, name) = (member.id.to_string(), group.of(&[member.id]));
         match member.role.as_str() {
             "awaited" => {
-                let what = format!("{name} belongs to the group and has not come");
-                let why = "it was added, or its disk is gone";
+                let what = format!("{name} is a member but has not joined yet");
+                let why = "it was recently added, or its disk is being replaced";
                 Some(Finding::new(Warning, "awaited", what, why, expected(member, leader)))
             }
             "joining" | "leaving" => {
-                let what = format!("{name} has been {} for long", member.role);
-                let why = "until the change is complete, both the old and the new members need a majority";
-                let remedy = "start the members that do not answer";
+                let what = format!("{name} is stuck in the {} state of a membership change", member.role);
+                let why = "until the change completes, the group needs a majority of both the old and the new members";
+                let remedy = "start the members that are offline";
                 let finding = Finding::new(Warning, "changing", what, why, remedy).if_lasting(name);
                 Some(finding.command(group.member(&["list"])))
             }
             "learner" if member.answers && behind(member, leader) <= BEHIND_MAX => {
-                let what = format!("{name} has all data, and no vote");
-                let why = "a learner does not help if others fail";
-                let remedy = "let it vote, unless it is a learner on purpose";
+                let what = format!("{name} has caught up but is still a learner");
+                let why = "learners do not vote, so they add no fault tolerance";
+                let remedy = "promote it, unless it is meant to stay a learner";
                 let finding = Finding::new(Advice, "learner", what, why, remedy);
                 Some(finding.command(group.member(&["promote", &id])))
             }
@@ -232,13 +237,13 @@ fn redundancy(group: &RaftGroup<'_>, leader: &Status) -> Option<Finding> {
     let (name, voters) = (group.name(), group.voters().len());
     let remedy = format!("add a node: `{} HOST:PORT`", group.member(&["add"]));
     if voters == 1 {
-        let what = format!("{name} has one member only");
-        let why = "if that fails, nothing is served; if its disk is lost, so is all data";
+        let what = format!("{name} has only one member");
+        let why = "if that node fails, the group is unavailable; if its disk is lost, all of the group's data is lost";
         return Some(Finding::new(Advice, "redundancy", what, why, remedy));
     }
     voters.is_multiple_of(2).then(|| {
         let (what, survived) = (format!("{name} has {voters} voters, an even number"), (voters - 1) / 2);
-        let why = format!("it survives {survived} failures, as many as with {}", voters - 1);
+        let why = format!("it tolerates no more failures ({survived}) than a group of {}", voters - 1);
         Finding::new(Advice, "redundancy", what, why, remedy)
     })
 }
@@ -248,8 +253,8 @@ fn restless(group: &RaftGroup<'_>) -> Option<Finding> {
     let leaders = processes.map(|process| process.leaders_of_late).max()?;
     (leaders >= LEADERS_MAX).then(|| {
         let what = format!("{} has had {leaders} leaders within the last ten minutes", group.name());
-        let why = "nothing is written during an election; most come from slow disks, busy machines or a bad network";
-        let remedy = "look at eraft_log_sync_seconds (docs/METRICS.md), or give the nodes a longer --election-timeout";
+        let why = "writes are unavailable during elections; common causes are slow disks, overloaded hosts and network problems";
+        let remedy = "check eraft_log_sync_seconds (docs/METRICS.md), or increase --election-timeout";
         Finding::new(Warning, "elections", what, why, remedy)
     })
 }
@@ -260,8 +265,8 @@ fn drained(group: &RaftGroup<'_>) -> Vec<Finding> {
     let drained = group.answers().filter(|(_, status)| is_drained(status));
     let finding = |(node, _): (&Node, &Status)| {
         let what = format!("{} is drained", group.of(&[node.id]));
-        let why = "it leads only if nobody else can, and clients are sent elsewhere";
-        let remedy = "put it into service again when the work on it is done";
+        let why = "it reports not ready, and is the leader only if no other node can be";
+        let remedy = "return it to service when maintenance is complete";
         let command = group.member(&["drain", &node.id.to_string(), "--end"]);
         Finding::new(Advice, "drained", what, why, remedy).command(command)
     };
@@ -276,10 +281,11 @@ fn diverged(group: &RaftGroup<'_>) -> Vec<Finding> {
     }
     let finding = |(applied, by_hash): (u64, BTreeMap<u64, Vec<u64>>)| {
         let sides: Vec<String> = by_hash.values().map(|ids| group.of(ids)).collect();
-        let sides = sides.join(" differ from ");
-        let what = format!("{sides} in their data, although all have applied entry {applied}");
-        let why = "a disk or a bug has changed data; what clients read depends on who leads";
-        let remedy = "copy the data directories of all of them first; then replace the one that differs from most others";
+        let sides = sides.join(" versus ");
+        let what = format!("replicas have different data at applied index {applied}: {sides}");
+        let why =
+            "disk corruption or a bug has changed the data, so reads depend on which node is the leader";
+        let remedy = "back up the data directories of all these nodes, then replace the replica that differs from the majority";
         Finding::new(Critical, "diverged", what, why, remedy)
     };
     states.into_iter().filter(|(_, by_hash)| by_hash.len() > 1).map(finding).collect()
@@ -297,8 +303,8 @@ fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
         by_text.entry(notice).or_default().push(id);
     }
     let finding = |(notice, ids): (&str, Vec<u64>)| {
-        let (say, who) = (if ids.len() == 1 { "says" } else { "say" }, group.of(&ids));
-        let remedy = "docs/OPERATIONS.md is about beginning and members, docs/TROUBLESHOOTING.md about disks and replicas";
+        let (say, who) = (if ids.len() == 1 { "reports" } else { "report" }, group.of(&ids));
+        let remedy = "see docs/OPERATIONS.md for bootstrap and membership, and docs/TROUBLESHOOTING.md for disks and replicas";
         Finding::new(Warning, "notice", format!("{who} {say}: {notice}"), "", remedy)
     };
     by_text.into_iter().map(finding).collect()

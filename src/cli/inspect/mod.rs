@@ -1,6 +1,7 @@
-//! `inspect`: looks at a whole cluster as a good operator would, and says what is wrong and what to do.
+//! `inspect`: diagnoses problems in a cluster and suggests fixes.
 //!
-//! A check is a function from what `status` gathers to findings. The dashboard shows the same.
+//! Each check is a function from the data that `status` gathers to a list of findings. The dashboard shows the same
+//! findings.
 
 mod epochs;
 mod finding;
@@ -28,12 +29,12 @@ use super::target::Target;
 use super::values::duration;
 use crate::types::{ConfigNum, GroupId};
 
-/// The pause between two looks at a cluster in which something may yet pass by itself.
+/// The polling interval while a finding may still be transient.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Inspect {
-    /// What may pass by itself, such as an election or a shard on its way, is a finding only if it stands still for this
+    /// Report transient conditions, such as an election or a shard migration, only if they make no progress for this
     /// long.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     patience: Duration,
@@ -84,20 +85,20 @@ pub(super) fn check_node(found: &Gathered) -> Vec<Finding> {
 }
 
 impl Verdict {
-    /// Sums up the `findings` that count.
+    /// Summarizes the reportable `findings`.
     pub(super) fn new(found: &Gathered, findings: Vec<Finding>) -> Self {
         let needing = findings.iter().filter(|finding| finding.severity.needs_somebody());
         let (worst, count) = (needing.clone().next(), needing.count());
         let online = found.nodes.iter().filter(|node| node.online()).count();
         let nodes = found.nodes.len();
         let there = match (online, nodes) {
-            (0, 1) => "the node does not answer".to_owned(),
-            (_, 1) => "the node answers".to_owned(),
-            _ => format!("{online} of {nodes} nodes answer"),
+            (0, 1) => "the node is offline".to_owned(),
+            (_, 1) => "the node is online".to_owned(),
+            _ => format!("{online} of {nodes} nodes online"),
         };
         let summary = match (&worst, &found.config) {
-            (Some(_), _) if count == 1 => format!("1 finding needs an operator; {there}"),
-            (Some(_), _) => format!("{count} findings need an operator; {there}"),
+            (Some(_), _) if count == 1 => format!("1 finding needs attention; {there}"),
+            (Some(_), _) => format!("{count} findings need attention; {there}"),
             (None, Some(config)) => {
                 let (groups, shards) = (config.groups.len(), config.shards.len());
                 format!(
@@ -142,7 +143,7 @@ impl Inspect {
         }
         match found.silence() {
             Some(first) => {
-                Err(Failure::new(Code::Unavailable, format!("inspect: no node answers; {}", line(&first))))
+                Err(Failure::new(Code::Unavailable, format!("inspect: no node responds; {}", line(&first))))
             }
             None if verdict.verdict == "healthy" => Ok(()),
             None => Err(Failure::new(Code::Refused, "")),

@@ -92,7 +92,7 @@ fn a_healthy_cluster_has_no_findings() {
     assert_eq!(check(&found), []);
     let verdict = Verdict::new(&found, Vec::new());
     assert_eq!((verdict.verdict, verdict.online), ("healthy", 9));
-    assert_eq!(verdict.summary, "healthy: 9 of 9 nodes answer, 2 groups serve 4 shards");
+    assert_eq!(verdict.summary, "healthy: 9 of 9 nodes online, 2 groups serve 4 shards");
 }
 
 #[test]
@@ -104,8 +104,8 @@ fn a_node_that_is_down_comes_with_the_command_that_starts_it() {
     });
     let finding = only(&found);
     assert_eq!((finding.check, finding.severity), ("online", Severity::Warning));
-    assert_eq!(finding.what, "n3 of group 101 does not answer");
-    assert!(finding.why.contains("stops serving if one more fails"), "{finding:?}");
+    assert_eq!(finding.what, "n3 of group 101 is offline");
+    assert!(finding.why.contains("loses its quorum if one more member fails"), "{finding:?}");
     let command = finding.command.unwrap();
     let start = "eraft serve shard --gid 101 --ctrlers 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003 --id 3 --cluster \
                  127.0.0.1:1011,127.0.0.1:1012,127.0.0.1:1013 --db ";
@@ -121,7 +121,7 @@ fn a_group_without_a_majority_or_a_leader_is_critical() {
     };
     let finding = only(&gathered(nodes(Service::Kv, 3, alone)));
     assert_eq!((finding.check, finding.severity), ("majority", Severity::Critical));
-    assert!(finding.what.contains("needs 2 of 3 members, and n2 and n3 are missing"), "{finding:?}");
+    assert!(finding.what.contains("needs 2 of 3 members, and n2 and n3 are unavailable"), "{finding:?}");
     let finding = only(&kv(|_, status| (status.role, status.leader) = ("pre-candidate".to_owned(), 0)));
     assert!(finding.check == "leader" && finding.standstill.is_some(), "an election may be under way");
     let new = only(&kv(|_, status| {
@@ -185,7 +185,7 @@ fn members_that_are_behind_cut_off_or_unfinished_are_found() {
         };
         only(&gathered(nodes(Service::Kv, 3, status)))
     };
-    assert!(lag(90).what.contains("stands still at entry 90, 10 behind"));
+    assert!(lag(90).what.contains("is stalled at entry 90, 10 behind"));
     assert_ne!(lag(90).standstill, lag(91).standstill, "it goes on");
     assert_eq!(names(&kv(|_, status| status.members[1].answers = false)), ["reach"]);
     assert_eq!(names(&change("awaited")), ["awaited"]);
@@ -198,7 +198,11 @@ fn members_that_are_behind_cut_off_or_unfinished_are_found() {
 fn replicas_that_differ_are_critical() {
     let finding = only(&kv(|id, status| status.replica_hash = u64::from(id == 2)));
     assert_eq!((finding.check, finding.severity), ("diverged", Severity::Critical));
-    assert!(finding.what.starts_with("n1 and n3 differ from n2 in their data"), "{finding:?}");
+    assert!(
+        finding.what.starts_with("replicas have different data")
+            && finding.what.ends_with(": n1 and n3 versus n2"),
+        "{finding:?}"
+    );
 }
 
 #[test]
@@ -241,7 +245,7 @@ fn machines_and_processes_are_looked_at() {
     assert!(only(&clocks).what.contains("n1 is 1.1 s ahead of that of n2"));
     let notice =
         only(&kv(|id, status| status.notice = if id == 1 { "look here".into() } else { String::new() }));
-    assert_eq!(notice.what, "n1 says: look here");
+    assert_eq!(notice.what, "n1 reports: look here");
 }
 
 #[test]

@@ -16,11 +16,12 @@ pub(super) fn advised<T>(outcome: Outcome<T>) -> Outcome<T> {
 /// Returns the text of a refusal with advice.
 pub(super) fn with_advice(detail: String) -> String {
     let advice = if detail.ends_with(" is not joined") {
-        "`eraft query` shows the groups that are, `eraft join` adds one, also one that left and has other addresses"
+        "list the joined groups with `eraft query`; use `eraft join` to add a group, or to re-add one that \
+         left (its addresses may differ)"
     } else if detail.starts_with("shard ") && detail.contains(" does not exist") {
-        "give one of these"
+        "use a shard in that range"
     } else if detail.ends_with(" is not pinned") {
-        "`eraft query` shows the shards that are; `eraft move` pins one"
+        "list the pinned shards with `eraft query`; `eraft move` pins a shard"
     } else {
         return detail;
     };
@@ -37,7 +38,7 @@ mod tests {
     fn the_controllers_words_are_known() {
         for (refusal, advice) in [
             (Refusal::UnknownGroup(GroupId(9)), "eraft join"),
-            (Refusal::UnknownShard { shard: ShardId(10), shards: 10 }, "give one of these"),
+            (Refusal::UnknownShard { shard: ShardId(10), shards: 10 }, "use a shard in that range"),
             (Refusal::NotPinned(ShardId(3)), "eraft move"),
         ] {
             let said = refusal.to_string();

@@ -1,4 +1,4 @@
-//! Parses groups on the command line, `GID=HOST:PORT,HOST:PORT,…`, and formats sets of shards for people.
+//! Parses `GID=HOST:PORT,HOST:PORT,…` arguments and formats sets of shards for display.
 
 use std::str::FromStr;
 
@@ -17,8 +17,10 @@ impl FromStr for GroupAt {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (group, addresses) = text.split_once('=').ok_or("write it like 100=HOST:PORT,HOST:PORT")?;
-        let group = group.parse().map_err(|_| format!("{group:?} is not the number of a group"))?;
+        let (group, addresses) = text
+            .split_once('=')
+            .ok_or("expected a group ID and addresses, such as 100=HOST:PORT,HOST:PORT")?;
+        let group = group.parse().map_err(|_| format!("{group:?} is not a valid group ID"))?;
         let addresses = addresses.parse().map_err(|error| format!("{error}"))?;
         Ok(Self { group: GroupId(group), addresses })
     }
@@ -64,10 +66,10 @@ mod tests {
         let group: GroupAt = "100=a:1,b:2".parse().unwrap();
         assert_eq!((group.group, group.addresses.to_string()), (GroupId(100), "a:1,b:2".to_owned()));
         for (bad, reason) in [
-            ("100:typo", "write it like 100=HOST:PORT"),
-            ("=a:1", "\"\" is not the number of a group"),
-            ("x=a:1", "\"x\" is not the number of a group"),
-            ("-1=a:1", "\"-1\" is not the number of a group"),
+            ("100:typo", "expected a group ID and addresses, such as 100=HOST:PORT"),
+            ("=a:1", "\"\" is not a valid group ID"),
+            ("x=a:1", "\"x\" is not a valid group ID"),
+            ("-1=a:1", "\"-1\" is not a valid group ID"),
             ("100=", "address 1 is \"\""),
             ("100=a:1,host", "address 2 is \"host\""),
             ("100=a:1,a:1", "a:1 is there twice"),

@@ -1,8 +1,8 @@
-//! Operators' commands to the controllers: the groups, and their shards.
+//! Commands that manage shard groups and shard placement through the controllers.
 //!
-//! Each command that changes something is one entry in the controllers' log, and makes one new config or none. A
-//! mistake that the command line alone shows (exit code 2) is never sent. Everything else is checked by the
-//! controllers, which refuse it with a message (exit code 1).
+//! Each change is one entry in the controllers' log and creates at most one new config. Errors that are evident from
+//! the command line (exit code 2) are never sent. The controllers validate everything else and reject invalid changes
+//! with a message (exit code 1).
 
 mod advice;
 mod groups;
@@ -25,82 +25,83 @@ use crate::types::ConfigNum;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum PlacementCommand {
-    /// Let groups join the cluster: shards go to them until all groups have the same number.
+    /// Add shard groups to the cluster and rebalance the shards evenly.
     #[command(after_help = "Examples:
   eraft join 100=10.0.1.1:6001,10.0.1.2:6001,10.0.1.3:6001
-  eraft join 100=127.0.0.1:6001 101=127.0.0.1:6002     both at once: one config, fewest moves
+  eraft join 100=127.0.0.1:6001 101=127.0.0.1:6002     one config for both, with fewer shard moves
 
-GID is a number of your choice from 1 on, the --gid of the group's nodes; the addresses are their --cluster. The nodes may be
+GID is the --gid of the group's nodes (1 or higher), and the addresses are their --cluster list. The nodes can be
 started later.
-Exit code 1 if a group is joined already (see eraft update), or an address is somebody else's.")]
+Exit code 1 if a group has already joined (see `eraft update`) or an address belongs to another group or cluster.")]
     Join(Join),
-    /// Let groups leave: their shards go to those that stay.
+    /// Remove shard groups and migrate their shards to the remaining groups.
     #[command(after_help = "Examples:
   eraft leave 101
   eraft leave 101 102
 
-Keep the nodes running until `eraft status` shows no shard at them: the others fetch the data from there.
-If no group stays, no key can be read or written.")]
+Keep the group's nodes running until `eraft status` shows no shards on them, because the other groups copy the data
+from these nodes.
+If the last group leaves, no key can be read or written.")]
     Leave(Leave),
-    /// Move a shard to a group and pin it there: rebalancing leaves it alone.
+    /// Move a shard to a group and pin it, so that rebalancing does not move it.
     #[command(after_help = "Examples:
   eraft move 3 101
   eraft unpin 3                          rebalancing may move it again")]
     Move(MoveTo),
-    /// Unpin a shard that was moved by hand, and rebalance.
+    /// Unpin a manually moved shard and rebalance.
     #[command(after_help = "Examples:
   eraft unpin 3")]
     Unpin(Unpin),
-    /// Change the addresses of groups that are joined; no shard moves.
+    /// Change the addresses of joined groups without moving shards.
     #[command(after_help = "Examples:
   eraft update 100=10.0.2.1:6001,10.0.2.2:6001,10.0.2.3:6001
 
-The nodes may be started there later. Exit code 1 if an address is somebody else's.")]
+The nodes can be started at the new addresses later. Exit code 1 if an address belongs to another group or cluster.")]
     Update(Update),
-    /// Show a config: which group has which shards.
+    /// Show a shard config: the assignment of shards to groups.
     #[command(after_help = "Examples:
   eraft query                            the latest
   eraft query 3
   eraft query -o json | jq '.shards[] | select(.pinned)'
 
-Exit code 1 if there is no such config, or it is not kept any more.")]
+Exit code 1 if the config does not exist or is no longer retained.")]
     Query(query::Query),
-    /// Bring back the groups, owners and pins of an earlier config, as a new config.
+    /// Create a new config with the groups, shard owners and pins of an earlier one.
     #[command(after_help = "Examples:
   eraft query 3 && eraft rollback 3
 
-Groups that are joined now keep their present addresses.")]
+Groups that are currently joined keep their current addresses.")]
     Rollback(Rollback),
-    /// Set the number of shards, once, before the first group joins.
+    /// Set the number of shards of a new cluster, before the first group joins.
     #[command(after_help = "Examples:
   eraft create --shards 256
 
-Without this a cluster has 10 shards. Exit code 1 if anything was done before.")]
+The default is 10 shards. Exit code 1 if the cluster's config has already been changed.")]
     Create(CreateCluster),
-    /// How shards are shared out.
+    /// Preview shard rebalancing.
     #[command(subcommand)]
     Rebalance(Rebalance),
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Rebalance {
-    /// Show what a change would move, without doing it; without one, each group's share.
+    /// Show which shards a change would move (dry run), or the current distribution if no change is given.
     #[command(after_help = "Examples:
   eraft rebalance plan
   eraft rebalance plan --join 102=10.0.3.1:6001,10.0.3.2:6001,10.0.3.3:6001
   eraft rebalance plan --leave 100 --move 3=101
 
-Shards are always shared out as evenly as the pins allow, so without a change nothing moves. Changes count in this
-order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.")]
+Shards are always distributed as evenly as pins allow, so nothing moves without a change. Changes are applied in
+this order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.")]
     Plan(plan::Plan),
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Join {
-    /// The groups, with the addresses of their nodes in the order of their ids.
+    /// Group IDs, each with its node addresses in node ID order.
     #[arg(value_name = "GID=A,B,C", required = true)]
     groups: Vec<GroupAt>,
-    /// Do not check which nodes are at the addresses.
+    /// Skip the check that the nodes at these addresses belong to the group.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -109,7 +110,7 @@ pub(super) struct Join {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Leave {
-    /// The groups.
+    /// IDs of the groups to remove.
     #[arg(value_name = "GID", required = true)]
     groups: Vec<u64>,
     #[command(flatten)]
@@ -118,9 +119,9 @@ pub(super) struct Leave {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MoveTo {
-    /// The shard, counted from 0.
+    /// Shard number, starting at 0.
     shard: u64,
-    /// The group that gets it.
+    /// ID of the destination group.
     #[arg(value_name = "GID")]
     group: u64,
     #[command(flatten)]
@@ -129,7 +130,7 @@ pub(super) struct MoveTo {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Unpin {
-    /// The shard, counted from 0.
+    /// Shard number, starting at 0.
     shard: u64,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
@@ -137,10 +138,10 @@ pub(super) struct Unpin {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Update {
-    /// The groups, with the addresses of their nodes in the order of their ids.
+    /// Group IDs, each with its node addresses in node ID order.
     #[arg(value_name = "GID=A,B,C", required = true)]
     groups: Vec<GroupAt>,
-    /// Do not check which nodes are at the addresses.
+    /// Skip the check that the nodes at these addresses belong to the group.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -149,7 +150,7 @@ pub(super) struct Update {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Rollback {
-    /// The config to go back to.
+    /// Number of the config to restore.
     num: u64,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
@@ -157,7 +158,7 @@ pub(super) struct Rollback {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CreateCluster {
-    /// How many shards, for good.
+    /// Number of shards; cannot be changed later.
     #[arg(long, value_name = "N")]
     shards: u64,
     #[command(flatten)]
@@ -219,8 +220,8 @@ async fn nobody_is_left(ctrlers: &CtrlersArgs, num: ConfigNum) -> Option<String>
     let before = num.0.saturating_sub(1);
     found.config?.groups.is_empty().then(|| {
         format!(
-            "warning: no group is joined any more, so no key can be read or written. The groups keep what they have, and this \
-             brings them back: eraft rollback {before}"
+            "warning: the last group has left, so no key can be read or written. The groups still have their \
+             data. To undo this, run: eraft rollback {before}"
         )
     })
 }
@@ -231,5 +232,5 @@ pub(super) async fn make(client: &Client, what: &str, change: Change) -> Result<
     if !matches!(answer, Outcome::Unknown(_)) {
         client.close().await; // a loop of one-shot commands must not fill the table of sessions
     }
-    outcome(what, advice::advised(answer), "look with `eraft query`")
+    outcome(what, advice::advised(answer), "check `eraft query`")
 }

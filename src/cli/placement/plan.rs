@@ -18,16 +18,16 @@ use crate::types::{ConfigNum, GroupId, ShardId};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct Plan {
-    /// If this group joined; may be given several times.
+    /// Simulate this group joining; can be repeated.
     #[arg(long, value_name = "GID=A,B,C")]
     join: Vec<GroupAt>,
-    /// If this group left; may be given several times.
+    /// Simulate this group leaving; can be repeated.
     #[arg(long, value_name = "GID")]
     leave: Vec<u64>,
-    /// If this shard were moved to this group; may be given several times.
+    /// Simulate moving this shard to this group; can be repeated.
     #[arg(long = "move", value_name = "SHARD=GID")]
     moves: Vec<Pin>,
-    /// If this shard were unpinned; may be given several times.
+    /// Simulate unpinning this shard; can be repeated.
     #[arg(long, value_name = "SHARD")]
     unpin: Vec<u64>,
     #[command(flatten)]
@@ -45,7 +45,7 @@ impl FromStr for Pin {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (shard, group) = text.split_once('=').ok_or("write it like 3=100")?;
+        let (shard, group) = text.split_once('=').ok_or("expected SHARD=GID, such as 3=100")?;
         let number = |text: &str| text.parse().map_err(|_| format!("{text:?} is not a number"));
         Ok(Self { shard: ShardId(number(shard)?), group: GroupId(number(group)?) })
     }
@@ -106,7 +106,7 @@ impl Plan {
             let groups: BTreeMap<_, _> =
                 self.join.iter().map(|at| (at.group, at.addresses.clone())).collect();
             if groups.len() < self.join.len() {
-                return Err(Failure::usage(format!("--join: a group is named twice: {}", ids(&self.join))));
+                return Err(Failure::usage(format!("--join: duplicate group ID in: {}", ids(&self.join))));
             }
             changes.push(Change::Join(groups));
         }

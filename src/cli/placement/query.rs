@@ -1,4 +1,4 @@
-//! `query`: shows one config, for people and for programs.
+//! `query`: shows one shard config as a table or as JSON.
 
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ const HEADER: [&str; 6] = ["GROUP", "STATE", "SHARDS", "WHICH", "PINNED", "ADDRE
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct Query {
-    /// Which config [default: the latest].
+    /// Config number [default: the latest].
     num: Option<u64>,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
@@ -88,9 +88,9 @@ pub(super) async fn ask(
     what: &str,
     which: Which,
 ) -> Result<(Config, ConfigNum, ConfigNum), Failure> {
-    let Found { config, latest, oldest } = outcome(what, client.query(which).await, "ask")?;
+    let Found { config, latest, oldest } = outcome(what, client.query(which).await, "check `eraft status`")?;
     let config = config.ok_or_else(|| {
-        let message = format!("{what}: there is no such config; {oldest} to {latest} are kept");
+        let message = format!("{what}: no such config; configs {oldest} to {latest} are available");
         Failure::new(Code::Refused, message)
     })?;
     Ok((config, latest, oldest))

@@ -1,7 +1,7 @@
-//! Checks which nodes are at the addresses that groups are about to get, because they join or have moved.
+//! Checks which nodes are running at the addresses given to `join` or `update`.
 //!
-//! The controllers accept any addresses, since a group may be started later. If other nodes are there, the shards that move
-//! to the group never arrive, and letting the group leave again does not help.
+//! The controllers accept any address, because a group may be started later. If the address belongs to the wrong node,
+//! shards assigned to the group never arrive, and removing the group again does not fix that.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -49,22 +49,23 @@ pub(super) async fn visit(
         let mut other = who_else(group, status, cluster);
         if other.is_none() && can_tell && visitor.follows_others(status, known).await {
             let theirs = status.ctrlers.join(",");
-            other = Some(format!("a node of group {group} that follows other controllers: {theirs}"));
+            other = Some(format!("a node of group {group} that uses different controllers: {theirs}"));
         }
         Some((group, address, other?))
     }));
     if let Some((group, address, other)) = others.await.into_iter().flatten().next() {
         let message = format!(
-            "{command} {group}: refused: {} is {other}; give the addresses of this cluster's group {group}, or --force if the \
-             nodes reach the right one at that address",
+            "{command} {group}: refused: {} is {other}; use the addresses of this cluster's group {group}, or \
+             pass --force if the cluster's nodes reach the correct node at that address",
             written(address)
         );
         return Err(Failure::new(Code::Refused, message));
     }
     let silent = groups.iter().zip(&asked).filter_map(|(at, asked)| match asked.first()? {
         (address, Err(reason)) if asked.iter().all(|(_, answer)| answer.is_err()) => Some(format!(
-            "no node of group {group} answers from here ({}: {reason}); if they do not run yet, no shard arrives until they \
-             do. If the addresses are wrong: eraft update {group}=HOST:PORT,…",
+            "no node of group {group} is reachable from this machine ({}: {reason}); its shards cannot \
+             migrate until its nodes are running. If the addresses are wrong, run: eraft update \
+             {group}=HOST:PORT,…",
             written(*address),
             group = at.group
         )),
@@ -82,14 +83,16 @@ fn who_else(group: GroupId, status: &Status, cluster: &str) -> Option<String> {
     };
     if service != Service::Shard(group).to_string() {
         return Some(match &service[..] {
-            "" => "of no group of shards".to_owned(),
+            "" => "not in a shard group".to_owned(),
             "ctrler" => "a controller".to_owned(),
-            "kv" => "a node of a single group, which keeps all keys".to_owned(),
+            "kv" => "a node of an unsharded cluster".to_owned(),
             other => format!("a node of {}", other.replace("shard", "group")),
         });
     }
     let is_other = cluster_name(&status.cluster_id) != cluster_name(cluster);
-    is_other.then(|| format!("of cluster {:?}, and the controllers are of {cluster:?}", status.cluster_id))
+    is_other.then(|| {
+        format!("in cluster {:?}, but the controllers are in cluster {cluster:?}", status.cluster_id)
+    })
 }
 
 /// What tells the group of a node from others: the addresses of its members, and the data directory of the node.

@@ -1,4 +1,4 @@
-//! Finds flags of a node that make no sense together, without starting it: `config check` does that for a file.
+//! Validates a node's flags without starting it. Used by `config check`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,10 +37,11 @@ pub(super) fn listed(id: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>) -> Result
         Failure::usage(match last.0 == nodes.len() as u64 {
             true if id.0 == 0 => format!("--id 0: --cluster has nodes 1 to {}", last.0),
             true => format!(
-                "--id {}: --cluster has nodes 1 to {}; if members have left, write it as {}=HOST:PORT",
+                "--id {}: --cluster has nodes 1 to {}; if members were removed, list this node with its ID, \
+                 as {}=HOST:PORT",
                 id.0, last.0, id.0
             ),
-            false => format!("--id {}: --cluster does not name this node", id.0),
+            false => format!("--id {}: --cluster has no node with this ID", id.0),
         })
     })
 }

@@ -1,4 +1,4 @@
-//! Asks all nodes of a cluster how they are, for `status`, `inspect` and the dashboard.
+//! Collects the status of all nodes for `status`, `inspect` and the dashboard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -81,11 +81,11 @@ async fn latest(
     options.deadline_ms = options.deadline_ms.min(ANSWER_MAX.as_millis() as u64);
     let reason = match Client::new(options, around.clone(), None).query(Which::Latest).await {
         Outcome::Ok(Found { config: Some(config), .. }) => return Ok(config),
-        Outcome::Ok(_) => "they have none".to_owned(),
+        Outcome::Ok(_) => "the response contains no config".to_owned(),
         Outcome::Refused(refused) => refused.detail,
         Outcome::Unknown(detail) => detail,
     };
-    Err(format!("the controllers give no config, so the groups are not shown: {reason}"))
+    Err(format!("cannot get the shard config from the controllers, so shard groups are not shown: {reason}"))
 }
 
 /// One node, and what came of the question to it.
@@ -152,9 +152,11 @@ fn check(service: Service, reach: &Reach, status: Status) -> Result<Status, Stri
     };
     if status.group != group {
         return Err(match (service, status.group) {
-            (Service::Kv, other) => format!("it is of group {other} of a sharded cluster: give --ctrlers"),
-            (_, 0) => "it says that it is of no group of a sharded cluster".to_owned(),
-            (_, other) => format!("it says that it is of group {other}"),
+            (Service::Kv, other) => {
+                format!("the node belongs to group {other} of a sharded cluster; use --ctrlers")
+            }
+            (_, 0) => "the node does not belong to a shard group".to_owned(),
+            (_, other) => format!("the node belongs to group {other}"),
         });
     }
     let cluster = status.identities.unwrap_or_default().of_cluster();
@@ -162,7 +164,7 @@ fn check(service: Service, reach: &Reach, status: Status) -> Result<Status, Stri
         Some(wanted)
             if cluster_name(wanted) != cluster_name(&status.cluster_id) && !cluster.has_id(wanted) =>
         {
-            Err(format!("it says that it is of cluster {:?}", status.cluster_id))
+            Err(format!("the node belongs to cluster {:?}", status.cluster_id))
         }
         _ => Ok(status),
     }

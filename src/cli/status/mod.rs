@@ -31,7 +31,7 @@ pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StatusArgs {
-    /// Also list the shards that each leader has: state, keys and size.
+    /// Also list the shards on each leader, with their state, key count and size.
     #[arg(long)]
     list_shards: bool,
     #[command(flatten)]
@@ -71,7 +71,7 @@ pub(super) async fn answer(
         AdminClient::new(dialing.await?).get_status(StatusRequest {}).await.map(|answer| answer.into_inner())
     };
     let answer = around.clock.timeout(within, asking).await;
-    let late = || format!("no answer within {}", humantime::format_duration(within));
+    let late = || format!("no response within {}", humantime::format_duration(within));
     answer.unwrap_or_else(|| Err(tonic::Status::deadline_exceeded(late())))
 }
 
@@ -90,7 +90,7 @@ impl StatusArgs {
             return Err(Failure::new(Code::Unavailable, format!("status: {reason}")));
         }
         match found.silence() {
-            Some(first) => Err(Failure::new(Code::Unavailable, format!("status: no node answers; {first}"))),
+            Some(first) => Err(Failure::new(Code::Unavailable, format!("status: no node responds; {first}"))),
             None => Ok(()),
         }
     }

@@ -196,9 +196,9 @@ impl Node {
     /// The notice for the operator, if there is one.
     pub(super) fn notice(&self) -> Option<String> {
         let answer = self.answer.as_ref()?;
-        let drained = answer.drained.then(|| {
-            format!("it is drained; `eraft member drain {} --end` puts it into service again", self.id)
-        });
+        let drained = answer
+            .drained
+            .then(|| format!("drained; run `eraft member drain {} --end` to return it to service", self.id));
         let drained = drained.as_deref();
         let notices: Vec<&str> = [drained, Some(&answer.notice[..])]
             .into_iter()
@@ -270,7 +270,7 @@ impl Answer {
 impl Sharded {
     /// Formats the shards: `0-4`, or `0-3, Pulling 4` if not all of them serve.
     fn in_words(&self) -> String {
-        // A shard that came back while it was on its way is there twice.
+        // A shard that was reassigned to this group during its migration is listed twice.
         let mut by_state: BTreeMap<&str, BTreeSet<ShardId>> = BTreeMap::new();
         for shard in &self.shards {
             by_state.entry(&shard.state).or_default().insert(shard.shard);

@@ -1,7 +1,7 @@
-//! Finds two groups behind one list of addresses.
+//! Detects a split brain: two independent groups behind one address list.
 //!
-//! They come of a recovery of more than one survivor, or of survivors that were started on their old directories beside the one
-//! that was recovered. Clients that have the addresses of both write to either.
+//! This happens if more than one survivor is recovered, or if old members are restarted alongside the recovered one.
+//! Clients that have the addresses of both groups may write to either.
 
 use super::Node;
 

@@ -1,4 +1,4 @@
-//! The processes of `up`: starts, watches and stops them.
+//! Starts, monitors and stops the child processes of `up`.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -38,7 +38,7 @@ pub(super) struct Children {
     /// The controllers that the nodes of the other groups are told.
     ctrlers: String,
     admin: Option<AdminPorts>,
-    /// Whether the nodes of groups are told that data is gone for good.
+    /// Whether shard nodes are started with `--data-lost`.
     data_lost: bool,
 }
 
@@ -53,7 +53,7 @@ struct Node {
     child: Option<Child>,
 }
 
-/// A node whose process has ended.
+/// A node whose process has exited.
 pub(super) struct Ended {
     name: Name,
     status: Result<ExitStatus, String>,
@@ -87,8 +87,9 @@ impl Children {
         admin: Option<AdminPorts>,
         data_lost: bool,
     ) -> Result<Self, Failure> {
-        let program = std::env::current_exe()
-            .map_err(|error| Failure::new(Code::Internal, format!("finding this program: {error}")))?;
+        let program = std::env::current_exe().map_err(|error| {
+            Failure::new(Code::Internal, format!("cannot locate the eraft executable: {error}"))
+        })?;
         let ctrlers = groups.iter().find(|group| group.service == Service::Ctrler);
         let ctrlers = ctrlers.map(|group| group.cluster().to_string()).unwrap_or_default();
         let (data, cluster_id) = (data.to_owned(), cluster_id.to_owned());
@@ -185,7 +186,7 @@ impl Children {
         })
     }
 
-    /// Waits until a node ends by itself; for ever if none runs. May be dropped and called again.
+    /// Waits until a node exits unexpectedly; never returns if none is running. Cancel-safe.
     pub(super) async fn next_end(&mut self) -> Ended {
         let waiting = self.nodes.iter_mut().filter_map(|node| {
             let child = node.child.as_mut()?;
@@ -226,17 +227,18 @@ impl Node {
             |what: String, error: std::io::Error| Failure::new(Code::Unhealthy, format!("{what}: {error}"));
         if let Some(directory) = log.parent() {
             fs::create_dir_all(directory)
-                .map_err(|error| failed(format!("making the directory {}", directory.display()), error))?;
+                .map_err(|error| failed(format!("cannot create directory {}", directory.display()), error))?;
         }
         let open = || -> std::io::Result<(File, File)> {
             let file = OpenOptions::new().create(true).append(true).open(&log)?;
             Ok((file.try_clone()?, file))
         };
-        let (stdout, stderr) = open().map_err(|error| failed(format!("opening {}", log.display()), error))?;
+        let (stdout, stderr) =
+            open().map_err(|error| failed(format!("cannot open {}", log.display()), error))?;
         let shown = shown(&command);
         command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0).kill_on_drop(true);
         end_with_parent(&mut command);
-        let child = command.spawn().map_err(|error| failed(format!("starting {shown}"), error))?;
+        let child = command.spawn().map_err(|error| failed(format!("cannot start {shown}"), error))?;
         Ok(Self { name, address, admin, log, command: shown, child: Some(child) })
     }
 
@@ -251,7 +253,7 @@ impl Node {
         let status = match status {
             Some(status) => status.map_err(|error| error.to_string()),
             None => match child.kill().await {
-                Ok(()) => Err(format!("killed, it had not stopped within {} s", STOP_MAX.as_secs())),
+                Ok(()) => Err(format!("killed because it did not stop within {} s", STOP_MAX.as_secs())),
                 Err(error) => Err(format!("could not be killed: {error}")),
             },
         };
@@ -271,15 +273,15 @@ impl fmt::Display for Ended {
         let node = self.name;
         match &self.status {
             Ok(status) if self.asked && status.success() => return write!(f, "{node} stopped"),
-            Ok(status) => write!(f, "{node} ended: {status}")?,
+            Ok(status) => write!(f, "{node} exited: {status}")?,
             Err(reason) => write!(f, "{node}: {reason}")?,
         }
-        write!(f, "; the end of {}:", self.log.display())?;
+        write!(f, "; last lines of {}:", self.log.display())?;
         for line in &self.last_lines {
             write!(f, "\n  {line}")?;
         }
         if !self.asked {
-            write!(f, "\nThe cluster goes on without {node}. To start it again: {}", self.command)?;
+            write!(f, "\nThe cluster continues without {node}. To restart it, run: {}", self.command)?;
         }
         Ok(())
     }
@@ -300,8 +302,8 @@ fn terminate(child: &Child) {
     }
 }
 
-/// Lets the kernel stop the child when this process ends, even if it is killed. The signal comes when the *thread* that
-/// started the child ends; that is the main thread, which runs the command.
+/// Makes the kernel stop the child when this process exits, even if it is killed. The signal is sent when the *thread*
+/// that started the child exits; that is the main thread, which runs the command.
 #[cfg(target_os = "linux")]
 fn end_with_parent(command: &mut Command) {
     // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.

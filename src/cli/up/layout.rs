@@ -1,8 +1,7 @@
-//! Decides which processes `up` starts and where they listen: the Raft groups, the controllers' first, on consecutive
-//! ports.
+//! Decides which processes `up` starts and assigns them consecutive ports, controllers first.
 //!
-//! The nodes of a group are 1, 2, … until `--nodes` has changed its members. From then on `up` keeps their numbers in a
-//! file, because numbers of members that have left are missing.
+//! A group's node IDs are 1, 2, … until `--nodes` changes its membership. After that, `up` stores the IDs in a file,
+//! because removed members leave gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -85,7 +84,8 @@ pub(super) fn remember(data: &Path, groups: &[RaftGroup]) -> Result<(), Failure>
     let written = fs::create_dir_all(data)
         .and_then(|()| fs::write(&unfinished, text + "\n"))
         .and_then(|()| fs::rename(&unfinished, &file));
-    written.map_err(|error| Failure::new(Code::Unhealthy, format!("writing {}: {error}", file.display())))
+    written
+        .map_err(|error| Failure::new(Code::Unhealthy, format!("cannot write {}: {error}", file.display())))
 }
 
 /// The nodes that have a directory below `data`.
@@ -153,14 +153,14 @@ pub(super) fn to_lock(data: &Path, service: Service) -> PathBuf {
 /// Lets only one `eraft up` run the nodes below `directory` at a time, as long as the returned file is open.
 pub(super) fn lock(directory: &Path) -> Result<File, Failure> {
     let failed = |error: io::Error| {
-        Failure::new(Code::Unhealthy, format!("making the directory {}: {error}", directory.display()))
+        Failure::new(Code::Unhealthy, format!("cannot create directory {}: {error}", directory.display()))
     };
     let file = fs::create_dir_all(directory).and_then(|()| File::open(directory)).map_err(failed)?;
     if try_lock(&file).map_err(failed)? {
         return Ok(file);
     }
     let message = format!(
-        "another `eraft up` runs the cluster in {}: stop that one, or give another --data and --port-base",
+        "another `eraft up` is running the cluster in {}: stop it, or use a different --data and --port-base",
         directory.display()
     );
     Err(Failure::new(Code::Unavailable, message))
@@ -176,9 +176,11 @@ pub(super) fn place(
     for Planned { service, ids, size } in groups {
         let mut addresses = Vec::new();
         for _ in 0..ids.len().max(usize::from(size)) {
-            let port = ports
-                .next()
-                .ok_or_else(|| Failure::usage(format!("--port-base {port_base}: there is no port 65536")))?;
+            let port = ports.next().ok_or_else(|| {
+                Failure::usage(format!(
+                    "--port-base {port_base}: the nodes would need ports above 65535; use a lower port"
+                ))
+            })?;
             addresses.push(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         }
         let free = addresses.split_off(ids.len());
@@ -216,7 +218,8 @@ fn addresses(
         let own = admin.of(*node).filter(|own| !nodes.contains(own)).ok_or_else(|| {
             let first = admin.first;
             Failure::usage(format!(
-                "--admin-port-base {first}: from there on, not every node has a port of its own"
+                "--admin-port-base {first}: the admin ports would overlap the node ports or exceed 65535; use \
+                 a different port"
             ))
         })?;
         all.push((own, "--admin-port-base"));
@@ -224,8 +227,8 @@ fn addresses(
     Ok(all)
 }
 
-/// Returns an error if another process listens on one of the addresses. The ports are closed again at once: this is
-/// only for a better message, and each node checks again.
+/// Returns an error if another process listens on one of the addresses. The ports are released immediately: this check
+/// only gives a clearer message, and each node checks again.
 pub(super) fn check_free(groups: &[RaftGroup], admin: Option<AdminPorts>) -> Result<(), Failure> {
     let nodes = groups.iter().flat_map(|group| group.nodes.values().chain(&group.free)).copied().collect();
     for (address, flag) in addresses(&nodes, admin)? {

@@ -34,40 +34,39 @@ const NODES_DEFAULT: u16 = 3;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Up {
-    /// How many groups share the shards; their ids are 100, 101, ….
+    /// Number of shard groups; their IDs are 100, 101, and so on.
     #[arg(long, value_name = "N", default_value = "2", value_parser = clap::value_parser!(u16).range(1..=16))]
     groups: u16,
-    /// How many nodes each group has, the controllers too. If --data holds a cluster of another size, that grows or
-    /// shrinks, and serves meanwhile.
+    /// Number of nodes in each group, including the controller group. An existing cluster in --data is resized online.
     #[arg(long, value_name = "N", conflicts_with = "replicas", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     nodes: Option<u16>,
-    /// How many nodes each group of a new cluster has [default: 3].
+    /// Number of nodes per group in a new cluster [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     replicas: Option<u16>,
     // The flag is not called --ctrlers first, because the variable of that flag holds addresses.
-    /// How many controllers [default: 3].
+    /// Number of controllers [default: 3].
     #[arg(long, alias = "ctrlers", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     controllers: Option<u16>,
-    /// How many shards a new cluster has [default: 10].
+    /// Number of shards in a new cluster [default: 10].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=4096))]
     shards: Option<u64>,
-    /// One group that keeps all keys, without controllers.
+    /// Run one unsharded group, without controllers.
     #[arg(long, conflicts_with_all = ["groups", "controllers", "shards"])]
     single: bool,
-    /// Where data and logs go.
+    /// Directory for data and logs.
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DB)]
     data: PathBuf,
-    /// The nodes listen on this port of 127.0.0.1 and those after it: the controllers first, then group by group.
+    /// First port on 127.0.0.1. Nodes use consecutive ports: the controllers first, then each group.
     #[arg(long, value_name = "P", default_value = "5001", value_parser = clap::value_parser!(u16).range(1..))]
     port_base: u16,
-    /// Give each node an admin port, with /metrics, health checks and a page of its own: this port of 127.0.0.1 and those
-    /// after it, in the same order.
+    /// First admin port on 127.0.0.1. Each node serves /metrics, health checks and a status page on its own port,
+    /// assigned in the same order as --port-base.
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
     admin_port_base: Option<u16>,
-    /// The name of the cluster.
+    /// Cluster name.
     #[arg(long, value_name = "NAME", default_value = DEFAULT_CLUSTER_ID)]
     cluster_id: String,
-    /// The data of a group that --data has no more is gone for good: the group begins anew.
+    /// Declare the data of groups missing from --data permanently lost, and restart those groups empty.
     #[arg(long, conflicts_with = "single")]
     data_lost: bool,
 }
@@ -120,7 +119,7 @@ impl Up {
                 ended = children.next_end() => {
                     report(&ended);
                     if children.running() == 0 {
-                        let message = format!("all nodes have ended; see {}", children.logs());
+                        let message = format!("all nodes have exited; see {}", children.logs());
                         break Err(Failure::new(Code::Unhealthy, message));
                     }
                 }
@@ -141,7 +140,7 @@ impl Up {
                 }
             }
         };
-        // The next signal ends this process at once, and with it the nodes.
+        // A second signal terminates this process immediately, and the nodes with it.
         signals.end_at_next();
         for ended in children.stop_in_order().await {
             report(&ended);
@@ -200,7 +199,7 @@ impl Up {
         if self.single {
             let leader = waiting.single(first).await?;
             let nodes = count(first.nodes.len(), "node");
-            let leads = leader.map_or_else(String::new, |leader| format!(", n{leader} leads"));
+            let leads = leader.map_or_else(String::new, |leader| format!(", leader n{leader}"));
             return Ok(Ready {
                 json: json!({ "cluster": cluster, "leader": leader }),
                 shown: format!("{nodes}{leads}"),
@@ -237,10 +236,10 @@ impl Up {
             return output.json(&ready.json);
         }
         if let Some(first) = self.admin_port_base {
-            ready.shown += &format!("; each node has a page, the first one at http://127.0.0.1:{first}/");
+            ready.shown += &format!("; node status pages start at http://127.0.0.1:{first}/");
         }
         output.line(&format!(
-            "ready after {:.1} s: {}, data and logs in {}\nexport {}\nCtrl-C stops it",
+            "ready after {:.1} s: {}, data and logs in {}\nexport {}\nPress Ctrl-C to stop",
             took.as_secs_f64(),
             ready.shown,
             self.data.display(),
@@ -257,7 +256,8 @@ fn fresh_groups(data: &Path, groups: &[RaftGroup]) -> Result<BTreeSet<GroupId>, 
         let next = last.next();
         if group_directory(data, next).exists() {
             let message = format!(
-                "{} has data of group {next}, and it would not be started; give more --groups, or another --data",
+                "{} contains data of group {next}, which would not be started; increase --groups, or use a \
+                 different --data",
                 data.display()
             );
             return Err(Failure::usage(message));
@@ -271,7 +271,7 @@ fn count(number: usize, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Reports on standard error that a node has ended.
+/// Reports on standard error that a node has exited.
 fn report(ended: &Ended) {
     use std::io::Write as _;
     let _ = writeln!(std::io::stderr(), "{ended}");

@@ -1,5 +1,5 @@
-//! Waits until the started processes are a cluster that serves: leaders are elected, and in a sharded cluster the
-//! groups have joined and have their shards.
+//! Waits until the started cluster is ready: leaders are elected and, in a sharded cluster, the groups have joined and
+//! serve their shards.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ pub(super) struct Waiting {
     /// Where all data is.
     pub data: PathBuf,
     pub cluster_id: String,
-    /// Whether groups may begin anew whose data is gone.
+    /// Whether groups with missing data may restart empty.
     pub data_lost: bool,
 }
 
@@ -46,7 +46,7 @@ impl Waiting {
     pub(super) async fn single(&self, group: &RaftGroup) -> Result<Option<u64>, Failure> {
         let client = self.client(group)?;
         let ask = async || matches!(client.get("".into()).await, Outcome::Ok(_)).then_some(());
-        self.until("no leader answers", ask).await?;
+        self.until("no leader is available", ask).await?;
         Ok(status::leader(self.ask_all(group).await.iter()))
     }
 
@@ -64,9 +64,13 @@ impl Waiting {
             Outcome::Ok(Found { config, .. }) => config,
             _ => None,
         };
-        let mut config = self.until("no controller answers", latest).await?;
+        let mut config = self.until("no controller is available", latest).await?;
         if let Some(shards) = shards.filter(|shards| *shards != config.shards.len() as u64) {
-            outcome("--shards", client.change(Change::Create(Create { shards })).await, "start again")?;
+            outcome(
+                "--shards",
+                client.change(Change::Create(Create { shards })).await,
+                "check the node logs",
+            )?;
         }
         let is_first = config.num == ConfigNum(0);
         let at = |group: &RaftGroup| {
@@ -80,8 +84,8 @@ impl Waiting {
         let without_data = known.iter().map(|group| GroupId(group.group)).find(|group| fresh.contains(group));
         if let Some(group) = without_data.filter(|_| !self.data_lost) {
             let message = format!(
-                "group {group} has shards, and {} was not there: put it back in the place of the empty one; if it is gone for \
-                 good, start with --data-lost",
+                "group {group} owns shards, but its directory {} was missing: restore it in place of the new \
+                 empty one, or start with --data-lost if the data is permanently lost",
                 group_directory(&self.data, group).display()
             );
             return Err(Failure::new(Code::Unhealthy, message));
@@ -95,11 +99,11 @@ impl Waiting {
             if matches!(&change, Change::Update(groups) | Change::Join(groups) if groups.groups.is_empty()) {
                 continue;
             }
-            outcome("joining the groups", client.change(change).await, "start again")?;
+            outcome("joining the groups", client.change(change).await, "check the node logs")?;
         }
-        config = self.until("no controller answers", latest).await?;
+        config = self.until("no controller is available", latest).await?;
         for group in groups {
-            let what = format!("group {} does not serve", group.id().unwrap_or_default());
+            let what = format!("group {} is not ready", group.id().unwrap_or_default());
             let serves =
                 async || self.ask_all(group).await.iter().any(|node| serves(node, &config)).then_some(());
             let ready = self.until(&what, serves).await;
@@ -108,14 +112,14 @@ impl Waiting {
                 let notices = nodes.iter().map(|node| &node.notice[..]).filter(|notice| !notice.is_empty());
                 let notices: BTreeSet<&str> = notices.collect();
                 for notice in notices {
-                    failure.message += &format!("; it says: {notice}");
+                    failure.message += &format!("; it reports: {notice}");
                 }
                 return Err(failure);
             }
             if let Some(ahead) = nodes.iter().find(|node| is_first && node.config > config.num.0) {
                 note(&format!(
-                    "group {} has adopted config {}, and the controllers have lost it: what has moved since config {} is out of \
-                     reach. Stop this, and put the directory of the controllers back",
+                    "group {} is at config {}, which the controllers have lost: shards moved since config {} \
+                     are unreachable. Stop the cluster and restore the controllers' data directory",
                     ahead.group, ahead.config, config.num
                 ));
             }

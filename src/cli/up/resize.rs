@@ -1,7 +1,6 @@
-//! Brings the groups of a running cluster to the size that `--nodes` asks for, by the same steps as `eraft member add`
-//! and `remove`.
+//! Resizes the groups of a running cluster to `--nodes`, with the same steps as `eraft member add` and `remove`.
 //!
-//! Each step follows from the state of the group. So after an interruption the next start goes on where this one was.
+//! Each step is derived from the group's state, so the next start resumes an interrupted resize.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -102,9 +101,7 @@ impl Resizing<'_> {
         loop {
             let status = control.settled().await?;
             if let Some(node) = not_recorded(&groups[place], &status) {
-                control
-                    .wait(&format!("{node} has another address than last time; the group records it"))
-                    .await;
+                control.wait(&format!("waiting for the group to record the new address of {node}")).await;
                 continue;
             }
             match next(&groups[place], &status, size) {
@@ -113,9 +110,9 @@ impl Resizing<'_> {
                 Step::Remove(ids) => {
                     control.change(ChangeRequest { remove: ids.clone(), ..ChangeRequest::default() }).await?;
                     control.settled().await?;
-                    let have = if ids.len() == 1 { "has" } else { "have" };
+                    let was = if ids.len() == 1 { "was" } else { "were" };
                     note(&format!(
-                        "{service}: {} {have} left; their data is of no use any more",
+                        "{service}: {} {was} removed; the data of removed nodes is no longer needed",
                         names(&ids)
                     ));
                     let nodes = ids.into_iter().map(NodeId);
@@ -124,16 +121,18 @@ impl Resizing<'_> {
                     self.part_with(groups, place, &nodes).await?;
                 }
                 Step::Promote(id) => {
-                    let starts = |_: &MemberStatus, _: &Status| format!("{service}: {} starts", NodeId(id));
-                    control.caught_up(id, ", and then a vote", starts).await?;
+                    let starts = |_: &MemberStatus, _: &Status| {
+                        format!("{service}: waiting for {} to start", NodeId(id))
+                    };
+                    control.caught_up(id, " before it becomes a voter", starts).await?;
                     control.change(ChangeRequest { promote: vec![id], ..ChangeRequest::default() }).await?;
                     control.settled().await?;
-                    note(&format!("{service}: {} votes", NodeId(id)));
+                    note(&format!("{service}: {} is a voter", NodeId(id)));
                 }
                 Step::Add => {
                     let free = &mut groups[place].free;
                     if free.is_empty() {
-                        let message = format!("{service}: there is no address for another node");
+                        let message = format!("{service}: no address is available for another node");
                         return Err(Failure::new(Code::Internal, message));
                     }
                     let address = free.remove(0);
@@ -165,7 +164,7 @@ impl Resizing<'_> {
     }
 
     async fn order(&self, order: Order) -> Result<(), Failure> {
-        let stopping = || Failure::new(Code::Unavailable, "the cluster is being stopped");
+        let stopping = || Failure::new(Code::Unavailable, "the cluster is shutting down");
         let (done, outcome) = oneshot::channel();
         self.orders.send((order, done)).await.map_err(|_| stopping())?;
         outcome.await.map_err(|_| stopping())?
