@@ -80,6 +80,7 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
         (
             "caught_up",
             of_status(|status| match status.behind.as_str() {
+                "" if status.leader == 0 => Err("progress is unknown without a leader".to_owned()),
                 "" => Ok(()),
                 reason => Err(reason.to_owned()),
             }),
@@ -152,6 +153,12 @@ mod tests {
         assert!(is_well(Question::Lives, &said, false));
         let (is_ready, page) = told(&checks(Question::Ready, &said, false), false);
         assert!(!is_ready && page.contains("[-] caught_up: 40 behind\n"), "{page}");
+    }
+
+    #[test]
+    fn caught_up_check_fails_without_a_leader() {
+        let (_, page) = told(&checks(Question::Ready, &status(0, "follower"), false), false);
+        assert!(page.contains("[-] caught_up: "), "{page}");
     }
 
     #[test]
