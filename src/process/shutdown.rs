@@ -26,7 +26,7 @@ static HANDLED: AtomicU64 = AtomicU64::new(0);
 /// handler installed here exits with 128 plus the signal number, unless [`Signals`] or [`Hangups`] has taken the signal
 /// over. Signals that the parent set to be ignored stay ignored. Call this before any other handler is installed.
 pub(crate) fn exit_on_signals_as_init() {
-    // Tokio calls the previously installed handler as well as its own, so this one has to step aside by itself.
+    // Tokio calls the previously installed handler as well as its own, so this one must ignore signals that Tokio handles.
     extern "C" fn exit_unless_handled(signal: libc::c_int) {
         if HANDLED.load(Ordering::SeqCst) & (1 << signal) == 0 {
             // SAFETY: _exit is async-signal-safe and has no preconditions.
@@ -104,7 +104,7 @@ impl Signals {
         tokio::select! {
             biased;
             signal = self.next() => {
-                tracing::info!(target: "eraft::node", signal, "stopping before it was open");
+                tracing::info!(target: "eraft::node", signal, "stopping during startup");
                 exit_now(0)
             }
             done = step => done,

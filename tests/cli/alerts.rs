@@ -1,5 +1,5 @@
-//! Provokes what the alerts in `deploy/monitoring/alerts.yml` are for, and looks for it in the metrics that they ask. That a
-//! node is offline is told by Prometheus itself.
+//! Triggers the conditions behind the alerts in `deploy/monitoring/alerts.yml` and checks the metrics that the rules
+//! query. Alerts about nodes that are down or missing use Prometheus's own `up` metric and are not covered here.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::admin::sample;
 use crate::support::{Server, addresses, eraft, free_ports, run, serve_as, wait_for};
 use crate::watched::Watched;
 
-/// `EraftRequestsSlow` counts requests that take longer.
+/// The latency threshold of `EraftRequestsSlow`.
 const SLOW: Duration = Duration::from_millis(500);
 
 #[test]
@@ -25,10 +25,10 @@ fn a_group_in_trouble_shows_it() {
     group.run(&["put", "a", "1"]).printed("OK\n");
     until("EraftMemberBehind", &|| metric(&of_peer("lag_entries")) > 0.0);
 
-    // The leader has to stay for as long as it takes to look at it.
+    // Keep the leader from stepping down while the test reads its metrics.
     group.gives_up_after(leader, "60s..61s");
     group.signal(last, libc::SIGSTOP);
-    // The one that shows in the log comes last.
+    // Start the write last, because only the write is visible in the log index.
     let commands = [&["get", "a", "--timeout", "60s"][..], &["put", "a", "2", "--timeout", "60s"]];
     let waiting = commands.map(|command| {
         let mut command = group.command(command);

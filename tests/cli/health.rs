@@ -1,4 +1,4 @@
-//! Tests of gRPC's own health service.
+//! Tests of the standard gRPC health service.
 
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
@@ -21,7 +21,7 @@ async fn a_node_says_over_grpc_whether_clients_should_come() {
     let mut next = async || watch.message().await.unwrap().expect("it goes on").status();
     let mut now = next().await;
     if now == ServingStatus::NotServing {
-        now = next().await; // it has just been started, and has elected itself meanwhile
+        now = next().await; // the node had not won its first election yet
     }
     assert_eq!(now, ServingStatus::Serving);
     for service in ["", "readyz", "livez", "eraft.kv.v1.Kv"] {

@@ -1,4 +1,4 @@
-//! Debian's Prometheus over the metrics of a sharded cluster. Without it there is nothing to look with, and the test says so.
+//! Scrapes a sharded cluster with a real Prometheus. The test reports a skip if Prometheus is not installed.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use crate::support::{Server, eraft, free_ports, http, run, run_with_input, wait_
 #[test]
 fn prometheus_takes_the_metrics_of_a_sharded_cluster_without_a_warning() {
     if Command::new("prometheus").arg("--version").output().is_err() {
-        println!("SKIPPED: there is no prometheus in the path (apt install prometheus)");
+        println!("SKIPPED: prometheus is not on the PATH (apt install prometheus)");
         return;
     }
     let (home, port, admin) = (tempfile::tempdir().unwrap(), free_ports(3), free_ports(3));

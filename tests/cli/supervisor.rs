@@ -16,7 +16,7 @@ fn a_node_says_when_it_serves_and_when_it_stops() {
         String::from_utf8(text[..length].to_vec()).expect("text")
     };
     let cluster = addresses(free_ports(3), 3);
-    // The node is ready without the others: a script that starts three machines in turn must not wait at the first.
+    // The node reports READY without its peers, so that a script that starts three hosts in turn does not block on the first.
     let mut node = serve(1, &cluster, directory.path());
     let (mut node, line) = Server::start(node.env("NOTIFY_SOCKET", &path).args(["--log-level", "off"]));
     assert_eq!(heard(), format!("READY=1\nSTATUS={}\n", line.trim_end()));
