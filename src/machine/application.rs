@@ -189,4 +189,17 @@ mod tests {
         let read = ApplicationMachine(Last).read(&log.0, &ApplicationQuery::Read(Bytes::new()));
         assert_eq!(read, Ok(ApplicationAnswer::Read(large)));
     }
+
+    /// Refusals are stored in session records, so their text is part of the replicated state.
+    #[test]
+    fn refusal_texts_are_stable() {
+        let mut log = Log(BTreeMap::new(), 0);
+        log.apply(command::Operation::OpenSession(OpenSession { client: Some(ClientId::default()) }));
+        let max = KvLimits::default().value_bytes_max;
+        log.execute(1, Operation::Application(vec![b'x'; max + 1].into()));
+        let too_large = format!("the reply would have {} bytes; at most {max} are allowed", max + 1);
+        assert_eq!(log.execute(2, Operation::Application("b".into())), Some(Did::Refused(too_large)));
+        let wrong_service = "this group runs an application".to_owned();
+        assert_eq!(log.execute(3, Operation::Delete(Default::default())), Some(Did::Refused(wrong_service)));
+    }
 }

@@ -148,3 +148,9 @@ fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_
     assert_eq!(told(&[(1, 1), (2, 9), (3, 3)], &[]), (0, false), "that group has another n2");
     assert_eq!(told(&[(1, 1)], &[]), (0, false), "that group never had it");
 }
+
+/// Peers, including older versions, recognize this error by its text.
+#[test]
+fn removed_error_text_is_stable() {
+    assert_eq!(REMOVED, "is no member of the group any more");
+}

@@ -230,4 +230,10 @@ mod tests {
         let why = note(6_000).expect("it has lasted");
         assert!(why.starts_with("n2 runs at db2:1 already. Only one of the two may run"), "{why}");
     }
+
+    /// Peers, including older versions, recognize this error by its text.
+    #[test]
+    fn copied_error_text_is_stable() {
+        assert_eq!(super::COPIED, "on the same data directory, or on a copy of it");
+    }
 }

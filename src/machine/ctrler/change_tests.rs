@@ -322,3 +322,38 @@ proptest! {
         }
     }
 }
+
+/// Refusals are stored in session records, so their text is part of the replicated state.
+#[test]
+fn refusal_texts_are_stable() {
+    use crate::addresses::AddressesError;
+    let (group, shard) = (GroupId(1), ShardId(7));
+    let addresses = |error| Refusal::Addresses { group, error };
+    for (refusal, text) in [
+        (Refusal::NoGroups, "no group is named"),
+        (Refusal::GroupZero, "group 0 is nobody; group ids start at 1"),
+        (Refusal::GroupTwice(group), "group 1 is named twice"),
+        (Refusal::UnknownGroup(group), "group 1 is not joined"),
+        (Refusal::AlreadyJoined(group), "group 1 is joined already; update its addresses instead"),
+        (addresses(AddressesError::Empty), "group 1: there are no addresses"),
+        (
+            addresses(AddressesError::TooMany(16)),
+            "group 1: there are 16 addresses; a group has at most 15 members",
+        ),
+        (
+            addresses(AddressesError::Malformed { place: 2, address: "h".to_owned() }),
+            "group 1: address 2 is \"h\", it should be HOST:PORT",
+        ),
+        (addresses(AddressesError::Twice("h:1".to_owned())), "group 1: h:1 is there twice"),
+        (
+            Refusal::AddressTaken { group, address: "h:1".to_owned(), other: GroupId(2) },
+            "group 1: h:1 is an address of group 2 already",
+        ),
+        (Refusal::UnknownShard { shard, shards: 4 }, "shard 7 does not exist; there are 4, 0 to 3"),
+        (Refusal::AlreadyPinned(shard, group), "shard 7 is pinned to group 1 already"),
+        (Refusal::NotPinned(shard), "shard 7 is not pinned"),
+        (Refusal::NothingChanges, "it would change nothing"),
+    ] {
+        assert_eq!(refusal.to_string(), text);
+    }
+}

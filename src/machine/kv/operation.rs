@@ -185,4 +185,21 @@ mod tests {
             assert_eq!(run(None, operation), (Did::Done(true), Some(vec![0, 0xff])));
         }
     }
+
+    /// Refusals are stored in session records, so their text is part of the replicated state.
+    #[test]
+    fn refusal_texts_are_stable() {
+        let refusal = |text: &str| Did::Refused(text.to_owned());
+        assert_eq!(
+            run(None, put("long", "v")).0,
+            refusal("the key would have 4 bytes; at most 3 are allowed")
+        );
+        assert_eq!(
+            run(None, put("k", "large")).0,
+            refusal("the value would have 5 bytes; at most 4 are allowed")
+        );
+        let empty = BTreeMap::<Vec<u8>, Vec<u8>>::new();
+        let did = execute(&empty, &LIMITS, Operation::Application("a".into()), &mut Batch::new()).unwrap();
+        assert_eq!(did, refusal("this group keeps keys; configs are made by the controllers"));
+    }
 }

@@ -276,3 +276,12 @@ pub(super) fn known(shard: u64, adopted: &Adopted) -> Option<ShardId> {
 fn unknown_shard() -> ShardReply {
     ShardReply::Refused("there is no such shard".to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    /// Clients, including older versions, recognize this error by its text.
+    #[test]
+    fn other_shard_error_text_is_stable() {
+        assert_eq!(super::OTHER_SHARD, "the key is of another shard");
+    }
+}

@@ -14,6 +14,9 @@ use crate::mutants::planted;
 use crate::raft::quorum::is_quorum;
 use crate::types::NodeId;
 
+/// Part of the error for a write to a full group. The simulator and the torture tool recognize the error by this text.
+const DELETES_ONLY: &str = "takes only deletes";
+
 /// A group that has reached its quota takes writes again once one part in this many of the quota is free.
 const QUOTA_PARTS: u64 = 20;
 
@@ -52,7 +55,7 @@ impl<M: StateMachine> Driver<M> {
             let is_full = is_reached(bytes, quota, before.is_some_and(|full| !full.is_disk));
             is_full.then(|| Full {
                 why: format!(
-                    "the group takes only deletes: its keys and values have reached the --quota of {}",
+                    "the group {DELETES_ONLY}: its keys and values have reached the --quota of {}",
                     ByteSize(quota)
                 ),
                 is_disk: false,
@@ -70,7 +73,7 @@ impl<M: StateMachine> Driver<M> {
         {
             return None;
         }
-        let why = format!("the group takes only deletes: {}", short.join(", "));
+        let why = format!("the group {DELETES_ONLY}: {}", short.join(", "));
         Some(Full { why, is_disk: true })
     }
 
@@ -124,5 +127,10 @@ mod tests {
         assert!(!is_reached(99, 100, false) && is_reached(100, 100, false));
         assert!(is_reached(95, 100, true) && !is_reached(94, 100, true));
         assert!(!is_reached(u64::MAX, 0, false), "0 is no quota");
+    }
+
+    #[test]
+    fn deletes_only_error_text_is_stable() {
+        assert_eq!(super::DELETES_ONLY, "takes only deletes");
     }
 }

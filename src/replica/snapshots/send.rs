@@ -233,3 +233,12 @@ fn contents<'a>(
         Some(Ok(Content::Chunk(chunk)))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    /// Peers, including older versions, recognize this error by its text.
+    #[test]
+    fn busy_error_text_is_stable() {
+        assert_eq!(super::BUSY, "another snapshot is being received");
+    }
+}
