@@ -121,9 +121,7 @@ pub struct OperationHandle {
 
 /// The error that cut a recording short.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the history ends before its line {line}: {reason}; what was recorded is not complete, do not judge it"
-)]
+#[error("the history is truncated before line {line}: {reason}; it is incomplete, so do not check it")]
 pub struct HistoryError {
     /// The first line that was not recorded, counted from 1.
     pub line: u64,
@@ -324,7 +322,11 @@ impl Outcome {
                     ("get", OperationResult::Value(value)) => event.value = Some(value.as_deref().map(Text)),
                     ("delete", OperationResult::Deleted(deleted)) => event.deleted = Some(*deleted),
                     ("cas", OperationResult::Swapped(swapped)) => event.swapped = Some(*swapped),
-                    _ => return Err(format!("the {name} of process {process} was answered with {result:?}")),
+                    _ => {
+                        return Err(format!(
+                            "the {name} of process {process} returned the unexpected result {result:?}"
+                        ));
+                    }
                 }
             }
             Outcome::Fail { error } => (event.kind, event.error) = ("fail", Some(error.as_str())),

@@ -109,16 +109,17 @@ impl Caller {
         }
         let list = |roles: &[Role]| roles.iter().map(Role::to_string).collect::<Vec<_>>().join(" or ");
         Err(match (party.has_tls, needed) {
-            (_, []) => party.refuse(Why::WrongRole, format!("{what} is not a call that this node offers")),
+            (_, []) => party.refuse(Why::WrongRole, format!("this node does not support the call {what}")),
             (false, _) => party.refuse(
                 Why::NoTls,
-                "this node wants TLS: give --tls-ca, and --tls-cert and --tls-key if it wants a certificate"
+                "this node requires TLS; pass --tls-ca, and also --tls-cert and --tls-key if it requires a \
+                 client certificate"
                     .to_owned(),
             ),
             (true, _) => {
                 let is_nodes = party.nodes.as_ref().is_some_and(|nodes| !nodes.is_empty());
                 let has = match (&party.roles[..], is_nodes) {
-                    ([], true) => "that of a node, which only nodes can use".to_owned(),
+                    ([], true) => "a node certificate, which is valid only between nodes".to_owned(),
                     ([], false) => "none".to_owned(),
                     (roles, _) => list(roles),
                 };
@@ -136,8 +137,10 @@ impl Caller {
         let Some(party) = &self.0 else { return Ok(()) };
         match &party.nodes {
             Some(nodes) if !nodes.iter().any(|own| own == node) => {
-                let reason =
-                    format!("it says that it is {node}, and its certificate is of {}", nodes.join(", "));
+                let reason = format!(
+                    "the caller claims to be {node}, but its certificate was issued to {}",
+                    nodes.join(", ")
+                );
                 Err(party.refuse(Why::WrongNode, reason))
             }
             _ => Ok(()),
@@ -190,7 +193,10 @@ mod tests {
         assert_eq!(refused, "put needs a certificate with the role client or operator; anna has peer");
         assert!(caller(&[], &[]).check("put", &needed).unwrap_err().ends_with("anna has none"));
         let of_node = caller(&[], &["n1"]).check("put", &needed).unwrap_err();
-        assert!(of_node.ends_with("anna has that of a node, which only nodes can use"), "{of_node}");
+        assert!(
+            of_node.ends_with("anna has a node certificate, which is valid only between nodes"),
+            "{of_node}"
+        );
         assert!(
             caller(&[Role::Operator], &[]).check("nothing", &[]).is_err(),
             "nobody may do what is not listed"

@@ -76,7 +76,7 @@ pub struct Joiner {
 impl Joiner {
     /// Takes one frame. Returns the message if that completes it. Parts that do not follow each other are dropped.
     pub fn join(&mut self, frame: Bytes) -> Result<Option<Bytes>, String> {
-        let part = Part::decode(frame).map_err(|error| format!("a frame that does not decode: {error}"))?;
+        let part = Part::decode(frame).map_err(|error| format!("cannot decode a frame: {error}"))?;
         if part.parts == 1 {
             return Ok(Some(part.payload));
         }
@@ -87,7 +87,7 @@ impl Joiner {
             return Ok(None);
         }
         if self.buffer.len() + part.payload.len() > MESSAGE_BYTES_MAX {
-            return Err(format!("a message of more than {MESSAGE_BYTES_MAX} bytes"));
+            return Err(format!("message exceeds the limit of {MESSAGE_BYTES_MAX} bytes"));
         }
         self.parts = part.part + 1;
         self.buffer.extend_from_slice(&part.payload);

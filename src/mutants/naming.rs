@@ -27,7 +27,7 @@ impl fmt::Debug for MutantId {
 
 /// No mutant has this name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no mutant `{asked}`; there are {}", ids())]
+#[error("unknown mutant `{asked}`; the available mutants are {}", ids())]
 pub struct UnknownMutant {
     /// What was asked for.
     pub asked: String,
@@ -81,7 +81,9 @@ mod tests {
     #[test]
     fn an_unknown_name_is_refused_with_the_names_that_there_are() {
         let error = "kv.nodedup".parse::<MutantId>().unwrap_err().to_string();
-        assert!(error.starts_with("there is no mutant `kv.nodedup`; there are election.vote_not_durable, "));
+        assert!(error.starts_with(
+            "unknown mutant `kv.nodedup`; the available mutants are election.vote_not_durable, "
+        ));
         assert!(CATALOGUE.iter().all(|mutant| error.contains(mutant.id)));
     }
 }

@@ -21,13 +21,14 @@ pub async fn serve_in_memory<M: Served>(
     machine: M,
     count: u64,
 ) -> Result<BTreeMap<NodeId, SocketAddr>, NodeError> {
-    let nodes =
-        free_addresses(count).map_err(|error| NodeError::Options(format!("no free port: {error}")))?;
+    let nodes = free_addresses(count)
+        .map_err(|error| NodeError::Options(format!("cannot find a free port: {error}")))?;
     for id in nodes.keys() {
         let (cluster_id, service) = ("in-memory".to_owned(), Service::Kv);
         let identity = Identity { cluster_id, service, id: *id, nodes: nodes.clone() };
-        let surroundings = surroundings("in-memory")
-            .map_err(|error| NodeError::Options(format!("no randomness from the system: {error}")))?;
+        let surroundings = surroundings("in-memory").map_err(|error| {
+            NodeError::Options(format!("cannot read random bytes from the operating system: {error}"))
+        })?;
         let (ready, listens) = oneshot::channel();
         let node = tokio::spawn(serve(
             machine.clone(),

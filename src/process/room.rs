@@ -46,7 +46,7 @@ impl FromStr for Reserve {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let how = || "write it like 1GiB or 5%".to_owned();
+        let how = || "expected a size or a percentage, such as 1GiB or 5%".to_owned();
         match text.strip_suffix('%') {
             Some(percent) => match percent.trim().parse() {
                 Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Reserve::Percent(percent)),
@@ -98,7 +98,9 @@ impl Disk {
                         Some(why) => {
                             tracing::warn!(target: "eraft::node", "this node has {why} (--disk-reserve)")
                         }
-                        None => tracing::info!(target: "eraft::node", "this node's disk has room again"),
+                        None => {
+                            tracing::info!(target: "eraft::node", "free disk space is above --disk-reserve again")
+                        }
                     }
                     handle.set_no_room(why);
                 }

@@ -168,23 +168,23 @@ impl Founding {
     /// group.
     pub fn leave_out(&mut self, nodes: &BTreeSet<NodeId>) -> Result<(), String> {
         if nodes.contains(&self.id) {
-            return Err(format!("{} is there itself", self.id));
+            return Err(format!("{} is the node that received this request", self.id));
         }
         if let Some(node) = nodes.iter().find(|node| self.belongs_to_a_group(**node)) {
             return Err(format!(
-                "{node} belongs to a group, and may be the only one that has its data; if it is gone for good, start the other \
-                 nodes again first"
+                "{node} already belongs to a group and may hold the only copy of its data; if it is \
+                 permanently gone, restart the other nodes first"
             ));
         }
         if let Some(node) = nodes.iter().find(|node| self.obstacles.get(node) == Some(&Obstacle::Refuses)) {
             return Err(format!(
-                "{node} is there, and may have the data, but refuses {}; `eraft status` says why",
+                "{node} is running and may hold data, but rejects {}; run `eraft status` for the reason",
                 self.id
             ));
         }
         let is_silent = |node: &NodeId| self.obstacles.get(node) == Some(&Obstacle::Silent);
         if let Some(node) = nodes.iter().find(|node| self.own.list.contains(node) && !is_silent(node)) {
-            return Err(format!("{node} answers, so it cannot be left out"));
+            return Err(format!("{node} is reachable, so it cannot be excluded from the bootstrap"));
         }
         self.own.list.retain(|node| !nodes.contains(node));
         self.own.met.retain(|node, _| !nodes.contains(node));
@@ -290,7 +290,7 @@ mod tests {
     fn a_node_that_answered_once_and_is_gone_can_be_left_out() {
         let (mut founding, gone) = (founder_of(3), BTreeSet::from([NodeId(3)]));
         founding.answered(NodeId(3), empty(3, &[1, 2, 3], &[1, 3]));
-        assert!(founding.leave_out(&gone).unwrap_err().contains("n3 answers"));
+        assert!(founding.leave_out(&gone).unwrap_err().contains("n3 is reachable"));
         founding.silent(NodeId(3));
         founding.answered(NodeId(2), empty(2, &[1, 2, 3], &[1, 2, 3]));
         assert_eq!(
@@ -312,7 +312,9 @@ mod tests {
         let standing = Standing::Member { store: StoreId(30), membership, term: Term(1) };
         assert_eq!(founding.answered(NodeId(3), standing), None);
         founding.silent(NodeId(3));
-        assert!(founding.leave_out(&[NodeId(3)].into()).unwrap_err().contains("n3 belongs to a group"));
+        assert!(
+            founding.leave_out(&[NodeId(3)].into()).unwrap_err().contains("n3 already belongs to a group")
+        );
     }
 
     /// A node with an empty disk and a wrong certificate once founded a second group, because those of the first one would not
@@ -321,7 +323,7 @@ mod tests {
     fn a_node_that_refuses_to_answer_is_never_left_out() {
         let (mut founding, others) = (founder_of(3), BTreeSet::from([NodeId(2), NodeId(3)]));
         founding.refused(NodeId(2));
-        assert!(founding.leave_out(&others).unwrap_err().starts_with("n2 is there"));
+        assert!(founding.leave_out(&others).unwrap_err().starts_with("n2 is running"));
         founding.silent(NodeId(2));
         assert_eq!(founding.leave_out(&others), Ok(()), "it is gone by now");
     }

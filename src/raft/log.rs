@@ -174,8 +174,8 @@ impl Log {
     /// Appends `entry`, which must have the next index.
     pub fn push(&mut self, entry: Entry) {
         let last = self.last();
-        assert_eq!(entry.index, last.index.next(), "the log would get a hole");
-        assert!(entry.term >= last.term, "the log's terms would go down");
+        assert_eq!(entry.index, last.index.next(), "the append would leave a gap in the log");
+        assert!(entry.term >= last.term, "the terms in the log would decrease");
         if let Payload::Membership(membership) = &entry.payload {
             self.memberships.push((entry.index, membership.clone()));
         }

@@ -174,13 +174,13 @@ impl Raft {
         let keeps_vote = hard.vote.is_none() || self.hard.vote == hard.vote;
         assert!(
             self.hard.term > hard.term || (self.hard.term == hard.term && keeps_vote),
-            "{} took back its vote: {hard:?} became {:?}",
+            "{} revoked its vote: {hard:?} became {:?}",
             self.config.id,
             self.hard
         );
-        assert!(self.commit >= commit, "{} took back the commit of entry {commit}", self.config.id);
+        assert!(self.commit >= commit, "{} moved its commit index back from entry {commit}", self.config.id);
         assert!(self.applying >= applying, "{} would apply entry {applying} again", self.config.id);
-        assert!(self.applying <= self.commit, "{} applies what is not committed", self.config.id);
+        assert!(self.applying <= self.commit, "{} would apply an uncommitted entry", self.config.id);
         assert!(self.commit <= self.log.last().index, "{} lacks committed entries", self.config.id);
     }
 

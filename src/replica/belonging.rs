@@ -293,7 +293,10 @@ impl Belonging {
     pub fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
         let from = self.identity.check_group(hello)?;
         if hello.to_store != 0 && hello.to_store != self.store.0 {
-            return Err(format!("{from} looks for another data directory of {}", self.identity.id));
+            return Err(format!(
+                "{from} expects {} to have a different data directory (store ID mismatch)",
+                self.identity.id
+            ));
         }
         let place = self.place();
         let Place::Group(known) = &*place else { return Ok(None) };

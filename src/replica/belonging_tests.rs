@@ -28,7 +28,7 @@ fn only_a_member_is_told_to_have_come_with_an_empty_directory() {
     };
     let came = Stranger { store: StoreId(1), address: String::new() };
     belonging.strangers.note(NodeId(1), came, Moment::default());
-    let is_told = |notice: String| notice.contains("n1 has come with an empty data directory");
+    let is_told = |notice: String| notice.contains("n1 has connected with an empty data directory");
     assert!(is_told(notice(&[1, 2], 10)) && !is_told(notice(&[1, 2], 0)), "n1 has another directory");
     assert!(!is_told(notice(&[2], 0)), "n1 has left");
     let needs_help = |notice: String| notice.contains("eraft data recover");

@@ -84,8 +84,8 @@ impl TurnedAway {
         }
         let why = self.why.lock().unwrap_or_else(PoisonError::into_inner);
         Some(format!(
-            "{why}. Only one of the two may run: if this is the right one, stop the other and restart this one, which the group \
-             accepts a minute later; otherwise leave this node stopped"
+            "{why}. Only one of the two processes may run. If this is the correct one, stop the other and \
+             restart this one; the group accepts it after a minute. Otherwise leave this node stopped"
         ))
     }
 }
@@ -156,7 +156,7 @@ impl Context {
         let now = self.surroundings.clock.now();
         let Some(status) = status else {
             if self.belonging.copies.must_wait(from, now) {
-                return Err(format!("{from} ran at {recorded} a moment ago, and may be restarting"));
+                return Err(format!("{from} was recently active at {recorded} and may be restarting"));
             }
             return Ok(());
         };
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(note(5_000), None, "it was let in between");
         assert_eq!(note(5_900), None);
         let why = note(6_000).expect("it has lasted");
-        assert!(why.starts_with("n2 runs at db2:1 already. Only one of the two may run"), "{why}");
+        assert!(why.starts_with("n2 runs at db2:1 already. Only one of the two processes may run"), "{why}");
     }
 
     /// Peers, including older versions, recognize this error by its text.

@@ -114,13 +114,22 @@ impl Identity {
     pub(super) fn check_group(&self, hello: &pb::Hello) -> Result<NodeId, String> {
         let from = NodeId(hello.from);
         if hello.format_version != FORMAT_VERSION {
-            Err(format!("format {} of {from}, this node speaks {FORMAT_VERSION}", hello.format_version))
+            Err(format!(
+                "format version mismatch: got {} from {from}, but this node uses {FORMAT_VERSION}",
+                hello.format_version
+            ))
         } else if hello.cluster_id != self.cluster_id {
-            Err(format!("{from} is of cluster {:?}, this node of {:?}", hello.cluster_id, self.cluster_id))
+            Err(format!(
+                "cluster mismatch: {from} belongs to cluster {:?}, but this node belongs to {:?}",
+                hello.cluster_id, self.cluster_id
+            ))
         } else if hello.service != self.service.to_string() {
-            Err(format!("{from} is of service {:?}, this node of \"{}\"", hello.service, self.service))
+            Err(format!(
+                "service mismatch: {from} runs service {:?}, but this node runs \"{}\"",
+                hello.service, self.service
+            ))
         } else if hello.to != self.id.0 {
-            Err(format!("{from} looks for n{}, this is {}", hello.to, self.id))
+            Err(format!("node ID mismatch: {from} expected n{}, but this is {}", hello.to, self.id))
         } else if from == self.id || from == NodeId(0) {
             Err(format!("{from} is not a peer of {}", self.id))
         } else {

@@ -47,7 +47,7 @@ pub(crate) async fn inspect(volume: &dyn Volume) -> Result<Inspection, ReplicaEr
 async fn open_log(volume: &dyn Volume) -> Result<StoppedLog, ReplicaError> {
     let stores = volume.list().await?;
     if !stores.is_empty() && !stores.iter().any(|store| store == LOG_STORE) {
-        return Err(ReplicaError::Inconsistent("it was removed; there is only a state".to_owned()));
+        return Err(ReplicaError::Inconsistent("it is missing; only the state store exists".to_owned()));
     }
     let (store, hard, log) = LogStore::open(volume.open(LOG_STORE).await?, &Membership::default())?;
     Ok(StoppedLog { hard, log, is_blank: store.was_blank() })
@@ -84,16 +84,19 @@ impl Inspection {
             };
             known.push(match why {
                 Some(why) => format!(
-                    "until then the damaged state is kept in {STORES_DIRECTORY}/{store}, and `eraft data dump` prints what can be \
-                     read of it ({why})"
+                    "the corrupt state is kept in {STORES_DIRECTORY}/{store} until the snapshot arrives; \
+                     `eraft data dump` prints its readable part ({why})"
                 ),
                 None => format!(
-                    "the state in {STORES_DIRECTORY}/{store} can be read after all; if no other member is left: eraft data recover"
+                    "the state in {STORES_DIRECTORY}/{store} is readable again; if no other member survives, \
+                     run `eraft data recover`"
                 ),
             });
         }
         if self.trust == Trust::Suspect {
-            known.push("reading the state has failed, so the next start verifies it".to_owned());
+            known.push(
+                "a read of the state failed, so the node verifies the state at its next start".to_owned(),
+            );
         }
         (wrong, known)
     }
@@ -129,13 +132,15 @@ fn fit(StoppedLog { log, is_blank, .. }: &StoppedLog, applied: Position, trust: 
     let known = |why: String| Fit { wrong: None, known: Some(why) };
     let ends = applied.index;
     if *is_blank && applied != Position::default() {
-        return wrong(format!("the state ends with entry {ends}, and there is no log: it was removed"));
+        return wrong(format!("the state ends at entry {ends}, but the Raft log is missing"));
     }
     if log.first_index() > ends.next() {
         return match trust {
-            Trust::Rebuilding => known("the state was damaged, and the node waits for a snapshot".to_owned()),
+            Trust::Rebuilding => {
+                known("the state was corrupt, and the node is waiting for a snapshot".to_owned())
+            }
             _ => wrong(format!(
-                "the log begins with entry {} and the state ends with entry {ends}: the entries between are missing",
+                "the log starts at entry {} but the state ends at entry {ends}: the entries between are missing",
                 log.first_index()
             )),
         };
@@ -164,10 +169,10 @@ mod tests {
             is_blank: false,
         };
         assert_eq!(fit(&log(5), at(5), Trust::Whole), Fit::default());
-        assert!(fit(&log(5), at(3), Trust::Whole).wrong.unwrap().contains("begins with entry 6"));
-        assert!(fit(&log(5), at(0), Trust::Rebuilding).known.unwrap().contains("waits for a snapshot"));
+        assert!(fit(&log(5), at(3), Trust::Whole).wrong.unwrap().contains("starts at entry 6"));
+        assert!(fit(&log(5), at(0), Trust::Rebuilding).known.unwrap().contains("waiting for a snapshot"));
         assert!(fit(&log(5), at(9), Trust::Whole).known.unwrap().contains("ahead of the log"));
         let blank = StoppedLog { is_blank: true, ..log(0) };
-        assert!(fit(&blank, at(9), Trust::Whole).wrong.unwrap().contains("there is no log"));
+        assert!(fit(&blank, at(9), Trust::Whole).wrong.unwrap().contains("the Raft log is missing"));
     }
 }

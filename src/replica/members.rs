@@ -28,10 +28,10 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node does not lead. Names the leader if one is known.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
     /// Another change, a new leader or a transfer of the leadership comes first; try again soon.
-    #[error("another change of the members, or of the leader, is under way")]
+    #[error("another membership change or a leadership transfer is in progress")]
     Busy,
     /// The change would do harm, or makes no sense.
     #[error("{0}")]
@@ -68,16 +68,18 @@ pub(super) fn plan(
         all.contains(node) || members.removed.contains(node) && !change.promote.contains(node)
     };
     if let Some(node) = change.promote.union(&change.remove).find(|node| !is_known(node)) {
-        return Err(format!("{node} is no member; the members are {}", names(&all)));
+        return Err(format!("{node} is not a member; the members are {}", names(&all)));
     }
     if all.iter().any(|node| !members.records.contains_key(node)) {
         let silent: Vec<&NodeId> = all.iter().filter(|node| !answers(**node)).collect();
-        let why = "the group has not recorded yet who its members are: all of them have to run this version";
+        let why =
+            "the group has not recorded its membership yet, which requires all members to run this version";
         if silent.is_empty() {
             return Err(why.to_owned());
         }
         return Err(format!(
-            "{why}, and no answer comes from {}; if its disk is gone for good, start it once with an empty directory",
+            "{why}, and there is no response from {}; if a member's disk is permanently lost, start that \
+             member once with an empty directory",
             names(silent)
         ));
     }
@@ -89,7 +91,10 @@ pub(super) fn plan(
         added = Some(node);
         if known.is_none() {
             if all.len() >= MEMBERS_MAX {
-                return Err(format!("the group has {} members, and may have {MEMBERS_MAX}", all.len()));
+                return Err(format!(
+                    "the group already has {} members; the limit is {MEMBERS_MAX}",
+                    all.len()
+                ));
             }
             to.learners.insert(node);
             to.records.insert(node, MemberRecord { store: StoreId(0), address: address.clone() });
@@ -98,7 +103,7 @@ pub(super) fn plan(
     for node in &change.promote {
         let is_there = members.store_of(*node) != Some(StoreId(0));
         if !is_there {
-            return Err(format!("{node} has not come yet, so it cannot vote"));
+            return Err(format!("cannot promote {node}: it has not connected to the group yet"));
         }
         to.learners.remove(node);
         to.voters.insert(*node);
@@ -110,7 +115,7 @@ pub(super) fn plan(
         to.removed.insert(*node);
     }
     if to.voters.is_empty() {
-        return Err("nobody would be left to vote".to_owned());
+        return Err("the change would leave the group without voters".to_owned());
     }
     if to == *members {
         return Ok(Plan { to: None, added });
@@ -118,11 +123,13 @@ pub(super) fn plan(
     let (there, silent): (Vec<NodeId>, Vec<NodeId>) = to.voters.iter().partition(|node| answers(**node));
     let (empty, able): (Vec<NodeId>, Vec<NodeId>) = there.into_iter().partition(|node| needs_state(*node));
     if to.voters != members.voters && 2 * able.len() <= to.voters.len() && !change.force {
-        let silent = (!silent.is_empty()).then(|| format!("no answer comes from {}", names(&silent)));
-        let empty = (!empty.is_empty()).then(|| format!("the data is still on its way to {}", names(&empty)));
+        let silent = (!silent.is_empty()).then(|| format!("there is no response from {}", names(&silent)));
+        let empty =
+            (!empty.is_empty()).then(|| format!("the data is still being copied to {}", names(&empty)));
         let why: Vec<String> = silent.into_iter().chain(empty).collect();
         return Err(format!(
-            "the voters would be {}, and {}: the group would stand still; --force does it all the same",
+            "the voters would be {}, but {}: the group would lose its quorum; use --force to make the change \
+             anyway",
             names(&to.voters),
             why.join(", and ")
         ));
@@ -139,7 +146,7 @@ pub(super) fn without_disk(
     answers: impl Fn(NodeId) -> bool,
 ) -> Result<Option<BTreeMap<NodeId, MemberRecord>>, String> {
     let Some(record) = members.records.get(&node) else {
-        return Err(format!("{node} is no member; the members are {}", names(&members.members())));
+        return Err(format!("{node} is not a member; the members are {}", names(&members.members())));
     };
     if record.store == StoreId(0) {
         return Ok(None);
@@ -148,8 +155,8 @@ pub(super) fn without_disk(
         members.voters.iter().partition(|voter| **voter != node && answers(**voter));
     if members.voters.contains(&node) && 2 * there.len() <= members.voters.len() && !force {
         return Err(format!(
-            "no answer comes from {}, and the other voters are no majority: the group would stand still, and could not let \
-             {node} in again; --force does it all the same",
+            "there is no response from {}, and the remaining voters are not a majority: the group would lose \
+             its quorum and could not readmit {node}; use --force to make the change anyway",
             names(&silent)
         ));
     }
@@ -186,7 +193,7 @@ mod tests {
         assert_eq!((added, to.learners.len(), to.voters.len()), (Some(NodeId(4)), 1, 3));
         assert_eq!(plan(&to, &add, |_| true), Ok(Plan { to: None, added }));
         let why = plan(&to, &change(&[4], &[]), |_| true).unwrap_err();
-        assert!(why.contains("has not come yet"), "{why}");
+        assert!(why.contains("has not connected to the group yet"), "{why}");
         // A member may be removed before it came. Its id is not given again.
         let gone = plan(&to, &change(&[], &[4]), |_| true).unwrap().to.unwrap();
         assert_eq!(plan(&gone, &add, |_| true).unwrap().added, Some(NodeId(5)));
@@ -204,9 +211,11 @@ mod tests {
         assert_eq!(records[&NodeId(3)], MemberRecord { store: StoreId(0), address: "db3:1".to_owned() });
         let after = Membership { records, ..members() };
         assert_eq!(without_disk(&after, NodeId(3), false, is_up(&[1, 2])), Ok(None), "it is run again");
-        assert!(gone(9, true, &[1, 2]).unwrap_err().contains("n9 is no member; the members are n1, n2, n3"));
+        assert!(
+            gone(9, true, &[1, 2]).unwrap_err().contains("n9 is not a member; the members are n1, n2, n3")
+        );
         let why = gone(3, false, &[1]).unwrap_err();
-        assert!(why.contains("from n2, n3") && why.contains("would stand still"), "{why}");
+        assert!(why.contains("from n2, n3") && why.contains("would lose its quorum"), "{why}");
         assert!(gone(3, true, &[1]).unwrap().is_some());
     }
 
@@ -215,16 +224,16 @@ mod tests {
     fn who_keeps_a_group_from_recording_its_members_is_named() {
         let old = Membership::of([1, 2, 3].map(NodeId));
         let why = |answers: fn(NodeId) -> bool| plan(&old, &change(&[], &[3]), answers).unwrap_err();
-        assert!(why(|_| true).ends_with("have to run this version"));
+        assert!(why(|_| true).ends_with("requires all members to run this version"));
         let why = why(|node| node != NodeId(3));
-        assert!(why.contains("no answer comes from n3; if its disk is gone"), "{why}");
+        assert!(why.contains("no response from n3; if a member's disk is permanently lost"), "{why}");
     }
 
     #[test]
     fn each_node_that_is_named_has_to_be_or_have_been_a_member() {
         let gone = plan(&members(), &change(&[], &[3]), |_| true).unwrap().to.unwrap();
         let why = plan(&gone, &change(&[], &[3, 9]), |_| true).unwrap_err();
-        assert!(why.contains("n9 is no member"), "{why}");
+        assert!(why.contains("n9 is not a member"), "{why}");
         assert!(plan(&gone, &change(&[3], &[]), |_| true).is_err(), "numbers are not given again");
     }
 
@@ -233,16 +242,16 @@ mod tests {
         let without_one = change(&[], &[1]);
         let only_one_answers = |node| node == NodeId(1);
         let why = plan(&members(), &without_one, only_one_answers).unwrap_err();
-        assert!(why.contains("would be n2, n3, and no answer comes from n2, n3"), "{why}");
+        assert!(why.contains("would be n2, n3, but there is no response from n2, n3"), "{why}");
         let forced = Change { force: true, ..without_one };
         let to = plan(&members(), &forced, only_one_answers).unwrap().to.unwrap();
         assert_eq!(to.voters, [NodeId(2), NodeId(3)].into());
         let is_third = |node| node == NodeId(3);
         let why = super::plan(&members(), &change(&[], &[1]), |_| true, is_third).unwrap_err();
-        assert!(why.contains("would be n2, n3, and the data is still on its way to n3"), "{why}");
+        assert!(why.contains("would be n2, n3, but the data is still being copied to n3"), "{why}");
         assert!(super::plan(&members(), &change(&[], &[3]), |_| true, is_third).is_ok());
         assert!(plan(&members(), &change(&[], &[1, 2, 3]), |_| true).is_err());
-        assert!(plan(&members(), &change(&[], &[9]), |_| true).unwrap_err().contains("n9 is no member"));
+        assert!(plan(&members(), &change(&[], &[9]), |_| true).unwrap_err().contains("n9 is not a member"));
         assert!(plan(&Membership::of([NodeId(1)]), &change(&[], &[1]), |_| true).is_err());
     }
 }

@@ -125,7 +125,7 @@ impl<M: StateMachine> Newcomer<M> {
                 && let Some(place) = self.belonging.founding(|founding| founding.founds()).flatten()
             {
                 let members = place.membership.voters.len();
-                tracing::info!(target: "eraft::node", node = %self.id(), members, "founds the group");
+                tracing::info!(target: "eraft::node", node = %self.id(), members, "bootstrapping the group");
                 let identities = self.new_identities(&place);
                 break (place, identities);
             }
@@ -205,7 +205,7 @@ impl<M: StateMachine> Newcomer<M> {
                 let checked = options.check().map(|()| self.setup.options = options);
                 drop(reply.send(checked));
             }
-            other => other.reject("no member yet", || self.status()),
+            other => other.reject("not a member of a group yet", || self.status()),
         }
     }
 
@@ -266,16 +266,18 @@ fn in_words(
     let replaced = with(Obstacle::ReplacedDisk);
     if !replaced.is_empty() && found.voters.len() == 2 && found.voters.contains(&founding.id()) {
         return format!(
-            "{} knows this member with another data directory, and cannot let this empty one in alone: put the old one back, or \
-             if that is gone, let {} go on alone (eraft data recover)",
+            "{} has recorded a different data directory for this member and cannot admit this empty one \
+             without a majority; restore the old directory or, if it is permanently lost, run `eraft data \
+             recover` on {}",
             list(&replaced),
             list(&replaced)
         );
     }
     if !replaced.is_empty() {
         return format!(
-            "{} {} this member with another data directory, and takes this empty one in its place once that is silent \
-             and a majority of the other members agrees; if the old one still exists, put it back instead",
+            "{} {} this member by a different data directory; this empty one replaces it once the old one has \
+             stopped responding and a majority of the other members agrees; if the old directory still \
+             exists, restore it instead",
             list(&replaced),
             if replaced.len() == 1 { "knows" } else { "know" }
         );
@@ -283,8 +285,8 @@ fn in_words(
     let outside = with(Obstacle::NotMember);
     if !outside.is_empty() {
         return format!(
-            "{} {} to a group without this node, whose members are {}; to let this one in: eraft member add {own}, and start \
-             it with --join instead of --id and --cluster",
+            "{} {} to a group that does not include this node (members: {}); to add this node, run `eraft \
+             member add {own}` and start it with --join instead of --id and --cluster",
             list(&outside),
             if outside.len() == 1 { "belongs" } else { "belong" },
             list(&found.members().into_iter().collect::<Vec<_>>())
@@ -293,7 +295,7 @@ fn in_words(
     let other = with(Obstacle::OtherList);
     if !other.is_empty() {
         return format!(
-            "{} was started with another list of nodes; give all the same --cluster",
+            "bootstrap blocked: {} was started with a different node list; use the same --cluster on all nodes",
             list(&other)
         );
     }
@@ -305,7 +307,7 @@ fn in_words(
     let refusing = with(Obstacle::Refuses);
     if !refusing.is_empty() {
         return format!(
-            "cannot meet {}, which may have the data; no group begins before that is put right",
+            "bootstrap blocked: this node was rejected by {}, which may already hold data for this group",
             with_reasons(&refusing)
         );
     }
@@ -313,16 +315,17 @@ fn in_words(
     if silent.is_empty() {
         let undecided: Vec<NodeId> = founding.undecided().collect();
         return match &undecided[..] {
-            [] => "all nodes are there, and agree on their group".to_owned(),
+            [] => "all nodes are reachable and agree on the initial membership".to_owned(),
             nodes => format!(
-                "all nodes are there, but {} cannot reach all the others yet; eraft status says which",
+                "bootstrap is waiting: all nodes are running, but {} cannot reach all the others yet; run \
+                 `eraft status` for details",
                 list(nodes)
             ),
         };
     }
     format!(
-        "a new group begins once all its nodes are there; waits for {}; if they never had data and will not come: \
-         eraft member found --without {}",
+        "bootstrap requires all initial nodes and is waiting for {}; if they never held data and will not be \
+         started, run: eraft member found --without {}",
         with_reasons(&silent),
         silent.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",")
     )
@@ -341,8 +344,8 @@ struct Question {
 impl Question {
     async fn ask(&self) -> Reply {
         let newcomer = self.belonging.founding(|founding| founding.newcomer().clone());
-        let newcomer = newcomer.ok_or("it belongs to a group")?;
-        let address = self.address.ok_or("it has no address")?;
+        let newcomer = newcomer.ok_or("this node already belongs to a group")?;
+        let address = self.address.ok_or("its address is unknown")?;
         let Surroundings { link, clock, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
         let mut split = |content| splitter.split(&pb::Batch { content: Some(content) });
@@ -351,7 +354,7 @@ impl Question {
         let question = split(Content::Newcomer(question));
         let (frames, receiver) = mpsc::channel(question.len());
         for frame in question {
-            frames.try_send(frame).map_err(|_| "a question of too many frames")?;
+            frames.try_send(frame).map_err(|_| "the discovery request has too many frames")?;
         }
         let asked = link.outbound(self.route, channel_frames(receiver));
         let asked = outgoing(hello, asked, |payload| pb::Frame { payload });
@@ -366,7 +369,9 @@ impl Question {
             let answers = answers.map_err(|status| Unanswered {
                 refuses: is_refusal(&status),
                 reason: match status.code() {
-                    tonic::Code::Unimplemented => "it runs a version that founds no groups".to_owned(),
+                    tonic::Code::Unimplemented => {
+                        "it runs an older version without the bootstrap protocol".to_owned()
+                    }
                     _ => status.message().to_owned(),
                 },
             })?;
@@ -380,7 +385,7 @@ impl Question {
             let mut answers = link.inbound(back, incoming(answers, |frame| frame.payload));
             let mut joiner = Joiner::default();
             loop {
-                let frame = answers.next().await.ok_or("it did not answer")?;
+                let frame = answers.next().await.ok_or("it did not respond")?;
                 let refuses = refuses.load(Ordering::Relaxed);
                 let frame = frame.map_err(|reason| Unanswered { reason, refuses })?;
                 if let Some(answer) = joiner.join(frame)? {
@@ -421,11 +426,14 @@ mod tests {
     #[test]
     fn a_node_that_stays_outside_says_whose_group_it_is_and_what_to_do() {
         let outside = told_of(&[1, 2]);
-        let says =
-            ["n1 belongs to a group without this node", "members are n1, n2;", "eraft member add db3:1"];
+        let says = [
+            "n1 belongs to a group that does not include this node",
+            "(members: n1, n2);",
+            "eraft member add db3:1",
+        ];
         assert!(says.iter().all(|words| outside.contains(words)), "{outside}");
         assert!(told_of(&[1, 2, 3]).contains("a majority of the other members agrees"));
-        assert!(told_of(&[1, 3]).contains("let n1 go on alone (eraft data recover)"));
+        assert!(told_of(&[1, 3]).contains("run `eraft data recover` on n1"));
     }
 
     /// Each question is a connection. With a replaced disk that was 4 to 8% of a simulated run.
@@ -448,7 +456,8 @@ mod tests {
         founding.refused(NodeId(1));
         assert_eq!(
             says(&founding),
-            "cannot meet n1 (its certificate is of n2), which may have the data; no group begins before that is put right"
+            "bootstrap blocked: this node was rejected by n1 (its certificate is of n2), which may already hold data \
+             for this group"
         );
         let is_refused = |code| is_refusal(&tonic::Status::new(code, ""));
         assert!(is_refused(tonic::Code::PermissionDenied) && !is_refused(tonic::Code::Unavailable));

@@ -97,7 +97,7 @@ impl Options {
     pub fn check(&self) -> Result<(), String> {
         let (low, high) = self.election_timeout_ms;
         if low > high {
-            return Err(format!("election_timeout_ms: {low} is above {high}"));
+            return Err(format!("election_timeout_ms: the minimum {low} exceeds the maximum {high}"));
         }
         if self.heartbeat_ms == 0 || 2 * self.heartbeat_ms > low {
             return Err(format!(

@@ -41,7 +41,9 @@ impl StatePointer {
             None => Ok(Self::whole(0)),
             Some(bytes) => Self::parse(&bytes).ok_or_else(|| {
                 let found = bytes.escape_ascii();
-                ReplicaError::Inconsistent(format!("the state pointer says \"{found}\""))
+                ReplicaError::Inconsistent(format!(
+                    "the state pointer file has the invalid content \"{found}\""
+                ))
             }),
         }
     }
@@ -83,7 +85,8 @@ impl StatePointer {
 /// What is said if `store` is there and the file does not name it.
 pub(super) fn is_gone(store: &str) -> String {
     format!(
-        "the file {POINTER_FILE:?}, which names the store of the state, is missing or old; put it back with the text {store}"
+        "the file {POINTER_FILE:?}, which names the current state store, is missing or out of date; recreate \
+         it with the content {store}"
     )
 }
 

@@ -20,7 +20,7 @@ pub struct Recovered {
 async fn open(volume: &dyn Volume, id: NodeId) -> Result<driver::Opened, ReplicaError> {
     driver::open_survivor(volume, Config::new(id)).await.map_err(|error| match error {
         ReplicaError::Storage(damage @ StorageError::Corrupt { .. }) => ReplicaError::Inconsistent(format!(
-            "{damage}; it was left as it is, and `eraft data dump` prints what can be read of it"
+            "{damage}; the data was not modified, and `eraft data dump` prints its readable part"
         )),
         other => other,
     })
@@ -44,12 +44,12 @@ pub(crate) async fn survivor(volume: &dyn Volume, id: NodeId) -> Result<Survivor
     let opened = open(volume, id).await?;
     if opened.is_blank() {
         return Err(ReplicaError::Inconsistent(
-            "there is no data, so there is nothing to go on with".to_owned(),
+            "the data directory holds no data to recover from".to_owned(),
         ));
     }
     if opened.raft.lacks_state() {
-        let reason =
-            "its state was damaged and waits for a snapshot of another member, so it cannot go on alone";
+        let reason = "its state was corrupt and it is waiting for a snapshot from another member, so a group cannot be \
+             recovered from it";
         return Err(ReplicaError::Inconsistent(reason.to_owned()));
     }
     Ok(Survivor { id, opened })
@@ -121,7 +121,7 @@ mod tests {
         volume.replace_file("state", b"state.0 suspect".to_vec()).await.expect("it writes");
 
         let looked = look(&volume, id).await.expect_err("one key is missing").to_string();
-        assert!(looked.contains("do not add up") && looked.contains("eraft data dump"), "{looked}");
+        assert!(looked.contains("checksum mismatch") && looked.contains("eraft data dump"), "{looked}");
         assert!(survivor(&volume, id).await.is_err());
         assert_eq!(volume.list().await, Ok(vec!["log".to_owned(), "state.0".to_owned()]));
     }

@@ -128,11 +128,14 @@ impl<M: StateMachine> Founding for RaftService<M> {
             _ => context
                 .belonging
                 .founding(|founding| founding.leave_out(&nodes))
-                .unwrap_or_else(|| Err(format!("{} belongs to a group already", context.identity.id))),
+                .unwrap_or_else(|| Err(format!("{} already belongs to a group", context.identity.id))),
         };
         let refused = left.err().unwrap_or_default();
         let what = || {
-            format!("begin without {}", nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", "))
+            format!(
+                "bootstrap without {}",
+                nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+            )
         };
         caller.audit(context.identity.id, what, if refused.is_empty() { "done" } else { &refused });
         Ok(Response::new(pb::LeftOut { refused }))
@@ -186,7 +189,7 @@ impl<M: StateMachine> Handle<M> {
             }
             let batch = pb::Batch::decode(batch).map_err(|error| error.to_string())?;
             let Some(pb::batch::Content::Messages(batch)) = batch.content else {
-                return Err("something else than messages".to_owned());
+                return Err("protocol error: expected Raft messages".to_owned());
             };
             let messages = batch.messages.into_iter().map(Message::try_from).collect::<Result<Vec<_>, _>>();
             let messages = messages.map_err(|error| error.to_string())?;
@@ -214,11 +217,11 @@ impl<M: StateMachine> Handle<M> {
         let hello = first(frames).await?;
         let content = pb::SnapshotFrame::decode(hello).map_err(|error| error.to_string())?.content;
         let Some(pb::snapshot_frame::Content::Hello(hello)) = content else {
-            return Err("no hello came first".to_owned());
+            return Err("protocol error: the stream did not start with a hello".to_owned());
         };
         self.context.check_caller(caller, &hello)?;
         let admitted = self.admit(&hello).await?;
-        admitted.map(|(from, _)| from).ok_or_else(|| "this node belongs to no group yet".to_owned())
+        admitted.map(|(from, _)| from).ok_or_else(|| "this node does not belong to a group yet".to_owned())
     }
 
     async fn receive_snapshot(self, from: NodeId, frames: Payloads, answers: mpsc::Sender<Bytes>) {
@@ -251,13 +254,16 @@ impl Context {
         let mut frames = self.inbound(from, Channel::Peer, frames);
         let mut joiner = Joiner::default();
         let question = loop {
-            let frame = frames.next().await.ok_or("the stream ended without a question")??;
+            let frame = frames
+                .next()
+                .await
+                .ok_or("protocol error: the stream ended before the discovery request")??;
             if let Some(question) = joiner.join(frame)? {
                 break pb::Batch::decode(question).map_err(|error| error.to_string())?;
             }
         };
         let Some(pb::batch::Content::Newcomer(question)) = question.content else {
-            return Err("something else than a question".to_owned());
+            return Err("protocol error: expected a discovery request".to_owned());
         };
         let address = question.address.clone();
         let answer = self
@@ -289,7 +295,7 @@ impl Context {
 async fn hello(frames: &mut Payloads) -> Result<pb::Hello, String> {
     match pb::Batch::decode(first(frames).await?).map_err(|error| error.to_string())?.content {
         Some(pb::batch::Content::Hello(hello)) => Ok(hello),
-        _ => Err("no hello came first".to_owned()),
+        _ => Err("protocol error: the stream did not start with a hello".to_owned()),
     }
 }
 
@@ -298,7 +304,7 @@ async fn first(frames: &mut Payloads) -> Result<Bytes, String> {
     let frame = frames.next().await.ok_or("the stream ended before its first message")?;
     Joiner::default()
         .join(frame.map_err(|status| status.message().to_owned())?)?
-        .ok_or_else(|| "a first message of several frames".to_owned())
+        .ok_or_else(|| "protocol error: the first message spans several frames".to_owned())
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ impl Summary {
     /// The reverse of [`Summary::record`].
     pub fn from_record(record: pb::AppliedState) -> Result<Self, Malformed> {
         let (Some(applied), Some(membership)) = (record.applied, record.membership) else {
-            return Err(Malformed("an applied state without position or members".to_owned()));
+            return Err(Malformed("the applied state lacks its log position or membership".to_owned()));
         };
         Ok(Self {
             base: Base { position: position(applied)?, membership: membership.try_into()? },
@@ -168,7 +168,7 @@ impl State {
             return Ok(());
         }
         Err(bad(format!(
-            "{} keys do not add up to the record of {}",
+            "checksum mismatch: found {} keys, and the stored record lists {}",
             content.keys, self.durable.content.keys
         )))
     }

@@ -206,7 +206,7 @@ impl Outlet {
                 std::future::poll_fn(|context| writer.poll_flush(context)).await.is_ok()
             }
         };
-        if sent { Ok(()) } else { Err("the stream broke") }
+        if sent { Ok(()) } else { Err("the stream failed") }
     }
 }
 
@@ -313,7 +313,7 @@ impl Outbound {
             let channel = dialing.await?;
             RaftClient::new(channel).messages(outbound).await.map_err(|error| error.to_string())
         };
-        let opened = clock.timeout(timeout, opening).await.ok_or("no answer to the attempt to connect")?;
+        let opened = clock.timeout(timeout, opening).await.ok_or("the connection attempt timed out")?;
         let answers = opened?.into_inner().map(|answer| answer.map(|answer| answer.payload));
         Ok((Outlet::Queue(frames), answers.boxed()))
     }
@@ -331,7 +331,7 @@ impl Outbound {
         let Surroundings { clock, link, .. } = &self.surroundings;
         let opening = direct::open_as(direct::MESSAGES, link, address);
         let opened = clock.timeout(ms(self.options.connect_timeout_ms), opening).await;
-        let opened = opened.ok_or("no answer to the attempt to connect")?;
+        let opened = opened.ok_or("the connection attempt timed out")?;
         match opened {
             Err(error) => {
                 self.hung_up = error.kind() == std::io::ErrorKind::ConnectionReset;
@@ -387,7 +387,7 @@ impl Outbound {
                 ended = answers.next() => return Err(why(ended)),
                 () = &mut alarm => {
                     if buggify.forces(Point::ReopenedStream) {
-                        return Err("opened anew without a reason".into());
+                        return Err("reconnecting without a reason".into());
                     }
                     let now = clock.now();
                     let (answered, peer_opened) = (self.signs.answered(), self.signs.opened());
@@ -396,7 +396,7 @@ impl Outbound {
                     }
                     // The peer has had time to answer on its new stream, and has not.
                     if peer_opened > opened_at.max(answered) && now.since(peer_opened) >= silence / 2 {
-                        return Err("the peer opened its own anew".into());
+                        return Err("the peer reconnected".into());
                     }
                     alarm = Box::pin(clock.sleep(silence / 2));
                 }

@@ -22,7 +22,7 @@ fn malformed<T>(what: &str) -> Result<T, Malformed> {
 
 /// Returns `number`, which is a term or an index, unless no group reaches it.
 fn reachable(number: u64) -> Result<u64, Malformed> {
-    if number < NUMBER_MAX { Ok(number) } else { malformed("a term or an index that no group reaches") }
+    if number < NUMBER_MAX { Ok(number) } else { malformed("a term or an index that is out of range") }
 }
 
 /// Converts what a peer has sent.
@@ -160,7 +160,7 @@ pub fn standing(answer: Bytes) -> Result<Standing, String> {
             let term = Term(reachable(term).map_err(|error| error.to_string())?);
             Ok(Standing::Member { store: StoreId(store), membership, term })
         }
-        _ => Err("an answer to another question".to_owned()),
+        _ => Err("unexpected response type".to_owned()),
     }
 }
 
@@ -255,7 +255,7 @@ impl TryFrom<pb::Message> for Message {
             Some(From::TimeoutNow(pb::TimeoutNow {})) => Body::TimeoutNow,
         };
         if message.term == 0 || message.term >= NUMBER_MAX {
-            return malformed("a message of an impossible term");
+            return malformed("a message with an out-of-range term");
         }
         Ok(Self { term: Term(message.term), body })
     }
@@ -312,7 +312,7 @@ mod tests {
         let vote = pb::message::Body::Vote(pb::Vote { last: None, transfer: false });
         assert_eq!(refused(pb::Message { term: 1, body: Some(vote) }), "a message without a position");
         let beat = pb::message::Body::HeartbeatReply(pb::HeartbeatReply { round: 0, lacks_state: false });
-        assert_eq!(refused(pb::Message { term: 0, body: Some(beat) }), "a message of an impossible term");
+        assert_eq!(refused(pb::Message { term: 0, body: Some(beat) }), "a message with an out-of-range term");
         let (far, place) = (u64::MAX, pb::Position { index: u64::MAX, term: 1 });
         for body in [
             // After this one a leader looked for the next index, and its process ended.
@@ -322,14 +322,14 @@ mod tests {
             pb::message::Body::PreVote(pb::Vote { last: Some(place), transfer: false }),
         ] {
             let message = pb::Message { term: 1, body: Some(body) };
-            assert_eq!(refused(message), "a term or an index that no group reaches");
+            assert_eq!(refused(message), "a term or an index that is out of range");
         }
         // A new member began with this term, and its process ended at its first election.
         let membership = Some((&Membership::of([NodeId(1)])).into());
         let belongs =
             pb::batch::Content::Belongs(pb::Belongs { store: 1, membership, term: far, identities: None });
         let answer = pb::Batch { content: Some(belongs) }.encode_to_vec();
-        assert_eq!(standing(answer.into()), Err("a term or an index that no group reaches".to_owned()));
+        assert_eq!(standing(answer.into()), Err("a term or an index that is out of range".to_owned()));
     }
 
     #[test]

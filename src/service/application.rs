@@ -40,7 +40,7 @@ impl<A: Application> Served for ApplicationMachine<A> {
                 Err(too_large("answer", answer.len()))
             }
             ApplicationAnswer::Read(answer) => Ok((done::Result::Read(answer.into()), index.0)),
-            ApplicationAnswer::Status(_) => Err(Refusal::malformed("an answer to another question")),
+            ApplicationAnswer::Status(_) => Err(Refusal::malformed("unexpected response type")),
         }
     }
 
@@ -84,5 +84,7 @@ fn too_large(what: &str, bytes: usize) -> Refusal {
 }
 
 fn of_another_service() -> Refusal {
-    Refusal::not_served("this node runs an application and keeps neither keys nor configs")
+    Refusal::not_served(
+        "this node runs a custom application and does not serve key-value or controller requests",
+    )
 }

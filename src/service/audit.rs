@@ -22,7 +22,7 @@ pub(super) fn done_unless(refused: &str) -> &str {
 /// Describes a change of the log's levels; `None` if they were only asked for.
 pub(super) fn log_level(request: &LogLevelRequest) -> Option<String> {
     match (request.revert, &request.filter[..]) {
-        (true, _) => Some("revert the levels of the log".to_owned()),
+        (true, _) => Some("revert the log levels".to_owned()),
         (false, "") => None,
         (false, filter) => Some(format!("log {filter} for {} s", request.for_ms / 1000)),
     }
@@ -38,7 +38,7 @@ pub(super) fn members(change: &Change) -> String {
         add.as_ref().map(|address| format!("add {address}")),
         named("promote", promote),
         named("remove", remove),
-        disk_gone.map(|node| format!("give up the disk of {node}")),
+        disk_gone.map(|node| format!("declare the disk of {node} lost")),
         force.then(|| "by force".to_owned()),
     ];
     list(parts.into_iter().flatten(), |part| part)
@@ -87,7 +87,7 @@ impl UnderWay {
 impl Drop for UnderWay {
     fn drop(&mut self) {
         if let Some(what) = self.what.take() {
-            self.caller.audit(self.node, || what, "the call broke off; it may be done");
+            self.caller.audit(self.node, || what, "the call was interrupted; its outcome is unknown");
         }
     }
 }

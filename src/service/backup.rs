@@ -46,7 +46,9 @@ impl<M: Served> Backup for ClientService<M> {
         self.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
         let one = self.copies.clone().try_acquire_owned().map_err(|_| {
             let id = self.identity.id;
-            Status::resource_exhausted(format!("{id} gives {COPIES_MAX} copies at a time, and no more"))
+            Status::resource_exhausted(format!(
+                "{id} is already serving the maximum of {COPIES_MAX} concurrent backups; try again later"
+            ))
         })?;
         let (frames, receiver) = mpsc::channel(FRAMES_PER_STREAM_MAX);
         let mut copy = Copy { service: self.clone(), frames, splitter: Splitter::default(), _one: one };
@@ -55,7 +57,7 @@ impl<M: Served> Backup for ClientService<M> {
                 caller.audit(self.identity.id, || "copy all data for a backup".to_owned(), "begun");
                 drop(spawn(async move {
                     if let Err(error) = copy.send_all(&state, &shards, &known).await {
-                        tracing::warn!(%error, "a backup's copy of the state ended early");
+                        tracing::warn!(%error, "a backup stream ended early");
                     }
                 }));
             }
@@ -90,7 +92,7 @@ impl<M: Served> ClientService<M> {
             self.handle.copy_state().await.ok_or_else(|| Status::unavailable("the node is stopping"))?;
         let copy = copy.map_err(|error| Status::data_loss(error.to_string()))?;
         if copy.at.index < read {
-            return Err(Status::unavailable("the state is being replaced; try again soon"));
+            return Err(Status::unavailable("the state is being replaced by a snapshot; try again soon"));
         }
         Ok(Ok(Arc::new(copy)))
     }
@@ -151,7 +153,7 @@ impl<M: Served> Copy<M> {
         for (number, known) in known {
             let after = [prefix, &known.up_to, &[0]].concat();
             if after <= rest.start {
-                return Err("the ranges of the request are not in order".to_owned());
+                return Err("the key ranges in the request are not sorted".to_owned());
             }
             let range = KeyRange { start: rest.start, end: Some(after.clone()) };
             let expected = Sum { hash: known.hash, keys: known.keys, bytes: known.bytes };
@@ -215,7 +217,7 @@ impl<M: Served> Copy<M> {
         match read {
             Ok(read) => Ok(read),
             Err(error) => {
-                let reason = format!("reading the state: {error}");
+                let reason = format!("cannot read the state: {error}");
                 self.service.handle.report_unreadable(error).await;
                 Err(reason)
             }
@@ -227,8 +229,8 @@ impl<M: Served> Copy<M> {
         for frame in self.splitter.split(&pb::Piece { content: Some(content) }) {
             match clock.timeout(SILENCE_MAX, self.frames.send(frame)).await {
                 Some(Ok(())) => {}
-                Some(Err(_)) => return Err("its reader has gone away".to_owned()),
-                None => return Err(format!("its reader took nothing for {SILENCE_MAX:?}")),
+                Some(Err(_)) => return Err("the client disconnected".to_owned()),
+                None => return Err(format!("the client read no data for {SILENCE_MAX:?}")),
             }
         }
         Ok(())

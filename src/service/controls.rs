@@ -38,7 +38,7 @@ pub(crate) trait Controls: Send + Sync + 'static {
 /// The answer of a node that was started by a program without settings.
 fn none() -> Status {
     Status::unimplemented(
-        "this node was started by another program than eraft, and operators cannot change it",
+        "this node is embedded in another program and does not support runtime administration",
     )
 }
 

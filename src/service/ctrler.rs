@@ -27,7 +27,9 @@ impl Served for CtrlerMachine {
             request::Operation::Query(query) => {
                 let (wait, stale) = (Duration::from_millis(query.wait_ms), query.stale);
                 let query = match query.which {
-                    None => return Action::Refused(Refusal::malformed("a question for no config")),
+                    None => {
+                        return Action::Refused(Refusal::malformed("the query does not specify a config"));
+                    }
                     Some(pb::query::Which::Latest(_)) => CtrlerQuery::Latest,
                     Some(pb::query::Which::Num(num)) => CtrlerQuery::Num(ConfigNum(num)),
                     Some(pb::query::Which::After(num)) => match GroupId(query.group) {
@@ -58,7 +60,7 @@ impl Served for CtrlerMachine {
         let (config, latest, oldest, past) = match answer {
             CtrlerAnswer::Config { config, latest, oldest } => (config, latest, oldest, Past::Clear),
             CtrlerAnswer::Next { config, latest, oldest, past } => (config, latest, oldest, past),
-            CtrlerAnswer::Status { .. } => return Err(Refusal::malformed("an answer to another question")),
+            CtrlerAnswer::Status { .. } => return Err(Refusal::malformed("unexpected response type")),
         };
         let (left, lost) = match past {
             Past::Clear => (0, 0),
@@ -95,5 +97,5 @@ impl Served for CtrlerMachine {
 }
 
 fn no_keys() -> Refusal {
-    Refusal::not_served("this node is a controller and keeps no keys; ask the groups")
+    Refusal::not_served("this node is a controller and stores no keys; send key requests to the shard groups")
 }

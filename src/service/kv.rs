@@ -29,13 +29,13 @@ impl Served for KvMachine {
                 Some(refusal) => Action::Refused(refusal),
                 None => Action::Command(command::Operation::Execute(execute)),
             },
-            request::Operation::Query(_) | request::Operation::Report(_) => {
-                Action::Refused(Refusal::not_served("this node keeps keys; ask the controllers for configs"))
-            }
+            request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
+                Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
+            ),
             request::Operation::Read(_) => Action::Refused(no_application()),
-            request::Operation::Pull(_) | request::Operation::Arrived(_) => {
-                Action::Refused(Refusal::not_served("this node keeps all keys and gives no shard away"))
-            }
+            request::Operation::Pull(_) | request::Operation::Arrived(_) => Action::Refused(
+                Refusal::not_served("this node is not sharded and does not support shard migration"),
+            ),
         }
     }
 
@@ -50,7 +50,7 @@ impl Served for KvMachine {
                 let pair = |(key, value): (Vec<u8>, Vec<u8>)| Pair { key: key.into(), value: value.into() };
                 done::Result::Scan(ScanResult { pairs: pairs.into_iter().map(pair).collect(), more: !all })
             }
-            KvAnswer::Status(_) => return Err(Refusal::malformed("an answer to another question")),
+            KvAnswer::Status(_) => return Err(Refusal::malformed("unexpected response type")),
         };
         Ok((result, index.0))
     }
@@ -97,14 +97,16 @@ fn pairs_max(wanted: u64) -> usize {
 fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
     let operation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
     let (key, value) = match operation {
-        None => return Some(Refusal::malformed("a request without a mutation")),
+        None => return Some(Refusal::malformed("the request contains no mutation")),
         Some(Operation::Put(put)) => (&put.key, put.value.len()),
         Some(Operation::Append(append)) => (&append.key, append.value.len()),
         Some(Operation::Delete(delete)) => (&delete.key, 0),
         Some(Operation::Cas(cas)) => (&cas.key, cas.new.len()),
         Some(Operation::Application(_)) => return Some(no_application()),
         Some(Operation::Change(_)) => {
-            return Some(Refusal::not_served("this node keeps keys; the controllers make configs"));
+            return Some(Refusal::not_served(
+                "this node is a key-value node; send config changes to the controllers",
+            ));
         }
     };
     let checks = [("key", key.len(), limits.key_bytes_max), ("value", value, limits.value_bytes_max)];
@@ -114,5 +116,5 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
 }
 
 fn no_application() -> Refusal {
-    Refusal::not_served("this node keeps keys and runs no application")
+    Refusal::not_served("this node is a key-value node and does not run a custom application")
 }

@@ -40,15 +40,14 @@ use crate::types::{NodeId, StoreId};
 pub(crate) const IDENTITY_FILE: &str = "identity";
 
 /// What is said of a directory without that file.
-pub(crate) const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; a node's is DIR/n1, DIR/ctrler/n1 or DIR/g100/n1";
+pub(crate) const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; node directories are named DIR/n1, \
+ DIR/ctrler/n1 or DIR/g100/n1";
 
 /// What to do about a data directory that lacks something.
-const PUT_IT_BACK: &str =
-    "put it back, or move the data directory away; then the node begins anew as one with a replaced disk";
+const PUT_IT_BACK: &str = "restore it, or move the data directory aside so that the node rejoins as it would after a disk replacement";
 
 /// What is said of a data directory that has a state and no log.
-const LOG_IS_MISSING: &str =
-    "there is a state and there is no log: it was removed, and with it what this node acknowledged and voted";
+const LOG_IS_MISSING: &str = "the state store exists but the Raft log is missing, and with it this node's votes and acknowledged entries";
 
 /// gRPC messages are at most this large, in both directions; larger ones are cut into frames.
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -257,10 +256,10 @@ pub(crate) async fn inspect(volume: &dyn Volume) -> Result<(pb::Identity, Inspec
 /// Reads the content of the identity file. An empty one would decode, too.
 fn decode_identity(bytes: &[u8]) -> Result<pb::Identity, ReplicaError> {
     let damaged = |reason: String| {
-        ReplicaError::Inconsistent(format!("the file {IDENTITY_FILE:?} is damaged: {reason}; {PUT_IT_BACK}"))
+        ReplicaError::Inconsistent(format!("the file {IDENTITY_FILE:?} is corrupt: {reason}; {PUT_IT_BACK}"))
     };
     let found = pb::Identity::decode(bytes).map_err(|error| damaged(error.to_string()))?;
-    if found.format_version == 0 { Err(damaged("it names no format".to_owned())) } else { Ok(found) }
+    if found.format_version == 0 { Err(damaged("it has no format version".to_owned())) } else { Ok(found) }
 }
 
 /// Writes this node's identity and a new id into an empty data directory, or checks that an old one has the same
@@ -284,7 +283,8 @@ pub(super) async fn check_identity(
     let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
         if let Some(store) = volume.list().await?.first() {
             let reason = format!(
-                "there is a store {store:?} but no file {IDENTITY_FILE:?} that says whose it is; {PUT_IT_BACK}"
+                "the store {store:?} exists, but the file {IDENTITY_FILE:?} that identifies its node is \
+                 missing; {PUT_IT_BACK}"
             );
             return Err(ReplicaError::Inconsistent(reason).into());
         }
@@ -293,7 +293,7 @@ pub(super) async fn check_identity(
     };
     let found = decode_identity(&bytes)?;
     let differs = |what: &str, found: &dyn std::fmt::Display, own: &dyn std::fmt::Display| {
-        Err(NodeError::Identity(format!("it is of {what} {found}, but this is {what} {own}")))
+        Err(NodeError::Identity(format!("it belongs to {what} {found}, but this is {what} {own}")))
     };
     let quoted = |name: &str| format!("{name:?}");
     if found.format_version != own.format_version {
@@ -371,7 +371,7 @@ mod tests {
         let first = check().await.expect("it is whole");
         volume.remove("log").await.expect("it is closed");
         let error = check().await.expect_err("the log is missing").to_string();
-        assert!(error.contains("there is no log") && error.contains("replaced disk"), "{error}");
+        assert!(error.contains("the Raft log is missing") && error.contains("disk replacement"), "{error}");
         drop(volume.open("log").await.expect("it is put back"));
         assert_eq!(check().await.ok(), Some(first), "nothing was changed");
     }

@@ -95,7 +95,11 @@ impl<M: Served> Admin for ClientService<M> {
         let add = match add.parse::<Addresses>() {
             _ if add.is_empty() => None,
             Ok(address) if address.as_slice().len() == 1 => Some(add),
-            Ok(_) => return Err(Status::failed_precondition(format!("{add}: one address, HOST:PORT"))),
+            Ok(_) => {
+                return Err(Status::failed_precondition(format!(
+                    "invalid member address {add}: expected a single HOST:PORT"
+                )));
+            }
             Err(error) => return Err(Status::failed_precondition(format!("{add}: {error}"))),
         };
         let nodes = |ids: Vec<u64>| ids.into_iter().map(NodeId).collect();
@@ -203,7 +207,7 @@ impl<M: Served> Admin for ClientService<M> {
             }
             Some(Err(error @ TransferError::Stopped)) => Outcome::Unknown(error.to_string()),
             Some(Err(error)) => Outcome::Refused(error.to_string()),
-            None => Outcome::Unknown("no node became leader within the time given".to_owned()),
+            None => Outcome::Unknown("no node became leader before the timeout".to_owned()),
         };
         under_way.ended(match &outcome {
             Outcome::Leader(_) => Some("done"),

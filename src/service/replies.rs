@@ -62,7 +62,7 @@ pub(super) fn decided<M: Served>(id: u64, decision: Decision<M::Reply>) -> pb::R
         Decision::Refused(denial) => denied(id, &denial),
         Decision::Unknown(leader) => {
             let leader = leader.map_or(0, |node| node.0);
-            unknown(id, "this node stopped leading before the entry was applied", leader)
+            unknown(id, "this node lost leadership before the entry was applied", leader)
         }
     }
 }

@@ -242,7 +242,7 @@ impl<M: Served> ClientService<M> {
         // What nodes ask each other keeps the cluster going, and is not counted.
         let pace = self.pace.as_ref().filter(|_| !needed.contains(&Role::Peer));
         if pace.is_some_and(|pace| !pace.allows(caller.id(), self.surroundings.clock.now())) {
-            let reason = "this client makes more requests in a second than the node allows";
+            let reason = "this client exceeded the node's per-client rate limit (--client-requests-max)";
             return Err((RefusedReason::RefusedOverloaded, reason.to_owned()));
         }
         Ok(())
@@ -277,13 +277,13 @@ impl<M: Served> ClientService<M> {
     fn decide(self: &Arc<Self>, request: pb::Request, owed: Owed) -> Option<Work> {
         let id = request.id;
         if request.deadline_ms == 0 {
-            owed.pay(refusal(id, RefusedReason::RefusedDeadline, "the deadline has passed", 0));
+            owed.pay(refusal(id, RefusedReason::RefusedDeadline, "the request deadline was exceeded", 0));
             return None;
         }
         let left = Duration::from_millis(request.deadline_ms.min(DEADLINE_MS_MAX));
         let deadline = self.surroundings.clock.now().after(left);
         let Some(mut operation) = request.operation else {
-            owed.pay(refusal(id, RefusedReason::RefusedMalformed, "a request without an operation", 0));
+            owed.pay(refusal(id, RefusedReason::RefusedMalformed, "the request contains no operation", 0));
             return None;
         };
         if let Err(mismatch) = self.check_identities(&mut operation) {

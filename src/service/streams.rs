@@ -38,14 +38,18 @@ impl<M: Served> ClientService<M> {
     async fn hello(&self, requests: &mut (impl Requests + Unpin)) -> Result<Party, String> {
         let frame = requests.next().await.ok_or("the stream ended before its first message")?;
         let frame = frame.map_err(|status| status.message().to_owned())?;
-        let hello = Joiner::default().join(frame)?.ok_or("a first message of several frames")?;
+        let hello =
+            Joiner::default().join(frame)?.ok_or("protocol error: the first message spans several frames")?;
         self.check(&pb::ClientHello::decode(hello).map_err(|error| error.to_string())?)
     }
 
     /// Returns the sender of `hello`, or why this node does not talk to it.
     fn check(&self, hello: &pb::ClientHello) -> Result<Party, String> {
         if hello.format_version != FORMAT_VERSION {
-            return Err(format!("format {}, this node speaks {FORMAT_VERSION}", hello.format_version));
+            return Err(format!(
+                "format version mismatch: got {}, but this node uses {FORMAT_VERSION}",
+                hello.format_version
+            ));
         }
         self.check_cluster(&hello.cluster_id)?;
         Ok(match hello.node {
@@ -88,7 +92,7 @@ impl<M: Served> ClientService<M> {
     ) -> Result<Replies, Status> {
         let Ok(one) = self.streams.clone().try_acquire_owned() else {
             let most = self.handle.options().client_streams_max;
-            let reason = format!("{} serves {most} streams of clients, and no more", self.identity.id);
+            let reason = format!("{} has reached its limit of {most} client streams", self.identity.id);
             return Err(Status::resource_exhausted(reason));
         };
         let service = Arc::new(self.clone());
@@ -233,19 +237,19 @@ impl<M: Served> Kv for ClientService<M> {
         let (caller, trace) = (Caller::of(request.extensions()), trace_of(&request));
         let payload = request.into_inner().payload;
         let call = pb::Call::decode(payload.clone())
-            .map_err(|error| Status::invalid_argument(format!("a call that does not decode: {error}")))?;
+            .map_err(|error| Status::invalid_argument(format!("cannot decode the call: {error}")))?;
         let party = match self.check(&call.hello.unwrap_or_default()) {
             Ok(party) => party,
             Err(reason) => return Err(Status::failed_precondition(reason)),
         };
         let Some(request) = call.request else {
-            return Err(Status::invalid_argument("a call without a request"));
+            return Err(Status::invalid_argument("the call contains no request"));
         };
         // For the link hook, a call is a stream of one message each way.
         let route = Route { from: party, to: Party::Node(self.identity.id), channel: Channel::Client };
         let link = &self.surroundings.link;
         let one = |payload| futures_util::stream::iter([Ok(payload)]).boxed();
-        let lost = || Err("it was lost".to_owned());
+        let lost = || Err("the request was dropped".to_owned());
         link.inbound(route, one(payload)).next().await.unwrap_or_else(lost).map_err(Status::unavailable)?;
         let reply = self.answer(request, &caller, trace).await.encode_to_vec().into();
         let reply = link.outbound(route.back(), one(reply)).next().await.unwrap_or_else(lost);

@@ -46,7 +46,7 @@ pub enum StorageError {
         path: String,
     },
     /// The data on disk is corrupt.
-    #[error("{path}: damaged at byte {offset}: {reason}")]
+    #[error("{path}: corrupt at byte {offset}: {reason}")]
     Corrupt {
         /// The file.
         path: String,

@@ -24,8 +24,8 @@ fn check_name(what: &str, name: &str) -> Result<(), StorageError> {
     Err(StorageError::Io {
         action: format!("using {name:?} as the name of a {what}"),
         reason: format!(
-            "a name has 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.' and '-', does not begin with '.', and is \
-             not {STORES_DIRECTORY:?}"
+            "a name must have 1 to {NAME_BYTES_MAX} characters from a-z, 0-9, '.' and '-', must not start \
+             with '.', and must not be {STORES_DIRECTORY:?}"
         ),
     })
 }

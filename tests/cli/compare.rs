@@ -108,7 +108,7 @@ fn a_changed_value_of_a_follower_is_found_and_mended_with_a_snapshot() {
     assert_eq!(files(&group.data(3)), before, "nothing was changed");
 
     group.change_a_value(3);
-    data("verify", &group.data(3)).failed(5, &["n3: the state", "do not add up"]);
+    data("verify", &group.data(3)).failed(5, &["n3: the state", "checksum mismatch"]);
     group.nodes[2] = group.node(3);
     group.run(&["compare"]).failed(5, &["n3 of kv"]);
     group.is_mended();

@@ -105,7 +105,7 @@ fn a_new_group_waits_for_all_its_nodes_or_is_told_who_will_not_come() {
     ask(&["put", "a", "1", "--timeout", "500ms"]).failed(3, &["not executed"]);
     ask(&["member", "found", "--without", "3"]).printed("OK: bootstrapping with n1, n2\n");
     ask(&["put", "a", "1"]).printed("OK\n");
-    ask(&["member", "found", "--without", "3"]).failed(1, &["belongs to a group already"]);
+    ask(&["member", "found", "--without", "3"]).failed(1, &["already belongs to a group"]);
 }
 
 #[test]

@@ -183,13 +183,17 @@ fn a_node_that_was_away_when_it_was_removed_learns_it_and_disturbs_nobody() {
 #[test]
 fn what_is_refused_says_what_would_have_happened() {
     let mut group = Members::found(&["kv"]);
-    group.run(&["member", "remove", "1"]).failed(1, &["refused: nobody would be left to vote"]);
-    group.run(&["member", "promote", "9"]).failed(1, &["refused: n9 is no member; the members are n1"]);
-    group.run(&["member", "replace", "9"]).failed(1, &["refused: n9 is no member; the members are n1"]);
+    group
+        .run(&["member", "remove", "1"])
+        .failed(1, &["refused: the change would leave the group without voters"]);
+    group.run(&["member", "promote", "9"]).failed(1, &["refused: n9 is not a member; the members are n1"]);
+    group.run(&["member", "replace", "9"]).failed(1, &["refused: n9 is not a member; the members are n1"]);
     let for_nobody = group.run(&["member", "replace", "9", &group.address(2)]);
-    for_nobody.failed(1, &["refused: n9 is no member; the members are n1"]);
+    for_nobody.failed(1, &["refused: n9 is not a member; the members are n1"]);
     group.run(&["member", "add", "--learner", &group.address(2)]);
-    group.run(&["member", "promote", "2"]).failed(1, &["refused: n2 has not come yet, so it cannot vote"]);
+    group
+        .run(&["member", "promote", "2"])
+        .failed(1, &["refused: cannot promote n2: it has not connected to the group yet"]);
     assert_eq!(group.run(&["member", "remove", "2"]).text(), "OK: n2 was removed; the voters are n1\n");
     let port = group.port;
     for id in [3, 4] {
@@ -206,8 +210,11 @@ fn what_is_refused_says_what_would_have_happened() {
         let members = group.run(&["member", "list", "-o", "json"]).json();
         (members["members"][2]["answers"] != true).then_some(())
     });
-    let would =
-        ["refused: the voters would be n3, n4, and no answer comes from n4", "stand still", "--force"];
+    let would = [
+        "refused: the voters would be n3, n4, but there is no response from n4",
+        "lose its quorum",
+        "--force",
+    ];
     group.run(&["member", "remove", "1"]).failed(1, &would);
     group.kill(3);
     let none = group.run(&["member", "replace", "4", "--timeout", "2s"]);

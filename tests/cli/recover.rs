@@ -86,7 +86,7 @@ fn a_node_without_data_is_refused_and_stays_in_its_cluster() {
     node.signal(libc::SIGTERM);
     node.wait();
     let own = db.path().join("n1");
-    recover(&own, &["--new-cluster-id", "second"]).failed(5, &["nothing to go on with"]);
+    recover(&own, &["--new-cluster-id", "second"]).failed(5, &["no data to recover from"]);
     assert_eq!(recover(&own, &["--dry-run", "-o", "json"]).json()["cluster_id"], "eraft");
     recover(db.path(), &["--dry-run"]).failed(2, &["it is not a node's data directory", "DIR/n1"]);
     assert!(!db.path().join("stores").exists(), "a mistaken directory stays as it is");

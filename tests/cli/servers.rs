@@ -141,7 +141,7 @@ fn a_damaged_data_directory_is_exit_code_5() {
     bytes[20] ^= 1;
     fs::write(&newest, &bytes).unwrap();
     let said = run(serve(1, &addresses(free_ports(1), 1), directory.path()).args(["--log-level", "off"]));
-    said.failed(5, &[newest.file_name().unwrap().to_str().unwrap(), "damaged at byte 0", "checksum"]);
+    said.failed(5, &[newest.file_name().unwrap().to_str().unwrap(), "corrupt at byte 0", "checksum"]);
 }
 
 #[test]

@@ -111,11 +111,16 @@ fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
     let backup = db.path().join("all.eraft").display().to_string();
     // A client without the right certificate is told what is wrong.
     for (own, ca, told, reason) in [
-        (None, None, "wants TLS: give --tls-ca", "no_tls"),
+        (None, None, "requires TLS; pass --tls-ca", "no_tls"),
         (None, Some("own"), "requires a client certificate; pass --tls-cert", "no_certificate"),
         (Some("other/anna"), Some("own"), "does not trust the CA of", "unknown_ca"),
         (Some("expired/anna"), Some("own"), "has expired", "expired"),
-        (Some("own/n1"), Some("own"), "has that of a node, which only nodes can use", "wrong_role"),
+        (
+            Some("own/n1"),
+            Some("own"),
+            "has a node certificate, which is valid only between nodes",
+            "wrong_role",
+        ),
     ] {
         ask(own, ca, &put).failed(1, &[told]);
         assert!(refused(admin, reason) >= 1, "{reason}");
@@ -187,7 +192,7 @@ fn a_node_gets_in_only_as_the_member_of_its_certificate() {
     drop(third);
     let recover = ["data", "recover", "--new-cluster-id", "eraft-2"];
     let recover = run(eraft().args(recover).arg(db.path().join("n3")));
-    recover.failed(1, &["n1 at", "still answers", "this node wants TLS"]);
+    recover.failed(1, &["n1 at", "still answers", "this node requires TLS"]);
 }
 
 #[test]
@@ -262,7 +267,7 @@ fn a_running_cluster_gets_tls_and_no_client_notices() {
     old_clients.finish();
     restart(&cluster, &mut nodes, identify, |id| start(id, true, false));
     new_clients.finish();
-    put(None, None).failed(1, &["wants TLS"]);
+    put(None, None).failed(1, &["requires TLS"]);
 }
 
 fn copy(from: &Path, to: &Path, names: &[&str]) {

@@ -87,7 +87,7 @@ fn a_torn_record_at_the_end_of_the_log_is_cut_off() {
         verify(&cluster.client(None), &ledger).await;
         for id in cluster.ids() {
             let said = cluster.stderr(id);
-            assert!(said.contains("cutting off a torn write"), "{said}");
+            assert!(said.contains("truncating a torn write"), "{said}");
         }
     });
 }
@@ -106,6 +106,6 @@ fn a_log_that_was_removed_beside_its_state_is_missed() {
         let status = cluster.listens(victim).expect_err("it must not start");
         let said = cluster.stderr(victim);
         assert_eq!(status.code(), Some(DAMAGED), "{said}");
-        assert!(said.contains("there is no log") && said.contains("replaced disk"), "{said}");
+        assert!(said.contains("the Raft log is missing") && said.contains("disk replacement"), "{said}");
     });
 }

@@ -125,7 +125,11 @@ fn a_stream_too_many_is_turned_away_before_anything_on_it_is_taken() {
     };
     let refused = group.here.block_on(third.put("a".into(), "2".into()));
     let Outcome::Refused(refused) = refused else { panic!("{refused:?}") };
-    assert!(refused.unavailable && refused.detail.contains("serves 2 streams"), "{}", refused.detail);
+    assert!(
+        refused.unavailable && refused.detail.contains("limit of 2 client streams"),
+        "{}",
+        refused.detail
+    );
     drop(clients);
     wait_for("a stream is free again", || {
         let put = group.here.block_on(third.put("a".into(), "3".into()));

@@ -52,7 +52,7 @@ fn a_group_of_one_with_a_list_of_three_stays_one_and_keeps_its_data() {
             status => Err(status.map(|status| status.notice)),
         });
     };
-    says(2, "n1 belongs to a group without this node, whose members are n1");
-    says(1, "the group's members are n1, and --cluster names n1, n2, n3");
+    says(2, "n1 belongs to a group that does not include this node (members: n1)");
+    says(1, "the group's members are n1, but --cluster lists n1, n2, n3");
     assert_eq!(group.here.block_on(group.client().get("a".into())), Outcome::Ok(Some("1".into())));
 }

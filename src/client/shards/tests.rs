@@ -37,7 +37,7 @@ fn answer(group: GroupId, request: &pb::Request, latest: &Latest) -> pb::reply::
     let Placement { owner, source, .. } = latest.placement(shard).copied().unwrap_or_default();
     let serves = owner.filter(|owner| *owner != MISPLACED).or(source.map(|source| source.group));
     if serves != Some(group) {
-        return refused(RefusedReason::RefusedElsewhere, "the shard is of another group", latest.num.0);
+        return refused(RefusedReason::RefusedElsewhere, "the shard belongs to another group", latest.num.0);
     }
     match &request.operation {
         Some(request::Operation::Get(get)) if latest.shard_of(&get.key) != shard => {

@@ -16,7 +16,9 @@ async fn profile(uri: Uri) -> Response {
     let seconds = match options.find_map(|option| option.strip_prefix("seconds=")).map(str::parse) {
         None => SECONDS,
         Some(Ok(seconds)) => seconds,
-        Some(Err(_)) => return (StatusCode::BAD_REQUEST, "seconds is a number\n").into_response(),
+        Some(Err(_)) => {
+            return (StatusCode::BAD_REQUEST, "the seconds parameter must be a number\n").into_response();
+        }
     };
     match processor(seconds).await {
         Ok(profile) => {
@@ -33,13 +35,16 @@ async fn profile(uri: Uri) -> Response {
 async fn heap() -> Response {
     match Heap::now() {
         Some(heap) => format!("{heap}\n").into_response(),
-        None => (StatusCode::NOT_IMPLEMENTED, "only glibc's allocator tells\n").into_response(),
+        None => {
+            (StatusCode::NOT_IMPLEMENTED, "heap statistics are available only with the glibc allocator\n")
+                .into_response()
+        }
     }
 }
 
 async fn operators_only() -> Response {
-    let message =
-        "this node lets only operators do that, and they cannot show here who they are: eraft profile NODE\n";
+    let message = "this endpoint requires the operator role, and the admin port cannot authenticate callers; use `eraft \
+         profile NODE`\n";
     (StatusCode::FORBIDDEN, message).into_response()
 }
 

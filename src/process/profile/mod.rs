@@ -23,11 +23,13 @@ static ONE: Semaphore = Semaphore::const_new(1);
 /// another one is being taken, or the time is too long.
 pub async fn processor(seconds: u64) -> Result<Vec<u8>, String> {
     if seconds == 0 || seconds > SECONDS_MAX {
-        return Err(format!("a profile takes 1 to {SECONDS_MAX} seconds, not {seconds}"));
+        return Err(format!("the profile duration must be 1 to {SECONDS_MAX} seconds, not {seconds}"));
     }
-    let one = ONE.try_acquire().map_err(|_| "another profile is being taken; try again when that is over")?;
-    let sampler = Sampler::start().map_err(|error| format!("no profile: {error}"))?;
-    tracing::info!(target: "eraft::process", seconds, "takes a profile");
+    let one = ONE
+        .try_acquire()
+        .map_err(|_| "another CPU profile is in progress; try again when it has finished")?;
+    let sampler = Sampler::start().map_err(|error| format!("cannot collect a CPU profile: {error}"))?;
+    tracing::info!(target: "eraft::process", seconds, "collecting a CPU profile");
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     // Looking up the names of functions takes a while, which no other task has to wait for. So it has its own thread, and
     // keeps the next profile away, too.
@@ -76,7 +78,7 @@ impl Heap {
 impl fmt::Display for Heap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [used, free] = [self.used, self.free].map(bytesize::ByteSize);
-        write!(f, "{used} in use, {free} free and kept for later")
+        write!(f, "{used} in use, {free} free but retained by the allocator")
     }
 }
 
@@ -107,7 +109,7 @@ mod tests {
             tokio::task::yield_now().await;
             processor(1).await
         });
-        assert!(second.unwrap_err().contains("another profile"));
+        assert!(second.unwrap_err().contains("another CPU profile"));
         let file = first.unwrap();
         let shares: f64 = top(&file, usize::MAX).unwrap().iter().map(|(share, _)| share).sum();
         assert!((shares - 1.0).abs() < 1e-6, "{shares}");

@@ -13,25 +13,27 @@ use crate::types::{NodeId, StoreId};
 /// Says that a node has come under a member's id with an empty data directory.
 pub(super) fn has_come(node: NodeId, membership: &Membership) -> String {
     if membership.store_of(node) == Some(StoreId(0)) {
-        return format!("{node} has come, and joins the group");
+        return format!("{node} has connected and is joining the group");
     }
     if membership.voters.len() == 2 && membership.voters.contains(&node) {
         return format!(
-            "{node} has come with an empty data directory, and the other voter alone is no majority that could let it in: put \
-             the old directory back, or if that is gone, let the other one go on alone (eraft data recover)"
+            "{node} has connected with an empty data directory, but the only other voter is not a majority \
+             and cannot admit it; restore the old directory or, if it is permanently lost, run `eraft data \
+             recover` on the other voter"
         );
     }
     format!(
-        "{node} has come with an empty data directory; it is taken in place of the old one once that is silent and a majority of \
-         the other members agrees, and counts as a missing member until then"
+        "{node} has connected with an empty data directory and counts as unavailable; it replaces the old \
+         directory once that has stopped responding and a majority of the other members agrees"
     )
 }
 
 /// A node with an empty disk that is told of itself alone begins a group of its own, although it was a member of one.
 fn claim(from: NodeId, own: NodeId) -> String {
     format!(
-        "{from} belongs to another group, which knows {own} with another data directory; if the disk of {own} was replaced, stop \
-         {own}, move its directory aside, and start it with all members in --cluster; otherwise the --cluster of {from} is wrong"
+        "{from} belongs to another group, which has recorded a different data directory for {own}; if the \
+         disk of {own} was replaced, stop {own}, move its directory aside, and start it with all members in \
+         --cluster; otherwise correct the --cluster of {from}"
     )
 }
 
@@ -88,11 +90,11 @@ impl Belonging {
                 nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
             };
             notices.push(format!(
-                "the group's members are {}, and --cluster names {}; the members count{}",
+                "the group's members are {}, but --cluster lists {}; the group's membership takes precedence{}",
                 names(&members),
                 names(&listed),
                 if listed.len() == 1 {
-                    ", but without its disk this node would begin a group of its own"
+                    ", but this node would bootstrap a separate group if it lost its disk"
                 } else {
                     ""
                 }
@@ -106,8 +108,8 @@ impl Belonging {
         let recorded = membership.store_of(self.id()).filter(|store| *store != self.store);
         if recorded.is_some() && self.store != StoreId(0) {
             notices.push(format!(
-                "the group has given up this data directory of {}, because its disk was gone: stop the node, move the \
-                 directory aside, and start it again",
+                "the group has retired this data directory of {} because its disk was declared lost; stop the \
+                 node, move the directory aside, and restart it",
                 self.id()
             ));
         }

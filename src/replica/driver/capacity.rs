@@ -39,7 +39,7 @@ impl<M: StateMachine> Driver<M> {
                 tracing::warn!(target: "eraft::node", node = %self.identity.id, "{}", full.why);
             }
             (Some(_), None) => {
-                tracing::info!(target: "eraft::node", node = %self.identity.id, "the group takes all writes again");
+                tracing::info!(target: "eraft::node", node = %self.identity.id, "the group accepts all writes again");
             }
             _ => {}
         }
@@ -105,7 +105,8 @@ impl<M: StateMachine> Driver<M> {
             self.no_room_at(self.identity.id).filter(|_| full.as_ref().is_none_or(|full| !full.is_disk));
         let no_room = no_room.map(|why| {
             format!(
-                "this node has {why}; free some, or give it a larger disk: a node whose disk is full ends"
+                "this node has {why}; free up space or enlarge the disk, because the node exits when its disk \
+                 is full"
             )
         });
         let members = Some(self.belonging.notice(self.surroundings.clock.now()));

@@ -52,15 +52,18 @@ fn agreed<'a>(membership: &Membership, sums: &'a BTreeMap<NodeId, pb::Sum>) -> O
 fn undecided(at: u64, sums: &BTreeMap<NodeId, pb::Sum>) -> String {
     let damaged = names(sums.iter().filter(|(_, sum)| sum.damaged).map(|(node, _)| node));
     let what = match (damaged.as_str(), sums.len()) {
-        ("", _) => format!("the states of {} differ", names(sums.keys())),
-        (damaged, 1) => format!("the state of {damaged} is damaged"),
+        ("", _) => format!("the state hashes of {} differ", names(sums.keys())),
+        (damaged, 1) => format!("the state of {damaged} is corrupt"),
         (damaged, _) => {
-            format!("the states of {} differ, and that of {damaged} is damaged", names(sums.keys()))
+            format!(
+                "the state hashes of {} differ, and the state of {damaged} is corrupt",
+                names(sums.keys())
+            )
         }
     };
     format!(
-        "at entry {at} {what}; without a majority that agrees nothing is replaced: start the members that are down, and \
-         compare again"
+        "consistency check at entry {at}: {what}; no replica is repaired unless a majority agrees, so start \
+         the members that are down and compare again"
     )
 }
 
@@ -113,11 +116,11 @@ impl<M: StateMachine> Driver<M> {
         }
         let damage = match &read {
             Ok(read) if *read == recorded => None,
-            Ok(_) => Some("it does not add up to its own record".to_owned()),
+            Ok(_) => Some("its contents do not match its stored checksum".to_owned()),
             Err(error) => Some(error.to_string()),
         };
         if let Some(damage) = &damage {
-            tracing::warn!(target: "eraft::node", node = %self.identity.id, "the state here is damaged: {damage}");
+            tracing::warn!(target: "eraft::node", node = %self.identity.id, "this node's state is corrupt: {damage}");
         }
         let Content { hash, keys, bytes } = read.unwrap_or_default();
         let (index, damaged) = (index.0, damage.is_some());
@@ -175,7 +178,8 @@ impl<M: StateMachine> Driver<M> {
             match odd.as_str() {
                 "" => String::new(),
                 odd => format!(
-                    "at entry {at} the state of {odd} differed from the majority's, and is replaced by it"
+                    "consistency check at entry {at}: the state of {odd} differed from the majority's and is \
+                     being replaced with a snapshot"
                 ),
             }
         } else if membership.members().iter().any(|node| !sums.contains_key(node) && self.answers(*node)) {
@@ -210,8 +214,8 @@ impl<M: StateMachine> Driver<M> {
         let Comparison { given_up, finding, .. } = &self.comparison;
         let own = (*given_up != Index(0)).then(|| {
             format!(
-                "at entry {given_up} the state here differed from the majority's, which took its place: look at the disk and \
-                 the memory of this machine"
+                "consistency check at entry {given_up}: this node's state differed from the majority's and \
+                 was replaced; check the disk and memory of this machine"
             )
         });
         let of_group = Some(finding.clone()).filter(|finding| !finding.is_empty() && self.raft.is_leader());

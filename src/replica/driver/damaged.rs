@@ -19,7 +19,7 @@ impl<M: StateMachine> Driver<M> {
             return;
         }
         if let Some(store) = self.damaged.take() {
-            tracing::info!(target: "eraft::node", node = %self.identity.id, store, "deletes the damaged state");
+            tracing::info!(target: "eraft::node", node = %self.identity.id, store, "deleting the corrupt state store");
             self.remove_store(store);
         }
     }
@@ -28,8 +28,9 @@ impl<M: StateMachine> Driver<M> {
     pub(super) fn damage(&self) -> Option<String> {
         self.damaged.as_ref().map(|store| {
             format!(
-                "the state here was damaged, and is kept in {STORES_DIRECTORY}/{store} until another member has sent its own; if \
-                 no other one is left, stop this node: `eraft data recover` finds out whether it can go on with what it has"
+                "this node's state was corrupt and is kept in {STORES_DIRECTORY}/{store} until another member \
+                 sends a snapshot; if no other member survives, stop this node and run `eraft data recover`, \
+                 which checks whether the remaining data is usable"
             )
         })
     }

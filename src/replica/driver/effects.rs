@@ -140,8 +140,10 @@ impl<M: StateMachine> Driver<M> {
             }
             Effect::RefuseSnapshot { .. } => {
                 if let Some((_, decision)) = self.offer.take() {
-                    let _ =
-                        decision.send(Err("not newer than what is here, or not from our leader".to_owned()));
+                    let _ = decision.send(Err(
+                        "the snapshot is not newer than the local state, or is not from the current leader"
+                            .to_owned(),
+                    ));
                 }
             }
             Effect::InstallSnapshot { .. } => {} // `execute` awaits it

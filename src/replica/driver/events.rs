@@ -213,7 +213,11 @@ impl<M: StateMachine> Driver<M> {
                     self.staged = None;
                     self.keep_leftover();
                 }
-                let outcome = if refused { Err("not newer than what is here".to_owned()) } else { Ok(()) };
+                let outcome = if refused {
+                    Err("the snapshot is not newer than the local state".to_owned())
+                } else {
+                    Ok(())
+                };
                 let _ = installed.send(outcome);
             }
             Event::SnapshotSent { to, index, result } => self.snapshot_sent(to, index, result),

@@ -47,8 +47,10 @@ impl<M: StateMachine> Driver<M> {
         self.forgetful.0.remove(&from);
         tracing::warn!(
             target: "eraft::node", node = %self.identity.id, member = %from, acknowledged = matched.0,
-            "the member has lost entries that it had acknowledged, and gets them again: an older copy of its data directory was \
-             put back. Start it with an empty directory instead: until it has all, a failure of others may lose what only it had"
+            "log regression: the member lost acknowledged entries, probably because an older copy of its data \
+             directory was restored, and the leader is resending them. Until it has caught up, a failure of \
+             other members can lose committed writes. Move the restored directory aside and start the member \
+             with an empty one instead"
         );
         self.step(Input::Forgot { node: from });
     }

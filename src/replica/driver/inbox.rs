@@ -32,19 +32,19 @@ pub enum Decision<T> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     /// This node does not lead. Names the leader if one is known.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
     /// Too much is waiting.
-    #[error("too much is waiting")]
+    #[error("the node is overloaded: too many requests are queued")]
     Overloaded,
     /// Leadership is on its way to this node.
-    #[error("leadership is on its way to {0}")]
+    #[error("leadership is being transferred to {0}")]
     Transferring(NodeId),
     /// The deadline passed before the driver took the request.
-    #[error("the deadline has passed")]
+    #[error("the request deadline was exceeded")]
     Deadline,
     /// The node has stopped acknowledging.
-    #[error("this node cannot serve: it has stopped, or it rebuilds its state")]
+    #[error("this node is unavailable: it has stopped or is rebuilding its state")]
     Unhealthy,
 }
 
@@ -63,19 +63,19 @@ impl From<Refusal> for Denial {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// This node does not lead. Names the leader if one is known.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
     /// Leadership is already on its way to this member.
-    #[error("leadership is already on its way to {0}")]
+    #[error("a leadership transfer to {0} is already in progress")]
     UnderWay(NodeId),
     /// The member has no vote.
-    #[error("it is no voting member of the group")]
+    #[error("the target is not a voting member of the group")]
     NotVoter,
     /// Too much is waiting.
-    #[error("too much is waiting")]
+    #[error("the node is overloaded: too many requests are queued")]
     Overloaded,
     /// The member did not take over within an election timeout, and this node leads on.
-    #[error("it did not take over within an election timeout; the leader is still the same")]
+    #[error("the target did not take over within an election timeout; the leader is unchanged")]
     GivenUp,
     /// This node stopped while it waited.
     #[error("the node stopped")]
@@ -201,7 +201,7 @@ pub enum ReplicaError {
     #[error("{0}")]
     Storage(#[from] StorageError),
     /// The state could not be read; nothing is acknowledged any more.
-    #[error("reading the state: {0}")]
+    #[error("cannot read the state: {0}")]
     View(#[from] ViewError),
     /// The data on disk contradicts itself.
     #[error("{0}")]

@@ -125,7 +125,7 @@ impl<M: StateMachine> Driver<M> {
         spawn(async move {
             // A stream may still read a snapshot from this store and hold it open. Then the next start removes it.
             if let Err(error) = removing.await {
-                tracing::debug!(name, %error, "a store that nobody needs is still there");
+                tracing::debug!(name, %error, "cannot remove an unused store");
             }
         });
     }
@@ -134,7 +134,9 @@ impl<M: StateMachine> Driver<M> {
     /// new state and the old log, which the open-time rule resets.
     pub(super) async fn install(&mut self, base: Base) -> Result<(), ReplicaError> {
         let Some(staged) = self.staged.take().filter(|staged| staged.base == base) else {
-            return Err(ReplicaError::Inconsistent("a snapshot to install that was not received".to_owned()));
+            return Err(ReplicaError::Inconsistent(
+                "cannot install a snapshot that was not received".to_owned(),
+            ));
         };
         if let Some((_, flush)) = self.flushing.take() {
             flush.await?; // into the old store, which is about to go

@@ -21,8 +21,8 @@ const HEARD_WITHIN_TIMEOUTS: u64 = 2;
 
 fn given_up(node: NodeId) -> String {
     format!(
-        "{node} runs on a data directory that the group has given up, and counts as a missing member: stop it, move that \
-         directory aside, and start it again"
+        "{node} is running on a data directory that the group has retired, and counts as unavailable; stop \
+         it, move that directory aside, and restart it"
     )
 }
 
@@ -30,7 +30,9 @@ impl From<Refusal> for ChangeError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::NotLeader(leader) => ChangeError::NotLeader(leader),
-            Refusal::NotVoter => ChangeError::Refused("nobody would be left to vote".to_owned()),
+            Refusal::NotVoter => {
+                ChangeError::Refused("the change would leave the group without voters".to_owned())
+            }
             Refusal::Transferring(_) | Refusal::Overloaded | Refusal::Changing => ChangeError::Busy,
         }
     }
@@ -65,7 +67,7 @@ impl<M: StateMachine> Driver<M> {
     fn give_up_disk(&mut self, node: NodeId, change: &Change) -> Result<Option<NodeId>, ChangeError> {
         let force = change.force;
         if *change != (Change { disk_gone: Some(node), force, ..Change::default() }) {
-            let why = "a disk cannot be given up together with other changes; ask for one after the other";
+            let why = "a disk cannot be declared lost together with other membership changes; request them separately";
             return Err(ChangeError::Refused(why.to_owned()));
         }
         let now = self.surroundings.clock.now();

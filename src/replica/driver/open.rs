@@ -91,8 +91,9 @@ async fn open_stores(
     let may_lack_log = config.mutants.is(MutantId::DiskDamagedLogWiped);
     if log_store.was_blank() && position != Position::default() && !may_lack_log {
         return Err(ReplicaError::Inconsistent(format!(
-            "the state is at entry {} and there is no log: it was removed, and with it what this node acknowledged and voted. Put it \
-             back, or move the whole data directory away; then the node begins anew as one with a replaced disk",
+            "the state is at entry {} but the Raft log is missing, and with it this node's votes and \
+             acknowledged entries. Restore the log, or move the whole data directory aside so that the node \
+             rejoins as it would after a disk replacement",
             position.index
         )));
     }
@@ -100,18 +101,21 @@ async fn open_stores(
     // A replica that is rebuilding its state gets a snapshot, if there is another member to send one.
     let is_alone = members.members().len() < 2;
     if has_hole && position == Position::default() && pointer.trust != Trust::Rebuilding && !is_alone {
-        tracing::warn!(store = pointer.store(), "the state is gone: a snapshot is fetched");
+        tracing::warn!(
+            store = pointer.store(),
+            "the state store is missing; waiting for a snapshot from the leader"
+        );
         pointer.trust = Trust::Rebuilding;
         pointer.write(volume).await?;
     }
     if has_hole && (pointer.trust != Trust::Rebuilding || is_alone) {
         let advice = match has_leftover {
             true => pointer::is_gone(&pointer::store_name(pointer.number + 1)),
-            false => "put back what was removed, or restore a backup".to_owned(),
+            false => "restore the missing files, or restore a backup".to_owned(),
         };
         return Err(ReplicaError::Inconsistent(format!(
-            "the log starts at entry {} but the state ends at entry {}: the entries between are missing; \
-             this data directory cannot be used any more: {advice}",
+            "the log starts at entry {} but the state ends at entry {}: the entries between are missing, so \
+             the node cannot start from this data directory; {advice}",
             log.first_index(),
             position.index
         )));
@@ -122,7 +126,7 @@ async fn open_stores(
     }
     let damaged = pointer.damaged(&stores);
     if let Some(store) = &damaged {
-        tracing::warn!(store, "the damaged state is kept until another member has sent its own");
+        tracing::warn!(store, "keeping the corrupt state store until another member sends a snapshot");
     }
     for name in earlier.into_iter().filter(|name| damaged.as_ref() != Some(*name)) {
         volume.remove(name).await?;
@@ -190,7 +194,7 @@ async fn open_state(
     if !has_copies || is_want(&error) {
         return Err(error.into());
     }
-    tracing::warn!(%error, store = pointer.store(), "the state is damaged: an empty one takes its place");
+    tracing::warn!(%error, store = pointer.store(), "the state store is corrupt; rebuilding from an empty store");
     // A store that waits for a snapshot has nothing to keep, and the damaged one before it stays.
     let waits = pointer.damaged(&volume.list().await?).is_some();
     let rebuilding = StatePointer { number: pointer.number + u64::from(!waits), trust: Trust::Rebuilding };

@@ -42,8 +42,8 @@ async fn a_state_ahead_of_the_log_resets_the_log_at_open_and_one_behind_it_refus
     };
     assert_eq!(
         error.to_string(),
-        "the log starts at entry 10 but the state ends at entry 0: the entries between are missing; \
-         this data directory cannot be used any more: put back what was removed, or restore a backup"
+        "the log starts at entry 10 but the state ends at entry 0: the entries between are missing, \
+         so the node cannot start from this data directory; restore the missing files, or restore a backup"
     );
 }
 
@@ -67,7 +67,7 @@ async fn a_state_that_is_gone_is_fetched_and_one_that_is_not_named_is_kept() {
     let Err(error) = open(&volume, Config::new(NodeId(1)), &members).await else {
         panic!("nothing names the store of the state");
     };
-    assert!(error.to_string().contains("put it back with the text state.2"), "{error}");
+    assert!(error.to_string().contains("recreate it with the content state.2"), "{error}");
     assert!(volume.list().await.expect("the names").contains(&"state.2".to_owned()));
 }
 
@@ -107,7 +107,7 @@ async fn a_damaged_state_is_kept_and_the_last_survivor_comes_back_to_it_if_it_ca
     }
 
     let Err(error) = open_survivor(&volume, config.clone()).await else { panic!("one key is missing") };
-    assert!(error.to_string().contains("do not add up"), "{error}");
+    assert!(error.to_string().contains("checksum mismatch"), "{error}");
     write(&volume, "state.0", b"k/b", b"2").await; // the disk can be read again
     write(&volume, "state.2", b"k/a", b"a part of a snapshot").await;
     for _ in 0..2 {

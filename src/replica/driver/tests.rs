@@ -390,7 +390,7 @@ async fn a_member_on_a_directory_that_was_given_up_is_named() {
     elect(&handle, &journal).await;
     say(&handle, 3, 1, Body::HeartbeatReply { round: 1, lacks_state: false });
     let notice = handle.status().await.expect("it runs").notice;
-    assert!(notice.contains("n3 runs on a data directory that the group has given up"), "{notice}");
+    assert!(notice.contains("n3 is running on a data directory that the group has retired"), "{notice}");
     running.abort();
 }
 

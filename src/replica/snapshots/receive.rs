@@ -56,9 +56,9 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
     let (from, context) = (receiving.from, receiving.context);
     let mut joiner = Joiner::default();
     let Content::Offer(offer) = receiving.next(&mut joiner, pending::<()>()).await? else {
-        return Err("no offer came first".to_owned());
+        return Err("protocol error: the snapshot stream did not start with an offer".to_owned());
     };
-    let summary = offer.state.ok_or("an offer without a state")?;
+    let summary = offer.state.ok_or("protocol error: the snapshot offer describes no state")?;
     let summary = Summary::from_record(summary).map_err(|error| error.to_string())?;
     let term = Term(offer.term);
 
@@ -71,7 +71,7 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
         let staging = Staging::open(&*context.volume, &name, summary.clone(), context.mutants).await;
         let mut staging = staging.map_err(|error| error.to_string())?;
         let wanted = staging.wanted();
-        tracing::debug!(%from, pairs = wanted.pairs, "receiving a snapshot, from after so many pairs");
+        tracing::debug!(%from, pairs = wanted.pairs, "receiving a snapshot, starting after the given number of pairs");
         // If the sender is gone, its frames end, and the loop below notices.
         let _ = receiving.answers.send(answer_frame(Answer::Wanted(wanted))).await;
         loop {
@@ -82,14 +82,14 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
                     context.travelled.received_bytes.fetch_add(bytes, Ordering::Relaxed);
                 }
                 Content::End(end) => return staging.finish(&end).await,
-                _ => return Err("an offer or a hello in the middle".to_owned()),
+                _ => return Err("protocol error: unexpected offer or hello during a snapshot transfer".to_owned()),
             }
         }
     }
     .await;
     let staged = staged.map(|store| Staged { term, base: summary.base, name, store });
     planted!(context.mutants, AsyncPanicSwallowed => if staged.is_err() {
-        return Err("it ended without a word".to_owned());
+        return Err("the snapshot transfer ended without a result".to_owned());
     });
     let (installed, answer) = oneshot::channel();
     let received = Event::SnapshotReceived { from, staged, installed };
@@ -117,10 +117,12 @@ impl Receiving<'_> {
                     _ = &mut superseded => None,
                 };
             }
-            let frame = frame.ok_or("the sender fell silent")?.ok_or("the stream ended early")??;
+            let frame = frame
+                .ok_or("timed out waiting for data from the sender")?
+                .ok_or("the stream ended early")??;
             if let Some(message) = joiner.join(frame)? {
                 let frame = pb::SnapshotFrame::decode(message).map_err(|error| error.to_string())?;
-                return frame.content.ok_or_else(|| "an empty frame".to_owned());
+                return frame.content.ok_or_else(|| "protocol error: empty frame".to_owned());
             }
         }
     }

@@ -60,7 +60,7 @@ pub(in crate::replica) enum SendError {
     #[error("{0}")]
     Stream(String),
     /// This node's state cannot be read.
-    #[error("reading the state: {0}")]
+    #[error("cannot read the state: {0}")]
     Unreadable(ViewError),
 }
 
@@ -79,7 +79,7 @@ pub(in crate::replica) async fn send(
     surroundings: Surroundings,
 ) -> Result<bool, SendError> {
     let to = sending.to;
-    let told = *identity.nodes.get(&to).ok_or_else(|| format!("{to} has no address"))?;
+    let told = *identity.nodes.get(&to).ok_or_else(|| format!("the address of {to} is unknown"))?;
     let address = sending.belonging.way_to(to, told);
     let route = Route { from: Party::Node(identity.id), to: Party::Node(to), channel: Channel::Snapshot };
     let Surroundings { link, clock, buggify, .. } = surroundings;
@@ -100,7 +100,7 @@ pub(in crate::replica) async fn send(
     let opened = clock
         .timeout(timeout, opening)
         .await
-        .ok_or_else(|| "no answer to the attempt to connect".to_owned())??;
+        .ok_or_else(|| "the connection attempt timed out".to_owned())??;
     let answers = incoming(opened.into_inner(), |frame| frame.payload);
     let silence = ms(options.snapshot_silence_ms);
     let answers = link.inbound(route.back(), answers);
@@ -118,7 +118,7 @@ pub(in crate::replica) async fn send(
     for content in contents(&sending, &options, &buggify, wanted) {
         let content = content?;
         if buggify.forces(Point::AbandonedSnapshot) {
-            return Err(SendError::Stream("given up without a reason".to_owned()));
+            return Err(SendError::Stream("the transfer was aborted without a reason".to_owned()));
         }
         let (bytes, pairs_left) = match &content {
             Content::Chunk(chunk) => {
@@ -144,11 +144,11 @@ pub(in crate::replica) async fn send(
     let installed = tokio::select! {
         biased;
         answer = stream.answer(silence * INSTALL_SILENCES) => answer?,
-        () = sending.reopened.notified() => return Err(format!("{to} may have begun anew").into()),
+        () = sending.reopened.notified() => return Err(format!("{to} may have restarted").into()),
     };
     match installed {
         Answer::Result(result) => Ok(stream.ended(&result)),
-        Answer::Wanted(_) => Err(format!("{to} asked twice where to go on").into()),
+        Answer::Wanted(_) => Err(format!("protocol error: {to} sent a second resume position").into()),
     }
 }
 
@@ -172,7 +172,7 @@ impl Stream {
             match clock.timeout(*silence, frames.send(frame)).await {
                 Some(Ok(())) => {}
                 Some(Err(_)) => return Ok(false),
-                None => return Err(format!("{to} took nothing for {silence:?}")),
+                None => return Err(format!("{to} accepted no data for {silence:?}")),
             }
         }
         Ok(true)
@@ -183,12 +183,12 @@ impl Stream {
         let mut joiner = Joiner::default();
         loop {
             let frame = clock.timeout(wait, answers.next()).await;
-            let frame = frame.ok_or_else(|| format!("{to} did not answer within {wait:?}"))?;
-            let Some(answer) = joiner.join(frame.ok_or("the stream ended without an answer")??)? else {
+            let frame = frame.ok_or_else(|| format!("{to} did not respond within {wait:?}"))?;
+            let Some(answer) = joiner.join(frame.ok_or("the stream ended without a response")??)? else {
                 continue;
             };
             let answer = pb::SnapshotAnswer::decode(answer).map_err(|error| error.to_string())?;
-            return answer.content.ok_or_else(|| "an empty answer".to_owned());
+            return answer.content.ok_or_else(|| "protocol error: empty response".to_owned());
         }
     }
 

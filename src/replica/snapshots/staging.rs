@@ -61,7 +61,7 @@ impl Staging {
         let found = match volume.open(name).await {
             Ok(store) => Self::resume(store, &summary, mutants).await,
             Err(error) => {
-                tracing::warn!(name, %error, "what was received of a snapshot cannot be used");
+                tracing::warn!(name, %error, "the partially received snapshot cannot be resumed");
                 None
             }
         };
@@ -122,16 +122,22 @@ impl Staging {
     /// Writes the next chunk, durably.
     pub async fn add(&mut self, chunk: pb::SnapshotChunk) -> Result<(), String> {
         if checksum(&chunk.pairs) != chunk.checksum {
-            return Err("a chunk's checksum does not match".to_owned());
+            return Err("snapshot chunk checksum mismatch".to_owned());
         }
         if chunk.before != self.content.keys {
-            return Err(format!("a chunk after {} pairs where {} are", chunk.before, self.content.keys));
+            return Err(format!(
+                "snapshot chunk starts after {} pairs, but {} have been received",
+                chunk.before, self.content.keys
+            ));
         }
         let mut batch = Batch::new();
         for pair in chunk.pairs {
             let follows = pair.key[..] > self.after[..] || self.content.keys == 0;
             if !follows || pair.key.first() == Some(&DRIVER_PREFIX) {
-                return Err(format!("a key out of place: {}", pair.key.escape_ascii()));
+                return Err(format!(
+                    "snapshot key out of order or out of range: {}",
+                    pair.key.escape_ascii()
+                ));
             }
             self.content = self.content.with(&pair.key, &pair.value);
             self.after = pair.key.clone();
@@ -168,7 +174,7 @@ impl Staging {
         if complete {
             Ok(self.store)
         } else {
-            Err("what came does not add up to the state that was offered".to_owned())
+            Err("the received snapshot does not match the checksum in its offer".to_owned())
         }
     }
 }
@@ -261,12 +267,12 @@ mod tests {
         assert!(staging.add(flipped).await.is_err_and(|error| error.contains("checksum")));
         assert!(staging.add(chunk(1, &pairs)).await.is_err_and(|error| error.contains("after 1 pairs")));
         let twice = chunk(0, &[pairs[0].clone(), pairs[0].clone()]);
-        assert!(staging.add(twice).await.is_err_and(|error| error.contains("out of place")));
+        assert!(staging.add(twice).await.is_err_and(|error| error.contains("out of order")));
         drop(staging);
 
         let mut staging = open(&volume, &offered).await;
         let own = chunk(0, &[pair("\0applied", "x")]);
-        assert!(staging.add(own).await.is_err_and(|error| error.contains("out of place")));
+        assert!(staging.add(own).await.is_err_and(|error| error.contains("out of order")));
         drop(staging);
 
         // Each chunk arrives as it was sent, but the sender's store does not hold what its summary says.
@@ -276,7 +282,10 @@ mod tests {
             .await
             .expect("it fits");
         assert!(
-            staging.finish(&pb::SnapshotEnd { pairs: 3 }).await.is_err_and(|error| error.contains("add up"))
+            staging
+                .finish(&pb::SnapshotEnd { pairs: 3 })
+                .await
+                .is_err_and(|error| error.contains("does not match the checksum in its offer"))
         );
         assert_eq!(open(&volume, &offered).await.wanted().pairs, 0);
     }

@@ -64,7 +64,8 @@ impl Served for ShardMachine {
                 match (action, shard) {
                     (Action::Refused(refusal), _) => Action::Refused(refusal),
                     (_, None) => Action::Refused(Refusal::not_served(&format!(
-                        "this node is of group {}, which keeps some of the shards: name the controllers, with --ctrlers",
+                        "this node belongs to group {} of a sharded cluster; connect through the controllers \
+                         with --ctrlers",
                         self.group
                     ))),
                     (Action::Command(command), Some(_)) => Action::Command(command),
@@ -89,7 +90,7 @@ impl Served for ShardMachine {
             ShardReply::Done => Ok(done::Result::Confirmed(true)),
             ShardReply::Refused(detail) => Err(Refusal::malformed(detail)),
             ShardReply::Adopted(_) | ShardReply::Inserted(_) => {
-                Err(Refusal::malformed("no client can ask for that"))
+                Err(Refusal::malformed("this operation is not available to clients"))
             }
         }
     }
@@ -104,7 +105,7 @@ impl Served for ShardMachine {
                 let what = match pulled {
                     Pulled::Chunk(chunk) => pb::pulled::What::Chunk(chunk),
                     Pulled::NotYet(why) => pb::pulled::What::NotYet(why),
-                    Pulled::Served => pb::pulled::What::NotYet("it is still served".to_owned()),
+                    Pulled::Served => pb::pulled::What::NotYet("the shard is still being served".to_owned()),
                     Pulled::Gone => pb::pulled::What::Gone(true),
                 };
                 Ok((done::Result::Pulled(pb::Pulled { what: Some(what) }), index.0))
@@ -120,7 +121,7 @@ impl Served for ShardMachine {
             | ShardAnswer::Held(_)
             | ShardAnswer::Standing { .. }
             | ShardAnswer::Following { .. }
-            | ShardAnswer::Status { .. } => Err(Refusal::malformed("an answer to another question")),
+            | ShardAnswer::Status { .. } => Err(Refusal::malformed("unexpected response type")),
         }
     }
 
@@ -174,7 +175,9 @@ impl ShardMachine {
         by: Option<shardkv::TenureId>,
     ) -> Result<(TenureId, TenureId), Refusal> {
         let (Some(source), Some(by)) = (source, by) else {
-            return Err(Refusal::malformed("a move needs both its source and its new owner"));
+            return Err(Refusal::malformed(
+                "a shard migration request must name both the source and the new owner",
+            ));
         };
         let (source, by) = (TenureId::from(source), TenureId::from(by));
         if source.group != self.group {
@@ -182,7 +185,7 @@ impl ShardMachine {
             return Err(Refusal::new(RefusedReason::RefusedNotServed, detail));
         }
         if by.group == GroupId(0) || by.epoch <= source.epoch {
-            return Err(Refusal::malformed(format!("{by:?} cannot follow on {source:?}")));
+            return Err(Refusal::malformed(format!("{by:?} is not a valid successor of {source:?}")));
         }
         Ok((source, by))
     }
@@ -202,8 +205,10 @@ pub(super) fn entry(operation: command::Operation) -> Bytes {
 
 fn not_served(why: NotServed, config: ConfigNum) -> Refusal {
     let (reason, detail) = match why {
-        NotServed::Elsewhere => (RefusedReason::RefusedElsewhere, "the shard is of another group"),
-        NotServed::NotArrived => (RefusedReason::RefusedNotArrived, "the shard is on its way to this group"),
+        NotServed::Elsewhere => (RefusedReason::RefusedElsewhere, "the shard belongs to another group"),
+        NotServed::NotArrived => {
+            (RefusedReason::RefusedNotArrived, "the shard is still migrating to this group")
+        }
     };
     Refusal { config, ..Refusal::new(reason, format!("{detail} (config {config})")) }
 }

@@ -41,9 +41,13 @@ impl GroupOptions {
     /// Returns the group that the node belongs to, or an error if its service is another one.
     fn group(&self) -> Result<GroupId, NodeError> {
         match self.node.identity.service {
-            Service::Shard(GroupId(0)) => Err(NodeError::Options("group 0 is nobody".to_owned())),
+            Service::Shard(GroupId(0)) => {
+                Err(NodeError::Options("group ID 0 is reserved; group IDs start at 1".to_owned()))
+            }
             Service::Shard(group) => Ok(group),
-            other => Err(NodeError::Options(format!("a node of the service \"{other}\" is of no group"))),
+            other => Err(NodeError::Options(format!(
+                "a node of the service \"{other}\" does not belong to a shard group"
+            ))),
         }
     }
 }
@@ -74,7 +78,7 @@ pub(crate) async fn serve_at(
     let group = options.group()?;
     options.migration.check().map_err(NodeError::Options)?;
     if options.ctrlers.is_empty() {
-        return Err(NodeError::Options("there are no controllers".to_owned()));
+        return Err(NodeError::Options("no controller addresses are configured".to_owned()));
     }
     let GroupOptions { node, limits, ctrlers, migration } = options;
     let machine = ShardMachine::new(group, limits, node.raft.mutants)?;

@@ -26,7 +26,7 @@ pub(super) fn create_directories(path: &Path) -> Result<(), StorageError> {
     create_directories(&parent)?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(from_io("making the directory", path, &error))
+            Err(from_io("creating the directory", path, &error))
         }
         _ => sync_directory(&parent),
     }
@@ -37,7 +37,7 @@ pub(super) fn sync_parent(path: &Path) -> Result<(), StorageError> {
     let parent = parent_of(path);
     match File::open(&parent) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            tracing::warn!(path = %parent.display(), "cannot sync the directory above the data: {error}");
+            tracing::warn!(path = %parent.display(), "cannot fsync the parent of the data directory: {error}");
             Ok(())
         }
         Err(error) => Err(from_io("opening", &parent, &error)),

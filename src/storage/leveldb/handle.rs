@@ -85,8 +85,8 @@ impl Database {
         sizes: Sizes,
         keep: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, Message> {
-        let name =
-            CString::new(path.as_os_str().as_bytes()).map_err(|_| "the path has a zero byte".to_string())?;
+        let name = CString::new(path.as_os_str().as_bytes())
+            .map_err(|_| "the path contains a NUL byte".to_string())?;
         read_tables_by_calls();
         let (options, cache, filter) = (Options::new(), Cache::new(sizes.block_cache_bytes), Filter::new());
         // SAFETY: `options`, `cache` and `filter` are live; the database borrows the latter two and is closed before
@@ -101,7 +101,8 @@ impl Database {
         }
         // SAFETY: `options` and `name` live through the call; the error pointer is a null that LevelDB may set.
         let db = checked(|error| unsafe { sys::leveldb_open(options.0, name.as_ptr(), error) })?;
-        let db = NonNull::new(db).ok_or_else(|| "LevelDB opened nothing and gave no reason".to_string())?;
+        let db = NonNull::new(db)
+            .ok_or_else(|| "LevelDB failed to open the store without reporting an error".to_string())?;
         Ok(Self { db, _borrowed: (cache, filter), _keep: keep })
     }
 

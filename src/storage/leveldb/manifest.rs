@@ -30,7 +30,7 @@ pub(super) fn read(directory: &Path) -> Result<Manifest, StorageError> {
     let content = read_if_there(&current)?.ok_or_else(|| corrupt(&current, 0, "the file is missing"))?;
     let name = std::str::from_utf8(&content).ok().and_then(|text| text.strip_suffix('\n'));
     let Some(name) = name.filter(|name| name.starts_with("MANIFEST-") && !name.contains('/')) else {
-        return Err(corrupt(&current, 0, "it should hold the name of a MANIFEST and a line end"));
+        return Err(corrupt(&current, 0, "expected the name of a MANIFEST file followed by a newline"));
     };
     let path = directory.join(name);
     if !path.try_exists().map_err(|error| from_io("looking for", &path, &error))? {
@@ -54,7 +54,7 @@ pub(super) fn read(directory: &Path) -> Result<Manifest, StorageError> {
         return Err(corrupt(&path, offset, reason));
     }
     let Some(log_number) = log_number else {
-        return Err(corrupt(&path, 0, "no edit in it names a log"));
+        return Err(corrupt(&path, 0, "no version edit in it names a log file"));
     };
     Ok(Manifest { path, log_number, tables })
 }
@@ -97,7 +97,7 @@ impl Edit {
                     input.skip_bytes()?;
                     input.skip_bytes()?;
                 }
-                tag => return Err(format!("an edit has the unknown tag {tag}")),
+                tag => return Err(format!("a version edit has the unknown tag {tag}")),
             }
         }
         Ok(edit)
@@ -111,19 +111,21 @@ impl Input<'_> {
     fn varint(&mut self) -> Result<u64, String> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or("an edit ends inside a number")?;
+            let (byte, rest) = self.0.split_first().ok_or("a version edit is truncated inside a number")?;
             self.0 = rest;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err("an edit has a number of too many bytes".to_string())
+        Err("a version edit contains an overlong varint".to_string())
     }
 
     fn skip_bytes(&mut self) -> Result<(), String> {
         let length = usize::try_from(self.varint()?).ok();
-        self.0 = length.and_then(|length| self.0.get(length..)).ok_or("an edit ends inside a key")?;
+        self.0 = length
+            .and_then(|length| self.0.get(length..))
+            .ok_or("a version edit is truncated inside a key")?;
         Ok(())
     }
 }

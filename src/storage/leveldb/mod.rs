@@ -77,7 +77,8 @@ impl Store for LevelDbStore {
     fn write(&self, batch: Batch) -> BoxFuture<Result<(), StorageError>> {
         let outcome = self.writer.write(batch);
         Box::pin(async move {
-            let gone = || StorageError::Closed("its thread ended before the write was done".to_string());
+            let gone =
+                || StorageError::Closed("the writer thread exited before the write completed".to_string());
             outcome.await.unwrap_or_else(|_| Err(gone()))
         })
     }

@@ -55,7 +55,7 @@ fn check_tables(directory: &Path, manifest: &Manifest) -> Result<(), StorageErro
                 return Err(corrupt(&path, 0, format!("{MISSING}, and {named} names it as a live table")));
             }
             Some(length) if length < *bytes => {
-                let reason = format!("the file ends here, but by {named} it has {bytes} bytes");
+                let reason = format!("the file is truncated here; {named} records a size of {bytes} bytes");
                 return Err(corrupt(&path, length as usize, reason));
             }
             Some(_) => {}
@@ -85,7 +85,7 @@ fn check_batch(
     };
     let found = u64::from_le_bytes([s0, s1, s2, s3, s4, s5, s6, s7]);
     if let Some(expected) = sequence.filter(|expected| *expected != found) {
-        let reason = format!("the record begins at sequence number {found} where {expected} should follow");
+        let reason = format!("the record starts at sequence number {found}, but {expected} was expected");
         return Err(corrupt(path, offset, reason));
     }
     *sequence = Some(found.saturating_add(u32::from_le_bytes([c0, c1, c2, c3]).into()));
@@ -121,7 +121,7 @@ pub(super) fn check_file(
         }
         Verdict::Torn { offset, flaw } => {
             let (path_shown, bytes) = (path.display(), content.len() - offset);
-            tracing::warn!(path = %path_shown, offset, bytes, %flaw, "cutting off a torn write");
+            tracing::warn!(path = %path_shown, offset, bytes, %flaw, "truncating a torn write");
             cut(path, offset as u64)
         }
     }

@@ -123,7 +123,7 @@ fn leveldbs_words_become_types() {
     let other = of("IO error: /d/5.log: Input/output error");
     assert_eq!(other.to_string(), "writing to /d: IO error: /d/5.log: Input/output error");
     let gone = of("NotFound: /d/000005.ldb: No such file or directory");
-    assert_eq!(gone.to_string(), "/d/000005.ldb: damaged at byte 0: the file is missing");
+    assert_eq!(gone.to_string(), "/d/000005.ldb: corrupt at byte 0: the file is missing");
 }
 
 /// Only a lock that is taken means that another process uses the directory.
@@ -189,7 +189,7 @@ async fn a_table_that_vanishes_while_the_store_is_open_is_damage_and_no_missing_
         store.page(&KeyRange::all(), everything).err(),
         snapshot.page(&KeyRange::all(), everything).err(),
     ];
-    let expected = format!("{}: damaged at byte 0: the file is missing", table.display());
+    let expected = format!("{}: corrupt at byte 0: the file is missing", table.display());
     for error in errors {
         assert_eq!(error.map(|error| error.to_string()).as_ref(), Some(&expected));
     }
@@ -201,9 +201,9 @@ async fn a_table_that_vanishes_while_the_store_is_open_is_damage_and_no_missing_
 async fn a_store_with_a_table_that_is_missing_or_cut_short_is_refused_with_its_name() {
     type Harm = fn(&Path) -> std::io::Result<()>;
     let harms: [(Harm, _); 3] = [
-        (|table| std::fs::remove_file(table), "damaged at byte 0: the file is missing, and "),
-        (|table| std::fs::write(table, b""), "damaged at byte 0: the file ends here, but by "),
-        (|table| std::fs::write(table, [0; 9]), "damaged at byte 9: the file ends here, but by "),
+        (|table| std::fs::remove_file(table), "corrupt at byte 0: the file is missing, and "),
+        (|table| std::fs::write(table, b""), "corrupt at byte 0: the file is truncated here; "),
+        (|table| std::fs::write(table, [0; 9]), "corrupt at byte 9: the file is truncated here; "),
     ];
     for (harm, expected) in harms {
         let (real, table) = with_a_table().await;
@@ -222,7 +222,7 @@ async fn a_table_that_is_emptied_while_the_store_is_open_is_damage() {
     let store = volume.open("state").await.expect("the store opens");
     std::fs::write(&table, b"").expect("the table is there");
     let error = store.get(b"007").expect_err("nothing is left of it").to_string();
-    assert!(error.contains("damaged"), "{error}");
+    assert!(error.contains("corrupt at byte"), "{error}");
 }
 
 /// Checks that each planted bug in the check before opening shows: a damaged or torn log then has another result.
@@ -261,7 +261,7 @@ mod exam {
             log[second + 5] ^= 0x10;
         };
         let refused = opened_after(flip, Mutants::default()).await.expect_err("the second record is damaged");
-        assert!(refused.contains(".log: damaged at byte") && refused.contains("follows"), "{refused}");
+        assert!(refused.contains(".log: corrupt at byte") && refused.contains("follows"), "{refused}");
         let ignored = opened_after(flip, Mutants::with(MutantId::DiskChecksumIgnored)).await;
         assert_ne!(ignored, Ok(3));
         assert!(ignored.as_ref().err().is_none_or(|error| !error.contains(".log: damaged")), "{ignored:?}");

@@ -86,7 +86,7 @@ impl LevelDbVolume {
             // If the thread has ended, the request is dropped, and the caller's channel closes.
             let _ = requests.send(Box::new(move |directory| drop(answer.send(work(directory)))));
         }
-        let gone = || StorageError::Closed("the data directory's thread has ended".to_string());
+        let gone = || StorageError::Closed("the data directory's I/O thread has exited".to_string());
         Box::pin(async move { answered.await.unwrap_or_else(|_| Err(gone())) })
     }
 }
@@ -178,7 +178,7 @@ impl Directory {
     fn sweep(&self) -> Result<(), StorageError> {
         for name in names_in(&self.stores)?.iter().filter(|name| name.starts_with('.')) {
             let path = self.stores.join(name);
-            tracing::warn!(path = %path.display(), "deleting a store that was being made or deleted at a crash");
+            tracing::warn!(path = %path.display(), "deleting a store whose creation or deletion was interrupted by a crash");
             delete_directory(&path)?;
         }
         Ok(())
@@ -210,7 +210,7 @@ impl Directory {
         delete_directory(&hidden)?;
         // LevelDB would also make the directory, but it ignores the reason if it cannot, and then reports a missing
         // file.
-        fs::create_dir(&hidden).map_err(|error| from_io("making the directory", &hidden, &error))?;
+        fs::create_dir(&hidden).map_err(|error| from_io("creating the directory", &hidden, &error))?;
         drop(open_database(&hidden, true, self.sizes, Arc::new(()))?);
         sync_directory(&hidden)?;
         rename(&hidden, path)
@@ -263,7 +263,7 @@ impl OpenMark {
         let action = format!("using the store {}", directory.stores.join(name).display());
         Err(StorageError::Io {
             action,
-            reason: "it is open already, or a snapshot keeps it open".to_string(),
+            reason: "it is already open, or a snapshot keeps it open".to_string(),
         })
     }
 }

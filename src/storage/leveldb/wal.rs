@@ -78,12 +78,12 @@ impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Flaw::CutShort => "the file ends inside the record",
-            Flaw::TooLong => "the record's length reaches beyond its block",
+            Flaw::TooLong => "the record's length exceeds its block",
             Flaw::Zeroed => "there are zeros instead of a record",
             Flaw::Checksum => "the record's checksum does not match",
             Flaw::UnknownType => "the record's type is unknown",
-            Flaw::NoBeginning => "the record continues one that has not begun",
-            Flaw::NoEnd => "the record has no end",
+            Flaw::NoBeginning => "the record is a continuation fragment without a first fragment",
+            Flaw::NoEnd => "the record lacks its last fragment",
         })
     }
 }

@@ -135,7 +135,7 @@ impl Writer {
         let (done, outcome) = oneshot::channel();
         let job = Job { bytes: batch.bytes(), batch, done };
         if let Err(job) = self.queue.push(job) {
-            finish(job, Err(StorageError::Closed("its thread has ended".to_string())));
+            finish(job, Err(StorageError::Closed("the writer thread has exited".to_string())));
         }
         outcome
     }
@@ -221,7 +221,7 @@ struct NewestLog {
 impl NewestLog {
     fn find(directory: &Path) -> Result<Self, StorageError> {
         let Some((_, path)) = logs_in(directory)?.pop_last() else {
-            let reason = "LevelDB keeps no log in it".to_string();
+            let reason = "it contains no LevelDB log file".to_string();
             return Err(StorageError::Io { action: format!("opening {}", directory.display()), reason });
         };
         let metadata = fs::metadata(&path).map_err(|error| from_io("measuring", &path, &error))?;

@@ -154,7 +154,8 @@ impl Script {
         let (mut are_summed_up, mut given_up) = (true, BTreeSet::new());
         for node in self.running() {
             let Some(status) = self.world.status(node).await else { continue };
-            let has_given_up = status.notice.contains(&format!("at entry {index} the state here differed"));
+            let has_given_up =
+                status.notice.contains(&format!("at entry {index}: this node's state differed"));
             let is_read =
                 status.compared.is_some_and(|sum| sum.index == index.0 && !sum.under_way && !sum.awaited);
             are_summed_up &= has_given_up || is_read;

@@ -79,15 +79,16 @@ impl Worker {
 
     /// Tells operators why the group does not follow the configs.
     fn tell_of_configs(&self, reason: &str) {
-        let words = format!("group {} does not follow the controllers: {reason}", self.group);
+        let words = format!("group {} cannot apply the controllers' next config: {reason}", self.group);
         self.tell(|topic| *topic == Topic::Configs, [(Topic::Configs, words)].into());
     }
 
     /// Tells operators that the group has followed the configs up to `reached` once, and has forgotten it.
     fn tell_of_older_data(&self, reached: ConfigNum) {
         let words = format!(
-            "group {} had followed config {reached}, and its data is older: an older copy of its disks was put back, or a member \
-             that was behind went on alone. What was written to its shards since is lost, but for those that it gave away",
+            "group {} had reached config {reached}, but its data is older: it was restored from an older copy \
+             or recovered from a lagging member. Later writes to its shards are lost, except in shards that \
+             it had already handed over",
             self.group
         );
         self.tell(|topic| *topic == Topic::Older, [(Topic::Older, words)].into());
@@ -119,7 +120,7 @@ impl Worker {
             follower.check_latest(found.latest).inspect_err(|why| self.tell_of_configs(why))?;
         }
         if past != Past::Clear && !self.is_up_to_date(progress).await {
-            return Err("this node has not applied yet what its group has".to_owned());
+            return Err("this node has not yet applied all of its group's committed entries".to_owned());
         }
         for _ in 0..QUESTIONS_MAX {
             let Found { config, latest, oldest } = found.clone();
@@ -164,7 +165,7 @@ impl Worker {
             ShardAnswer::Following { config, holds } => {
                 Ok(Follower { me: self.group, config, holds, data_lost: self.data_lost })
             }
-            other => Err(format!("an answer to another question: {other:?}")),
+            other => Err(format!("unexpected response type: {other:?}")),
         }
     }
 
@@ -186,7 +187,7 @@ impl Worker {
         let adopt = pb::Adopt { until_pulled, ..adopt };
         match self.propose(command::Operation::Adopt(adopt)).await? {
             ShardReply::Adopted(_) => Ok(()),
-            other => Err(format!("an answer to another question: {other:?}")),
+            other => Err(format!("unexpected response type: {other:?}")),
         }
     }
 }

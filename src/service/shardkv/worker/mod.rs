@@ -83,7 +83,7 @@ impl MigrationOptions {
         }
         for (name, (low, high)) in [("backoff_ms", self.backoff_ms), ("look_ms", self.look_ms)] {
             if low > high {
-                return Err(format!("{name}: {low} is above {high}"));
+                return Err(format!("{name}: the minimum {low} exceeds the maximum {high}"));
             }
         }
         Ok(())
@@ -210,7 +210,7 @@ impl Worker {
             Decision::Done(ShardReply::Refused(reason), _) => Err(Failed { reason, is_refused: true }),
             Decision::Done(reply, _) => Ok(reply),
             Decision::Refused(denial) => Err(denial.to_string().into()),
-            Decision::Unknown(_) => Err("this node stopped leading".to_owned().into()),
+            Decision::Unknown(_) => Err("this node lost leadership".to_owned().into()),
         }
     }
 

@@ -64,9 +64,11 @@ fn concerns(waiting: &BTreeMap<TaskId, Waiting>, all: &BTreeSet<TaskId>, now: Mo
         let names: Vec<String> = shards.iter().map(ShardId::to_string).collect();
         let of = format!("{} {}", if names.len() == 1 { "shard" } else { "shards" }, names.join(", "));
         let words = match source {
-            Some(group) if confirms => format!("group {group} keeps its old copy of {of}: {reason}"),
-            Some(group) => format!("the data of {of} does not come from group {group}: {reason}"),
-            None => format!("the old copy of {of} is not deleted: {reason}"),
+            Some(group) if confirms => {
+                format!("group {group} has not deleted its old copy of {of}: {reason}")
+            }
+            Some(group) => format!("cannot pull {of} from group {group}: {reason}"),
+            None => format!("cannot delete the old copy of {of}: {reason}"),
         };
         concerns.insert(Topic::Shards { source, confirms }, words);
     }
@@ -146,7 +148,7 @@ impl Worker {
                             let (before, since) =
                                 waiting.get(&id).map_or((0, now), |waiting| (waiting.failures, waiting.since));
                             let failures = before + 1;
-                            tracing::debug!(group = %self.group, ?id, failures, reason, "a shard waits");
+                            tracing::debug!(group = %self.group, ?id, failures, reason, "a shard migration is blocked");
                             let until = now.after(self.pause(failures));
                             let is_first = matches!(turn, Some(Turn::Held { .. }));
                             waiting.insert(id, Waiting { until, failures, since, reason, turn, is_first });
@@ -176,7 +178,7 @@ impl Worker {
         turn: &mut Option<Turn>,
     ) -> Result<(), Failed> {
         let from = source.map(|(group, addresses)| self.sources.of(group, addresses));
-        let unknown = || "it is not known where the source is".to_owned();
+        let unknown = || "the source group's addresses are unknown".to_owned();
         match &task {
             Task::Pull { by, source, after } => {
                 let from = from.ok_or_else(unknown)?;
@@ -236,7 +238,7 @@ impl Worker {
     ) -> Result<ShardReply, Failed> {
         match task.command(shard, answered) {
             Some(command) => self.propose(command).await,
-            None => Err("an answer to another question".to_owned().into()),
+            None => Err("unexpected response type".to_owned().into()),
         }
     }
 
@@ -345,8 +347,9 @@ impl Worker {
             pulled::What::Gone(_) if self.data_lost => self.what_has_arrived(shard, by, &after).await,
             pulled::What::Gone(_) => {
                 let reason = format!(
-                    "it had given all of the data away, and that is missing here: group {} has lost data. Start its nodes \
-                     with the disks that they had, or if these are gone for good, with --data-lost",
+                    "the source reports that it already handed over all of the data, but the data is missing \
+                     here: group {} has lost data. Start its nodes with their original disks or, if those are \
+                     permanently lost, with --data-lost",
                     self.group
                 );
                 Err(Failed { reason, is_refused: true })
@@ -378,7 +381,7 @@ impl Worker {
         let here = self.held(shard, handover.by).await.map_or(0, |held| held.content.bytes);
         let of = self.size(source, shard, handover).await.map_or(0, |size| size.bytes);
         let (node, from) = (self.node, handover.source.group);
-        tracing::info!(target: "eraft::node", %node, %shard, %from, bytes = here, of, bytes_per_second, "a shard is on its way");
+        tracing::info!(target: "eraft::node", %node, %shard, %from, bytes = here, of, bytes_per_second, "a shard migration is in progress");
         *progress = Progress { since: clock.now(), bytes: 0 };
     }
 
@@ -392,11 +395,11 @@ impl Worker {
         match self.look(ShardQuery::Rest { shard, by, after: after.to_vec() }).await? {
             ShardAnswer::Pulled(Pulled::Chunk(chunk)) => {
                 let keys = self.held(shard, by).await.map_or(0, |held| held.user_keys);
-                tracing::warn!(target: "eraft::node", node = %self.node, %shard, keys, "the rest of a shard's data is lost");
+                tracing::warn!(target: "eraft::node", node = %self.node, %shard, keys, "the remaining data of a shard is lost");
                 Ok(chunk)
             }
             ShardAnswer::Pulled(Pulled::NotYet(reason)) => Err(reason.into()),
-            _ => Err("an answer to another question".to_owned().into()),
+            _ => Err("unexpected response type".to_owned().into()),
         }
     }
 
@@ -445,15 +448,15 @@ mod tests {
         let told = |waiting: &BTreeMap<_, _>, now| -> Vec<String> {
             concerns(waiting, &all, Moment(now)).into_values().collect()
         };
-        let of_two = "group 2 keeps its old copy of shard 6: no answer";
+        let of_two = "group 2 has not deleted its old copy of shard 6: no answer";
         assert_eq!(
             told(&waiting, Duration::ZERO),
-            ["the data of shards 3, 4 does not come from group 1: no answer", of_two]
+            ["cannot pull shards 3, 4 from group 1: no answer", of_two]
         );
-        let long = "the data of shards 3, 4, 5 does not come from group 1: no answer";
+        let long = "cannot pull shards 3, 4, 5 from group 1: no answer";
         assert_eq!(told(&waiting, TOLD_AFTER), [long, of_two]);
         waiting.get_mut(&id(1, 3, false)).expect("it waits").is_first = true;
-        let behind = "the data of shards 3, 4, 5, 7 does not come from group 1: no answer";
+        let behind = "cannot pull shards 3, 4, 5, 7 from group 1: no answer";
         assert_eq!(told(&waiting, Duration::ZERO), [behind, of_two], "those behind it wait as well");
     }
 
