@@ -256,7 +256,7 @@ impl ConfigCache {
         })
     }
 
-    /// Goes on with `config` for another while, because no controller answers.
+    /// Keeps using the cached `config` for another period, because no controller responds.
     pub(super) fn keep(&self, config: &Arc<Config>) {
         let doubtful_from = self.ctrlers.context.clock().now().after(ADOPTED_WITHIN);
         if let Some(known) = self.lock().as_mut().filter(|known| Arc::ptr_eq(&known.config, config)) {

@@ -82,8 +82,8 @@ pub struct ClientOptions {
     pub attempt_ms: u64,
     /// The pause between attempts grows from the first value to the second, with jitter.
     pub backoff_ms: (u64, u64),
-    /// The servers' window of a session. At most this many mutations are under way at the same time, in a sharded store for
-    /// each shard. Further ones wait for their turn.
+    /// The servers' session window: the maximum number of mutations in flight (per shard in a sharded store). Further
+    /// mutations are queued.
     pub session_window: u64,
     /// Planted bugs; of size zero without the feature `mutants`.
     pub mutants: Mutants,
@@ -118,7 +118,7 @@ pub enum Outcome<T> {
 }
 
 impl<T> Outcome<T> {
-    /// Goes on with the result of an operation that took effect.
+    /// Maps the result of an operation that took effect.
     pub(crate) fn and_then<U>(self, next: impl FnOnce(T) -> Outcome<U>) -> Outcome<U> {
         match self {
             Outcome::Ok(value) => next(value),

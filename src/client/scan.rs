@@ -36,8 +36,9 @@ struct Query {
 }
 
 impl Client {
-    /// The first pairs whose keys start with `prefix` and lie behind `after`, in order, at most `pairs_max` (and at
-    /// least one, if there is one). Go on after the last key while the page says that there are more.
+    /// Returns, in key order, the first pairs whose keys start with `prefix` and sort after `after`: at most
+    /// `pairs_max`, and at least one if any exists. While the page reports more pairs, pass its last key as `after` to
+    /// continue.
     ///
     /// Of one group, a page is the state at one moment of this call. Of a sharded store, it is put together from all
     /// shards: **each shard's part is its state at one moment of this call, but not all at the same moment**, so a

@@ -186,7 +186,8 @@ impl Shards {
         turns
     }
 
-    /// Turns to the owner of `shard` again; for good in the epoch `let_go`, if the group that had it before has let it go.
+    /// Routes requests to the owner of `shard` again. If the previous owner has released the shard, this is permanent
+    /// for the epoch `let_go`.
     fn turn_to_owner(&self, shard: ShardId, let_go: Option<ConfigNum>) {
         let mut known = self.lock();
         match let_go {
@@ -231,7 +232,7 @@ impl Router for Shards {
         let mut attempts = Attempts::new(&self.context, request, deadline);
         let mut next: Option<NodeId> = None;
         let mut unanswered = 0;
-        // False once all nodes of the group that had the shard before have turned this request away for good.
+        // False once every node of the shard's previous owner has permanently rejected this request.
         let mut last_takes = true;
         while attempts.has_time() {
             if config.placement(shard).is_none() {

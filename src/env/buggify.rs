@@ -1,8 +1,8 @@
 //! Places in the product where the simulator may force a rare but legal behaviour, so that runs meet it often.
 //!
-//! Code asks `buggify.forces(Point::…)` where a busy, slow or unlucky node might act so by itself: a queue is full, a
-//! batch is short, a timer fires early. Whatever is forced must be right; what it finds is code that is wrong when it
-//! happens. Not in the pure modules: they take no decision by chance.
+//! Code calls `buggify.forces(Point::…)` where a busy, slow or unlucky node could behave the same way naturally: a full
+//! queue, a short batch, an early timer. The forced behavior must be legal, so any failure that it causes is a bug in
+//! the code that handles it. The pure modules have no buggify points, because they make no random decisions.
 //!
 //! In real builds [`Buggify`] has no size, `forces` is the constant `false`, and a release holds no name of a point. In
 //! the simulator each run switches points on by its plan, and each draws whether it fires. A few points are the other way

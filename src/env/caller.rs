@@ -88,8 +88,9 @@ impl Caller {
         Self::new(Party { name, id, roles, nodes: None, has_tls: false, refusals: None })
     }
 
-    /// Returns the caller of a request, from the request's `extensions`. A node's own server always puts it there. Another
-    /// program that serves the node's services controls access by itself, so every caller is trusted then, as in the simulator.
+    /// Returns the caller of a request from the request's `extensions`, where the node's own server always stores it. A
+    /// program that embeds the node's services does its own access control, so every caller is trusted in that case, as
+    /// in the simulator.
     pub(crate) fn of(extensions: &tonic::Extensions) -> Self {
         extensions.get::<Self>().cloned().unwrap_or(Self(None))
     }

@@ -1,8 +1,8 @@
 //! Messages of any size as frames of a bounded size.
 //!
-//! gRPC refuses a message above its limit (eRaft's replication stopped for good at 4 MB: B6), so what is larger is
-//! cut into parts. Streams keep order, but in the simulator a part may be lost or overtaken: then the whole message
-//! is lost, which every protocol above can bear.
+//! gRPC rejects messages above its size limit (in eRaft, replication stalled permanently at 4 MB: B6), so larger
+//! messages are split into parts. Streams preserve order, but the simulator may drop or reorder a part. The whole
+//! message is then lost, which all higher-level protocols tolerate.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;

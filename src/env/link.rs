@@ -1,9 +1,10 @@
 //! The hook on every stream, where the simulator injects its network faults.
 //!
-//! A message passes the hook twice: when it is handed to a stream and when it is taken out. In real builds `Link`
-//! hands everything through, and only knows how to speak TLS. In the simulator it holds a `Hook`, which may drop,
-//! delay, duplicate, reorder, cut, reset and pause. madsim's own network faults are never used (a cut there delays
-//! a stream and then delivers everything; a killed peer is noticed at once, where a power loss is silence).
+//! A message passes the hook twice: when it is written to a stream and when it is read. In production builds `Link`
+//! passes everything through and only adds TLS. In the simulator it holds a `Hook`, which can drop, delay, duplicate
+//! and reorder messages, partition the network, reset streams and pause nodes. madsim's own network faults are not
+//! used: its partitions only delay a stream and then deliver everything, and a killed peer is detected immediately,
+//! whereas a real power loss is silent.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -109,7 +110,7 @@ mod real {
             self.secure.as_ref()
         }
 
-        /// Resolves at once: a connection may always be opened.
+        /// Resolves immediately, because production builds never block a connection.
         pub fn connect(&self, _: Route) -> impl Future<Output = Result<(), String>> + Send + use<> {
             std::future::ready(Ok(()))
         }
@@ -124,7 +125,7 @@ mod real {
             frames
         }
 
-        /// Returns at once, because only the simulator pauses nodes.
+        /// Returns immediately, because only the simulator pauses nodes.
         pub async fn gate(&self, _: NodeId) {}
 
         /// Returns the id of the node at `address`, which is the `place`-th of its group, counted from 1.

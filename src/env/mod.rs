@@ -35,8 +35,8 @@ use timers::Clock;
 /// A boxed future, so that real and simulated engines can implement one object-safe trait.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 
-/// Starts a task of the node, which runs on even if its handle is dropped. The future is boxed because the runtime's
-/// code for a task is large, and the compiler would otherwise generate it anew for each task and each machine.
+/// Spawns a task of the node, which keeps running if its handle is dropped. The future is boxed because the runtime's
+/// per-task code is large and would otherwise be monomorphized for every task and state machine.
 pub(crate) fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {

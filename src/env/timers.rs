@@ -109,7 +109,7 @@ impl Clock {
         self.drift.bend(self.start.elapsed(), by, self.drift.rate_ppm());
     }
 
-    /// Sets the wall time back by `by` in all; zero sets it right. Deadlines and sleeps go on as before.
+    /// Sets the wall clock back by a total of `by`; zero restores it. Deadlines and sleeps are not affected.
     #[cfg(madsim)]
     pub fn set_back(&self, by: Duration) {
         self.drift.set_back(by);
@@ -150,8 +150,8 @@ impl Clock {
         self.sleep_until(self.now().after(duration))
     }
 
-    /// As [`Clock::timeout`], for a future that may be moved. It takes no memory of its own, and no timer if the output is there
-    /// at once.
+    /// Like [`Clock::timeout`], for a future that may be moved. It does not allocate, and starts no timer if the future
+    /// is ready immediately.
     pub async fn within<T>(
         &self,
         duration: Duration,

@@ -17,10 +17,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// makes some dozens at a time.
 const FILES_RESERVE_MAX: u64 = 256;
 
-/// A disk that was short of room has enough again once its free space exceeds the reserve by the reserve divided by this.
+/// Hysteresis: a disk stops being low on space once its free space exceeds the reserve by the reserve divided by this.
 const RESERVE_PARTS: u64 = 4;
 
-/// The free space that a node leaves on its disk: what its log, its store and deletes need to go on.
+/// The disk space that a node keeps free, so that its log, its store and deletes can still make progress.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reserve {
     /// 1% of the disk, and 256 MiB at most.
@@ -57,7 +57,7 @@ impl FromStr for Reserve {
     }
 }
 
-/// Whether a disk with `free` bytes is short of room.
+/// Whether a disk with `free` bytes is low on space.
 fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
     free < if was_short { reserve.saturating_add(reserve / RESERVE_PARTS) } else { reserve }
 }
@@ -84,12 +84,13 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Watches the disk for the replica behind `handle`. Never ends by itself.
+    /// Monitors free disk space for the replica behind `handle`. Runs until it is dropped.
     pub async fn watch<M: StateMachine>(self, handle: Handle<M>) {
         let Self { directory, reserve } = self;
         let mut told = None;
         loop {
-            // A disk that cannot be asked is not short of room; its next write will tell.
+            // A disk whose free space cannot be queried is not treated as low on space; the next write reveals any
+            // problem.
             if let Ok(disk) = statvfs(&directory) {
                 let why = shortage(&disk, reserve, told.is_some());
                 if why != told {

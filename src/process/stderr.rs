@@ -6,14 +6,14 @@ use std::os::fd::{AsFd, AsRawFd as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A line of the log is lost if it cannot be written within this time. The following lines are then lost at once, until
-/// one can be written again.
+/// A log line is dropped if it cannot be written within this time. Later lines are then dropped without waiting, until
+/// a write succeeds again.
 const LINE_PATIENCE: Duration = Duration::from_millis(10);
 
 /// The time that the last message of a process waits to be written.
 const LAST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A pipe that is ready for writing takes this many bytes at once. The rest of a longer line would wait for the reader.
+/// A writable pipe accepts this many bytes without blocking. The rest of a longer line would block on the reader.
 const PART_BYTES_MAX: usize = 4096;
 
 /// Whether the last line of the log was lost.
@@ -36,7 +36,7 @@ impl Write for Log {
     }
 }
 
-/// Writes one line that says why the process ends, unless the reader hangs.
+/// Writes one line that explains why the process exits, unless the reader is blocked.
 pub fn last_words(words: &str) {
     if takes_more(io::stderr(), LAST_PATIENCE) {
         let _ = writeln!(io::stderr(), "eraft: {}", words.replace('\n', " "));
@@ -54,8 +54,8 @@ fn write_whole(output: &mut (impl Write + AsFd), line: &[u8], patience: Duration
     Ok(true)
 }
 
-/// Whether `output` can be written to within `patience`. That is also true if its reader has gone, because the write then
-/// fails at once.
+/// Whether `output` becomes writable within `patience`. Also true if its reader has closed it, because the write then
+/// fails immediately.
 fn takes_more(output: impl AsFd, patience: Duration) -> bool {
     let mut file = libc::pollfd { fd: output.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };
     let patience_ms = libc::c_int::try_from(patience.as_millis()).unwrap_or(libc::c_int::MAX);

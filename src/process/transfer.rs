@@ -85,9 +85,9 @@ async fn transfer<M: StateMachine>(
     }
 }
 
-/// Transfers the leadership away for as long as no client can open a connection to this node, because its certificate is not
-/// valid. Open connections go on working, also those of the other members, so the group would otherwise keep a leader that
-/// new clients cannot reach. Never ends by itself.
+/// Transfers leadership away for as long as this node's certificate is invalid and clients cannot connect to it.
+/// Established connections, including those of other members, keep working, so the group would otherwise keep a leader
+/// that new clients cannot reach. Runs until it is dropped.
 pub async fn lead_while_open<M: StateMachine>(handle: Handle<M>, is_open: impl Fn() -> bool) {
     let (clock, mut pause) = (Clock::default(), OPEN_LOOK.0);
     let mut closed_since: Option<Moment> = None;

@@ -1,8 +1,8 @@
 //! What a node knows about its group. The node's services, its driver and the search for a group share it.
 //!
-//! An id alone does not make a member: the group's record names a data directory for it. A node that comes with another
-//! directory under the same id is a stranger, whatever either side's `--cluster` says, until the group has recorded the
-//! new directory in place of the old one.
+//! A node ID alone does not establish membership: the group also records the store ID of each member's data directory.
+//! A node that connects with the same ID but a different directory is unrecognized (a `Stranger`), regardless of either
+//! side's `--cluster`, until the group has recorded the new directory in place of the old one.
 //!
 //! The record also says where others reach each member. A member knows that best itself, so if it is started with
 //! another address, the group records that one.
@@ -59,7 +59,7 @@ pub(super) struct Belonging {
     pub copies: Copies,
     /// A node of another group that counts this node as a member.
     claimed_by: Mutex<Option<NodeId>>,
-    /// The members that have come back of a cluster which this node has left, because an operator let it go on alone.
+    /// The members of the cluster that this node left by forced recovery which have since contacted it.
     returned: Mutex<BTreeSet<NodeId>>,
     /// Notified when a question comes from a node that this node has not met yet.
     stirred: Notify,

@@ -9,7 +9,7 @@ use crate::proto::raft as pb;
 pub struct Full {
     /// The reason in words, for clients and operators.
     pub why: String,
-    /// Disks are short of room. Otherwise the state has reached its quota, which binds only clients.
+    /// True if disks are low on space. Otherwise the state has reached its quota, which applies only to client writes.
     pub is_disk: bool,
 }
 
@@ -19,7 +19,7 @@ pub(super) struct Condition {
     told: Mutex<pb::Condition>,
     /// Why this replica's group takes only what frees room, as of the last time that it led.
     full: Mutex<Option<Full>>,
-    /// What stands still in the work that this replica's node does while it leads; empty if nothing does.
+    /// Describes stalled leader work on this replica's node; empty if nothing is stalled.
     concern: Mutex<String>,
 }
 

@@ -1,10 +1,11 @@
 //! Keeps two processes from being one member.
 //!
-//! A data directory may be copied and then used in two places: a clone of a machine is started to try something out, or an
-//! old machine boots again after its node has moved. Both would vote, and acknowledge entries, as one member, and a majority
-//! could come about that lacks acknowledged writes. But the group has recorded where each member is. So a node that speaks
-//! from somewhere else is heard only if no other process answers for it at the recorded place. If one does, the node ends.
-//! Service managers start such a node again and again, so it is not let in either while the other one restarts.
+//! A data directory can be copied and then used in two places, for example when a cloned machine is started or an old
+//! machine boots after its node has moved. Both processes would vote and acknowledge entries as the same member, so a
+//! majority could form that lacks acknowledged writes. To prevent this, the group records each member's address. A node
+//! that connects from a different address is accepted only if no other process responds for that member at the recorded
+//! address; otherwise the node exits. Service managers restart such a node repeatedly, so it is also rejected while the
+//! original process restarts.
 //!
 //! A copy of a whole cluster may run beside the original, at other addresses. The process at a recorded place then has
 //! another address on record for the node that asks, and so is ignored.
@@ -77,7 +78,7 @@ impl TurnedAway {
         }
     }
 
-    /// Why this process has to end; `None` if it may go on.
+    /// The reason why this process must exit, or `None` if it may continue.
     pub fn for_good(&self) -> Option<String> {
         if !self.is_for_good.load(Ordering::Acquire) {
             return None;
@@ -130,9 +131,9 @@ fn is_other(status: &Status, cluster_id: &str, node: NodeId, store: StoreId, run
     is_node && is_store && status.run != run
 }
 
-/// Whether, of two processes for one member, the `speaker` is the right one and not the one at the `recorded` address. That
-/// is so if the speaker has committed more: the group has gone on with it since it moved, and this node, which was away, has
-/// an old record.
+/// Whether, of two processes for one member, the `speaker` is the legitimate one rather than the process at the
+/// `recorded` address. It is if it has committed more: the group has made progress with it since it moved, and this
+/// node was offline and has a stale record.
 fn is_ahead(speaker: &Status, run: u64, recorded: &Status) -> bool {
     speaker.run == run && speaker.commit > recorded.commit
 }
@@ -198,7 +199,7 @@ pub(super) async fn check_is_no_copy(
 mod tests {
     use super::*;
 
-    /// A copy that is started again and again once took the place of a member that restarted, and kept it out for good.
+    /// Regression: a repeatedly restarted copy displaced a member that was restarting, and locked it out permanently.
     #[test]
     fn a_copy_waits_while_the_member_may_be_restarting() {
         let (copies, node, at) = (Copies::default(), NodeId(2), |s| Moment(Duration::from_secs(s)));

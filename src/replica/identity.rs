@@ -19,8 +19,8 @@ pub const FORMAT_VERSION: u32 = 1;
 /// | 2 | group identities, and the controllers' record of them |
 pub(super) const LOG_VERSION: u32 = 2;
 
-/// Separates the cluster's name from a number in the name of a group that an operator has let go on after its majority was
-/// lost: `CLUSTER~2`. Peers compare the whole name, so that the lost members stay out. All others compare only the cluster's
+/// Separates the cluster name from a number in the name of a group that was force-recovered after losing its majority:
+/// `CLUSTER~2`. Peers compare the whole name, which excludes the lost members. Everyone else compares only the cluster
 /// name, so that controllers and groups still find each other.
 pub const RECOVERED: char = '~';
 

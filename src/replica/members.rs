@@ -24,7 +24,7 @@ pub struct Change {
     pub disk_gone: Option<NodeId>,
 }
 
-/// The reason why the members did not change. Except after `Stopped`, nothing of the change is under way.
+/// The reason why a membership change failed. Except after `Stopped`, no part of the change is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node does not lead. Names the leader if one is known.
@@ -219,7 +219,8 @@ mod tests {
         assert!(gone(3, true, &[1]).unwrap().is_some());
     }
 
-    /// A group from before members were recorded had lost a machine before that ran the new version. Nothing said how to go on.
+    /// Regression: a group that predates membership records lost a machine before it was upgraded, and the error gave
+    /// no fix.
     #[test]
     fn who_keeps_a_group_from_recording_its_members_is_named() {
         let old = Membership::of([1, 2, 3].map(NodeId));

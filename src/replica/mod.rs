@@ -272,8 +272,8 @@ impl<M: StateMachine> Handle<M> {
         decided.await.unwrap_or((Decision::Unknown(None), Stages::default()))
     }
 
-    /// As [`Handle::propose_timed`], without waiting: the replica's loop calls `then` with the outcome, so it has to be quick.
-    /// It is dropped if the replica ends.
+    /// Like [`Handle::propose_timed`], but with a callback. The replica's loop calls `then` with the outcome, so it
+    /// must return quickly. It is dropped if the replica stops.
     pub(crate) fn propose_then(
         &self,
         command: Bytes,
@@ -302,8 +302,8 @@ impl<M: StateMachine> Handle<M> {
         self.submit(Answer::to(recipient), |reply| Event::Query { query, stale, deadline, reply });
     }
 
-    /// Puts the proposal or query that `request` makes with `reply` into the replica's inbox. If there is no room, or no
-    /// replica, `reply` gets a refusal at once.
+    /// Enqueues the proposal or query that `request` builds from `reply`. If the inbox is full or the replica has
+    /// stopped, `reply` is rejected immediately.
     fn submit<T>(&self, reply: Answer<T>, request: impl FnOnce(Answer<T>) -> Event<M>) {
         if self.context.surroundings.buggify.forces(Point::FullInbox) {
             return reply.send(Decision::Refused(Denial::Overloaded));
@@ -314,8 +314,8 @@ impl<M: StateMachine> Handle<M> {
         }
     }
 
-    /// Hands leadership over to `to`, and returns the node that leads afterwards. That is nearly always `to`, but an
-    /// election decides. The transfer goes on even if this future is dropped.
+    /// Transfers leadership to `to` and returns the new leader. That is almost always `to`, but an election decides.
+    /// The transfer continues even if this future is dropped.
     pub async fn transfer(&self, to: NodeId) -> Result<NodeId, TransferError> {
         let (reply, transferred) = oneshot::channel();
         match self.events.try_send(Event::Transfer { to, reply }) {
@@ -413,8 +413,8 @@ impl<M: StateMachine> Handle<M> {
         &self.leadership
     }
 
-    /// Says why this node's disk is short of room; `None` if it has enough. Once a majority of the voters is not left
-    /// with room, the leader refuses writes that need some.
+    /// Reports why this node is low on disk space, or `None` if it has enough. Unless a majority of the voters has
+    /// enough space, the leader rejects writes that grow the state.
     pub fn set_no_room(&self, why: Option<String>) {
         self.context.condition.tell(|told| told.no_room = why.unwrap_or_default());
     }
@@ -425,8 +425,8 @@ impl<M: StateMachine> Handle<M> {
         self.context.condition.tell(|told| told.closed = is_closed);
     }
 
-    /// Says what stands still in the work that this node does while it leads; empty if nothing does. Operators see it in the
-    /// status.
+    /// Reports stalled leader work on this node, or an empty string if nothing is stalled. The text appears in the
+    /// node's status.
     pub(crate) fn set_concern(&self, concern: String) {
         self.context.condition.set_concern(concern);
     }
@@ -443,7 +443,7 @@ impl<M: StateMachine> Handle<M> {
         status.await.ok()
     }
 
-    /// Lets the running replica go on with another tuning, or returns why it does not.
+    /// Applies a new tuning to the running replica, or returns the reason for rejecting it.
     pub async fn tune(&self, tuning: Tuning) -> Result<(), String> {
         let (reply, changed) = oneshot::channel();
         let stopped = || "the replica has stopped".to_owned();

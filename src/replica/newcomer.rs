@@ -1,7 +1,7 @@
 //! The search of a node for its group: it asks the other nodes until its place is known.
 //!
-//! This module fetches the answers; [`crate::raft::founding`] decides what follows from them. One question is under way
-//! to each node, on a stream of its own, so that answers of one node never overtake each other.
+//! This module sends the discovery requests, and [`crate::raft::founding`] decides what the responses mean. Each peer
+//! has at most one request in flight, on a dedicated stream, so that its responses are never reordered.
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -26,7 +26,7 @@ pub struct Options {
     pub client_streams_max: usize,
     /// The most messages that wait for one peer; more are dropped.
     pub peer_queue_capacity: usize,
-    /// The stream to a peer that has answered no request for this long is opened anew.
+    /// The stream to a peer is reopened if the peer has not responded to any request for this long.
     pub peer_silence_ms: u64,
     /// How long one attempt to connect may take.
     pub connect_timeout_ms: u64,

@@ -1,14 +1,14 @@
-//! Lets one replica go on alone after a majority of its group is lost for good.
+//! Forces a new single-member group from one replica after the majority of its group is permanently lost.
 //!
-//! The result is not certain: entries that were acknowledged may be missing on this replica, and entries that were
-//! never acknowledged may be there and count from now on. So an operator decides this, never a node by itself.
+//! This is unsafe: acknowledged entries may be missing on this replica, and unacknowledged entries in its log become
+//! committed. It is therefore always an operator's decision and never automatic.
 
 use super::driver::{self, ReplicaError};
 use crate::raft::{Config, Entry, HardState, MemberRecord, Membership, Payload, Persist, Position, WriteId};
 use crate::storage::{StorageError, Volume};
 use crate::types::{Index, NodeId, StoreId};
 
-/// The state with which a replica goes on alone.
+/// The state from which a replica starts its new single-member group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The members of the group before, as far as this replica knows.
@@ -33,13 +33,13 @@ pub(crate) async fn look(volume: &dyn Volume, id: NodeId) -> Result<(Membership,
     Ok((opened.raft.membership().clone(), opened.raft.log().last()))
 }
 
-/// A stopped replica that can go on alone.
+/// A stopped replica from which a group can be recovered.
 pub(crate) struct Survivor {
     id: NodeId,
     opened: driver::Opened,
 }
 
-/// Opens the stopped replica `id` in `volume`, and returns an error if it cannot go on alone.
+/// Opens the stopped replica `id` in `volume`. Returns an error if a group cannot be recovered from it.
 pub(crate) async fn survivor(volume: &dyn Volume, id: NodeId) -> Result<Survivor, ReplicaError> {
     let opened = open(volume, id).await?;
     if opened.is_blank() {
@@ -61,7 +61,7 @@ impl Survivor {
         self.opened.raft.membership().members().len() < 2
     }
 
-    /// The entry with which this replica goes on alone.
+    /// The log entry from which the recovered group continues.
     pub(crate) fn alone_from(&self) -> Index {
         self.opened.raft.log().last().index.next()
     }

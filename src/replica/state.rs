@@ -5,8 +5,9 @@
 //! again from the durable position, so nothing is applied twice (eRaft kept no applied index and doubled every
 //! append at a restart: B2).
 //!
-//! Layers, newest first: `recent` (applied since the last flush began), `flushing` (on its way to the disk), the
-//! store. What was flushed last is kept in memory until the next flush has ended: it is read soon again.
+//! The layers, newest first, are `recent` (applied since the last flush began), `flushing` (being written to disk) and
+//! the store. The most recently flushed layer stays in memory until the next flush completes, because it is likely to
+//! be read again soon.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -188,13 +189,13 @@ impl State {
         self.recent_bytes
     }
 
-    /// Whether the durable state is behind the applied one and no flush is under way.
+    /// Whether the durable state is behind the applied state and no flush is in progress.
     pub fn needs_flush(&self) -> bool {
         self.flushing.is_empty() && self.now.base.position > self.durable.base.position
     }
 
-    /// Goes on to `position`, whose entry writes `batch`. `named` are the members in force there, with the index of the entry
-    /// that named them. The batch itself has to come next, with [`State::write`].
+    /// Advances to `position`, whose entry writes `batch`. `named` is the membership in effect at that position, with
+    /// the index of the entry that set it. The caller must then pass the batch to [`State::write`].
     pub fn advance(
         &mut self,
         position: Position,
@@ -285,7 +286,8 @@ impl State {
 impl State {
     /// The applied state as it is now, which later entries do not change. Copies the overlay, which is bounded.
     pub fn copy(&self) -> Result<StateCopy, StorageError> {
-        // A flush that is under way may be in the snapshot or not. Its layer lies above and is the same.
+        // The snapshot may or may not include a flush in progress. Either is fine, because the layer above it has the
+        // same data.
         let store = self.store.snapshot()?;
         let (flushing, recent) = (self.flushing.clone(), self.recent.clone());
         Ok(StateCopy { at: self.now.base.position, recorded: self.now.content, store, flushing, recent })

@@ -11,8 +11,8 @@ use crate::env::timers::Moment;
 use crate::raft::MemberRecord;
 use crate::types::{NodeId, StoreId};
 
-/// A stranger that has asked nothing for this long does not run any more. It asks at least every half second, if its
-/// questions arrive.
+/// An unrecognized node that has sent no request for this long is considered stopped. A running one sends a request at
+/// least every half second, unless its requests are lost.
 const GONE_AFTER: Duration = Duration::from_secs(2);
 
 /// A node that comes under a member's id with an empty data directory.
@@ -34,7 +34,7 @@ impl Stranger {
     }
 }
 
-/// The strangers that this node has heard of, and when each asked last.
+/// The known nodes with an unrecognized store ID, and the time of each one's last request.
 #[derive(Default)]
 pub(super) struct Strangers(Mutex<BTreeMap<NodeId, (Stranger, Moment)>>);
 
@@ -43,13 +43,14 @@ impl Strangers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that the stranger `who` asks `now` under the id `node`. Returns whether it is new, or differs from the last one.
+    /// Records that `who` sent a request at `now` under the ID `node`. Returns whether it is new or differs from the
+    /// last one.
     pub fn note(&self, node: NodeId, who: Stranger, now: Moment) -> bool {
         let before = self.lock().insert(node, (who.clone(), now));
         before.is_none_or(|(before, _)| before != who)
     }
 
-    /// The strangers that run `now`.
+    /// The unrecognized nodes that are running at `now`.
     pub fn present(&self, now: Moment) -> BTreeMap<NodeId, Stranger> {
         let mut strangers = self.lock();
         strangers.retain(|_, (_, asked)| now.since(*asked) <= GONE_AFTER);

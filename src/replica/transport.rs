@@ -3,10 +3,10 @@
 //!
 //! - The queue to a peer is bounded and never blocks: what does not fit is lost, and Raft sends it again. A dead
 //!   peer costs one attempt to connect per backoff (eRaft spun at 90% of a core: B5).
-//! - A stream opens when there is something to send. It is opened anew, with jittered backoff, when it breaks or may be
-//!   dead. It may be dead if requests were not answered for `peer_silence_ms`, or if the peer opened its own stream
-//!   anew and has answered nothing since: a peer does that when it hears no answers. Other messages of the peer prove
-//!   nothing, because they come on the peer's stream.
+//! - A stream is opened when there is something to send, and reopened with jittered backoff when it breaks or is
+//!   suspected dead. It is suspected dead if requests got no response for `peer_silence_ms`, or if the peer reopened
+//!   its own stream, as it does when it gets no responses, and has not responded since. Other messages from the peer
+//!   prove nothing, because they arrive on the peer's stream.
 //! - The first frame names the cluster, the sender and the receiver. A node refuses a stream that is not meant for it.
 
 use std::collections::BTreeMap;
@@ -260,8 +260,8 @@ impl Outbound {
             // the other silent for ever.
             let now = self.surroundings.clock.now();
             let is_good = now.since(started) > ms(backoff_max.min(self.options.peer_silence_ms));
-            // A stream that ends at once was refused: another node has the peer's address, so try its other one. But after a
-            // hang-up on a direct stream, first try gRPC at the same address.
+            // A stream that closes immediately was rejected: another node has the peer's address, so try the peer's
+            // other address. If a direct stream was closed, first try gRPC at the same address.
             let opened = self.opened.take();
             // A peer that accepts a stream and never answers may have been recovered without this node.
             if opened.is_some_and(|opened| self.signs.answered() <= opened) {

@@ -168,7 +168,7 @@ impl Drop for Owed {
     }
 }
 
-/// Takes the outcome of a read in the replica's loop, once its stream has room for the reply.
+/// Receives the outcome of a read in the replica's loop, once its stream has buffer space for the reply.
 pub(super) struct Reading<F> {
     owed: Owed,
     take: F,

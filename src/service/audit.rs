@@ -62,8 +62,8 @@ pub(super) fn placement(request: &Request) -> Option<String> {
     })
 }
 
-/// A change that is under way. gRPC drops a call whose caller goes away, but the change may go on. So that is logged,
-/// too.
+/// A change in progress. gRPC drops a call when its caller disconnects, but the change may still complete, so that case
+/// is logged too.
 pub(super) struct UnderWay {
     node: NodeId,
     caller: Caller,

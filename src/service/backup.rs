@@ -1,4 +1,4 @@
-//! Streams a copy of users' keys to a backup, while the node goes on serving.
+//! Streams a copy of the user keys for a backup while the node continues to serve.
 //!
 //! All pairs of a stream come from the leader's state at one moment. A read through ReadIndex comes before it, so every
 //! write that was acknowledged before the request is in it. The state is never in memory as a whole.
@@ -212,7 +212,8 @@ impl<M: Served> Copy<M> {
         self.send(Content::Chunk(chunk)).await
     }
 
-    /// Returns what was read. If the state cannot be read, the node ends as after any such read.
+    /// Returns the data that was read. If the state is unreadable, the node exits, as it does after any failed read of
+    /// the state.
     async fn readable<T>(&self, read: Result<T, ViewError>) -> Result<T, String> {
         match read {
             Ok(read) => Ok(read),

@@ -24,7 +24,7 @@ pub(crate) trait Controls: Send + Sync + 'static {
     /// Lets the log have its standing levels again.
     fn revert_log(&self);
 
-    /// The filter of the log that counts now, and for how long if that is not for good.
+    /// The current log filter and, if it is temporary, its remaining duration.
     fn log_level(&self) -> (String, Option<Duration>);
 
     /// Takes the node out of service, or back into it. Returns whether it leads its group afterwards, or why nothing was

@@ -1,4 +1,4 @@
-//! Lets the retries of a request join the first attempt while that is still under way on this node.
+//! Attaches retries of a request to the first attempt while that attempt is still in flight on this node.
 //!
 //! A client that gets no answer asks again. If each retry were another entry in the log, a slow group would get slower
 //! with every retry. The same holds for requests that open or close a session. A retry that joins gets the answer of
@@ -36,7 +36,7 @@ fn key_of(shard: Option<ShardId>, command: &command::Operation) -> Option<Key> {
     Some((shard, client.high, client.low, what))
 }
 
-/// The requests under way on this node.
+/// The requests in flight on this node.
 #[derive(Clone, Default)]
 pub(super) struct InFlight {
     waiters: Arc<Mutex<BTreeMap<Key, Vec<oneshot::Sender<reply::Outcome>>>>>,

@@ -126,7 +126,7 @@ pub(crate) struct Asked {
     pub listen: Option<SocketAddr>,
     /// The node is added to a group. It founds none, and `identity.nodes` only says where to look for it.
     pub joins: bool,
-    /// The data of the node's group is gone for good, and the group begins with what others still have.
+    /// The group's data is permanently lost, and the group restarts with the data that other groups still hold.
     pub data_lost: bool,
     /// The settings that operators may change.
     pub controls: Option<Arc<dyn Controls>>,

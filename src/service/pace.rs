@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::env::timers::Moment;
 
-/// A client may use up the requests of this time at once.
+/// The burst size: a client may send this period's worth of requests without delay.
 const BURST: Duration = Duration::from_secs(1);
 /// Once this many clients are known, those with their full allowance left are forgotten.
 const CLIENTS_MIN: usize = 4096;

@@ -55,7 +55,7 @@ pub(super) struct Begun {
     pub watched: Option<Watched>,
 }
 
-/// What is left to do for a request that the replica's loop does not answer by itself.
+/// The remaining work for a request that the replica's loop does not answer directly.
 pub(super) type Work = BoxFuture<'static, ()>;
 
 /// Serves the clients of one replica.
@@ -334,7 +334,7 @@ impl<M: Served> ClientService<M> {
             Action::Entry(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
                 owed.pay_after(stages, decided::<M>(id, decision));
             }),
-            // What users read is there at once.
+            // User reads never wait for a result to appear.
             Action::Query { query, stale, .. }
                 if reads && self.surroundings.buggify.usually(Point::AnswerFromLoop) =>
             {
@@ -351,7 +351,7 @@ impl<M: Served> ClientService<M> {
         None
     }
 
-    /// Begins to execute a command, or joins the same command if that is already under way.
+    /// Starts executing a command, or attaches to the same command if it is already in flight.
     fn execute_or_join(
         self: &Arc<Self>,
         id: u64,
@@ -375,8 +375,9 @@ impl<M: Served> ClientService<M> {
                 }));
             }
         };
-        // The command goes on without its client, also while the client's stream is not polled. A client that gets no answer
-        // for long closes the connection, and its retry on the next one joins this command, which therefore must not stall.
+        // The command runs independently of its client, even while the client's stream is not polled. A client that
+        // times out closes the connection, and its retry on a new connection attaches to this command, which therefore
+        // must not stall.
         let opens = matches!(command, command::Operation::OpenSession(_));
         if !opens && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
             self.execute_in_loop(first, command, shard, deadline, owed);
@@ -434,7 +435,8 @@ impl<M: Served> ClientService<M> {
         }
     }
 
-    /// The entry for a command, with what it needs to have the same effect on every replica. Or why there is no room for it.
+    /// Returns the log entry for a command, including everything needed to apply it identically on all replicas, or the
+    /// reason why there is no space for it.
     fn entry(&self, operation: command::Operation, shard: Option<ShardId>) -> Result<Bytes, String> {
         if super::room::needs_room(&operation)
             && let Some(full) = self.handle.full()

@@ -46,8 +46,8 @@ pub trait Served: StateMachine<Query: Clone + Sync> {
         None
     }
 
-    /// The query for the time by which the sessions of `shard` expire. Without one, that time stands still while the
-    /// leader's clock is behind it.
+    /// The query for the time by which the sessions of `shard` expire. Without such a query, that time does not advance
+    /// while the leader's clock is behind it.
     fn time_query(_shard: Option<ShardId>) -> Option<Self::Query> {
         None
     }

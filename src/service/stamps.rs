@@ -1,8 +1,8 @@
 //! The timestamps that a leader puts into entries.
 //!
-//! Sessions expire by the time of the log, which is the highest timestamp so far. After a leader whose clock was years
-//! ahead that time would stand still for years, and no session would expire. So a leader that finds the time of the log
-//! ahead of its own clock continues from there, at the pace of its clock.
+//! Sessions expire by log time, which is the highest timestamp so far. After a leader whose clock was years ahead, log
+//! time would not advance for years and no session would expire. A leader that finds log time ahead of its own clock
+//! therefore continues from that time, at the rate of its own clock.
 //!
 //! This is decided where entries are made and not where they are applied. So an entry has the same effect under every
 //! version, and replicas of versions without this rule hold the same state.
@@ -14,8 +14,8 @@ use std::time::Duration;
 use crate::env::timers::Moment;
 use crate::types::ShardId;
 
-/// The most by which the time of the log goes on from one entry to the next. During a longer pause another node may
-/// have led and advanced it.
+/// The maximum advance of log time between two entries. During a longer pause, another node may have been leader and
+/// advanced it.
 const PACE_MAX: Duration = Duration::from_secs(60);
 
 /// The times of the log that are ahead of this node's clock: of the one table of sessions, or of each shard's.

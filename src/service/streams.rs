@@ -1,8 +1,8 @@
 //! Takes requests from clients over gRPC and sends the replies.
 //!
-//! - A client stream is pipelined: requests are answered as they are decided, matched by id; at most
-//!   [`REQUESTS_PER_STREAM_MAX`] are under way, further ones wait in the stream.
-//! - A node serves a bounded number of streams; one more is turned away before anything on it is read.
+//! - A client stream is pipelined: replies are sent in completion order and matched by ID. At most
+//!   [`REQUESTS_PER_STREAM_MAX`] requests are in flight, and further ones wait in the stream.
+//! - A node serves a bounded number of streams, and rejects further ones without reading from them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::proto::kv::kv_server::Kv;
 use crate::replica::{FORMAT_VERSION, cluster_name};
 use crate::types::NodeId;
 
-/// The most requests of one stream that are under way at the same time.
+/// The maximum number of in-flight requests per stream.
 pub const REQUESTS_PER_STREAM_MAX: usize = 256;
 
 /// The frames that a node sends on a client stream.

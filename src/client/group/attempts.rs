@@ -49,8 +49,8 @@ pub struct Attempts<'a> {
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
-    /// Where to go on in the client's list after trying a member outside it: after this member. At first it is the
-    /// first member that named a leader, then the one whose turn came last.
+    /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
+    /// this is the first member that named a leader, and later the member that was tried last.
     turn: Option<NodeId>,
     last: Option<String>,
 }
@@ -188,8 +188,8 @@ impl<'a> Attempts<'a> {
         self.last = Some(detail);
     }
 
-    /// Returns the next node of `group` to ask, after a pause if that helps. The first referral to a leader is followed
-    /// at once. Further ones are followed more slowly, because nodes may refer to each other in a circle.
+    /// Returns the next node of `group` to try, backing off first if that helps. The first redirect to a leader is
+    /// followed immediately. Later ones are delayed, because redirects can form a cycle.
     pub async fn follow(&mut self, group: &Group, node: NodeId, referral: Option<Referral>) -> NodeId {
         let followed = referral.as_ref().and_then(|referral| group.referred(node, referral));
         if followed.is_some() {
@@ -211,9 +211,9 @@ impl<'a> Attempts<'a> {
         if node <= group.last_listed {
             return group.next(node);
         }
-        // Another member may have named `node` as the leader. If the list began anew each time, that member would name
-        // `node` again, and the later members, one of which may lead, would never be asked. The next operation may have
-        // time only for that referral, so it begins after that member, too.
+        // Another member may have named `node` as the leader. If the search restarted from the top of the list each
+        // time, that member would name `node` again, and the later members, one of which may be the leader, would never
+        // be tried. The next operation may have time only for that redirect, so it also starts after that member.
         if let Some(turn) = self.turn {
             group.turn(turn);
             group.turn(node);

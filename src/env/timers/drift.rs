@@ -1,8 +1,8 @@
 //! The errors of a simulated clock: it runs fast or slow, it jumps forward, and its wall time is set back.
 //!
-//! The clock's own time is a piecewise linear function of true time, and never goes back. A sleep is told of each
-//! change of the line and computes anew when it ends. Only the wall time is ever set back, as by an operator or a time
-//! server: what sleeps or measures does not notice.
+//! The clock's monotonic time is a piecewise linear function of true time. A sleep is notified of each change to that
+//! function and recomputes its wake-up time. Only the wall clock is ever set back, as an operator or NTP would do;
+//! sleeps and duration measurements are not affected.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -7,13 +7,14 @@
 //!
 //! # How a group follows
 //!
-//! A group asks for the config after its own, and waits for it. It adopts every config in turn, and reports the number
-//! that it has reached, and whether it holds anything: owns a shard, or keeps data that another group has yet to pull.
-//! Configs are kept for it from the one that joined it until it reports, at the latest config, that it is not joined
-//! and holds nothing. If the next config is not kept any more, the group held nothing at its last report and has got
-//! nothing since, so it goes on with the oldest config that is kept. A new group does the same. The group's machine
-//! takes neither the controllers' word alone nor its own (`shardkv/adopt.rs`). A group asks by its number, and is told if it
-//! had got further than its data is, or if it is not the new one that it seems to be (`past.rs`).
+//! A group long-polls for the config after its current one and adopts every config in order. It reports the config
+//! number that it has reached and whether it holds data, meaning that it owns a shard or keeps data that another group
+//! has yet to pull. The controllers retain configs for a group from the one that joined it until it reports, at the
+//! latest config, that it is not joined and holds nothing. If the next config is no longer retained, the group held
+//! nothing at its last report and has been assigned nothing since, so it skips to the oldest retained config. A new
+//! group does the same. The group's state machine requires both the controllers' answer and its own state to allow this
+//! (`shardkv/adopt.rs`). Queries carry the group ID, so the controllers can tell a group that it had advanced further
+//! than its data shows, or that it is not really new (`past.rs`).
 //!
 //! Groups that hold configs back cost memory only: a config has at most [`CONFIG_BYTES_MAX`] bytes.
 

@@ -1,11 +1,13 @@
 //! Tells a new group from one that has lost its data, or a part of it.
 //!
-//! A group that is not joined in the config that it has adopted, and holds nothing, may be a new one. It may also have the
-//! number of a group that left, or be a joined one whose disks were all replaced. Only the controllers can tell. If it went on
-//! with the configs as a new one does, it would serve shards without their data, as if nothing had ever been written.
+//! A group that holds no data and is not joined in its adopted config may be new. It may also reuse the ID of a group
+//! that left, or be a joined group whose disks were all replaced. Only the controllers can distinguish these cases. If
+//! it followed the configs like a new group, it would serve shards without their data, as if nothing had ever been
+//! written.
 //!
-//! A group that is joined in its adopted config may have gone back in time: an older copy of its disks was put back, or a member
-//! that was behind has gone on alone. Then the group does not know which shards others have pulled from it since.
+//! A group that is joined in its adopted config may have been rolled back: it was restored from an older copy of its
+//! disks, or recovered from a lagging member. It then does not know which shards other groups have pulled from it
+//! since.
 
 use super::config::Config;
 use super::records::{State, load_config, load_progress};

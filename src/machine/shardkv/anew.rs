@@ -1,4 +1,4 @@
-//! How a group begins again: one that has the number of a group that left, and one whose data is gone for good.
+//! Restarts a group from empty state, when it reuses the ID of a group that left or has permanently lost its data.
 //!
 //! Both propose configs that the controllers never made, but that say the same about this group. So its machine follows
 //! them by the rules that it has for all (`adopt.rs`), and its log holds nothing that other versions do not know.
@@ -58,8 +58,8 @@ fn as_of(later: &Config, me: GroupId, num: ConfigNum, held: Option<&Config>) -> 
             Some(mine) => Placement { owner: Some(me), epoch: mine.epoch, ..Placement::default() },
             None => Placement { owner: Some(SOMEBODY), ..Placement::default() },
         };
-        // Once a shard has gone on from its next owner, `later` does not show that this group had it. The group still
-        // has to give it away.
+        // Once a shard has moved on from its next owner, `later` no longer shows that this group owned it. The group
+        // must still hand it over.
         match held.and_then(|held| last_had(held.placement(shard)?, me)) {
             Some(mine) if now.source != Some(mine) && (now.owner, now.epoch) != (Some(me), mine.epoch) => {
                 Placement { owner: Some(SOMEBODY), epoch: num, source: Some(mine), pinned: false }

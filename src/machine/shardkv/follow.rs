@@ -51,7 +51,7 @@ pub struct Follower {
     pub config: Option<Config>,
     /// Whether it owns a shard, or keeps data that another group has yet to pull.
     pub holds: bool,
-    /// An operator has said that the group's data is gone for good.
+    /// An operator has declared the group's data permanently lost.
     pub data_lost: bool,
 }
 
@@ -80,8 +80,8 @@ impl Follower {
         !self.data_lost && self.was_further(past).is_none()
     }
 
-    /// Returns the next step after `answer`, as [`follow`] does, or why the group does not go on. `past` is what the
-    /// controllers have said of the group.
+    /// Returns the next step after `answer`, as [`follow`] does, or the reason why the group cannot advance. `past` is
+    /// what the controllers reported about the group's history.
     pub fn next(&self, past: Past, answer: &CtrlerAnswer) -> Result<Follow, String> {
         let (me, adopted) = (self.me, self.adopted());
         let found = if let CtrlerAnswer::Config { config, .. } = answer { config.as_ref() } else { None };
@@ -144,8 +144,8 @@ impl Follower {
 /// What is wrong if a group meets other configs than it has followed.
 const OTHERS: &str = "--ctrlers names another cluster, or the controllers have lost their data";
 
-/// Returns the command that adopts `config`. `oldest` is the oldest config that the controllers keep. The command
-/// freezes at once the shards that the group loses; members of every version support that.
+/// Returns the command that adopts `config`. `oldest` is the oldest config that the controllers retain. The command
+/// immediately freezes the shards that the group loses, which members of every version support.
 pub fn adopt(config: &Config, oldest: ConfigNum) -> pb::Adopt {
     let config = proto::ctrler::Config::from(config).encode_to_vec().into();
     pb::Adopt { config, oldest: oldest.0, until_pulled: false }

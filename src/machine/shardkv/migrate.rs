@@ -21,9 +21,9 @@
 //! group may not know it, and if no group follows. The names of the states are eRaft's but for that one, because commands
 //! print them.
 //!
-//! A shard may be given back while it is `Leaving`. Then a new tenure is `Pulling` beside the old one, which goes on serving
-//! until the group between them begins to pull: that one may never run. If the shard goes on to a third group, clients do not
-//! find the first one any more, and the config freezes the data.
+//! A shard may be assigned back while it is `Leaving`. A new tenure is then `Pulling` alongside the old one, which
+//! keeps serving until the intermediate owner starts to pull, because that group may never run. If the shard is
+//! assigned to a third group, clients can no longer find the first one, and the config freezes the data.
 //!
 //! Invariants:
 //! - a tenure is served only if its data is here and not frozen. A group adopts the configs in order, and a tenure's data is
@@ -70,8 +70,8 @@ pub struct Tenure {
     pub epoch: ConfigNum,
     /// The tenure that the data comes from; `None` if the shard began empty.
     pub source: Option<TenureId>,
-    /// The addresses of the source, until it has confirmed. They are kept here because a config forgets a group that
-    /// left once the shard has gone on to a third group, while the second may still pull from the first.
+    /// The addresses of the source, kept until the source has confirmed. They are stored here because a config drops a
+    /// departed group once the shard has moved to a third group, while the second may still be pulling from the first.
     pub source_at: Option<Addresses>,
     /// How much of the data is here.
     pub stage: Stage,
@@ -83,7 +83,7 @@ pub struct Tenure {
     pub content: Content,
     /// The number of pairs that are users' keys and not sessions.
     pub user_keys: u64,
-    /// The difference between positions of the shard, which go on from owner to owner, and indexes of this group's log.
+    /// The offset between the shard's positions, which continue across owners, and this group's log indexes.
     pub offset: i64,
     /// The shard's position when it was frozen.
     pub frozen: u64,
@@ -305,8 +305,8 @@ impl Tenures {
         Ok(())
     }
 
-    /// After a config was adopted: goes on serving the shard if it was served `before` and another group follows. That one
-    /// has it [frozen](Self::freeze) when it begins to pull.
+    /// Called after a config was adopted. Keeps serving the shard if it was served `before` and has a next owner. The
+    /// next owner has it [frozen](Self::freeze) when it starts to pull.
     pub fn serve_until_pulled(&mut self, before: &Self) {
         let served = before.last().filter(|last| last.stage == Stage::Here && last.next == Next::Stays);
         if let Some(tenure) = served.and_then(|served| self.0.get_mut(&served.born))

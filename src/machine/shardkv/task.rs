@@ -4,8 +4,8 @@
 //! Invariants:
 //! - every task ends in at most one command, which names its shard and its config, so losing it, repeating it or doing
 //!   it under another leader changes nothing;
-//! - one task of a kind is under way per tenure, and a bounded number per source. So a source that does not answer
-//!   delays only its own shards.
+//! - each tenure has at most one task of each kind in flight, and each source a bounded number, so an unresponsive
+//!   source delays only its own shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 

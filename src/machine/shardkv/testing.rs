@@ -1,5 +1,5 @@
-//! Groups with real machines in one process, for tests. Every entry is applied at once, and every message between
-//! groups is a value that a test may hold back, repeat or drop.
+//! In-process groups with real state machines, for tests. Entries are applied immediately, and every message between
+//! groups is a value that a test can delay, duplicate or drop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::types::{ConfigNum, GroupId, Index, ShardId, Term};
 
 pub(crate) type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A group without replication: its log is applied at once.
+/// A group without replication, whose entries are applied immediately.
 #[derive(Clone)]
 pub(crate) struct Group {
     pub machine: ShardMachine,

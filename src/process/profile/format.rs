@@ -48,7 +48,7 @@ struct Sample {
     /// The innermost first.
     #[prost(uint64, repeated, tag = "1")]
     location_id: Vec<u64>,
-    /// How often it was seen, and the processor time that this stands for.
+    /// The sample count and the CPU time that it represents.
     #[prost(int64, repeated, tag = "2")]
     value: Vec<i64>,
 }

@@ -1,8 +1,7 @@
 //! Interrupts the process as it uses the processor, and notes where it is.
 //!
-//! The kernel sends SIGPROF to a thread that runs, after each [`TICK`] of processor time. The handler writes the thread's
-//! return addresses into memory that was allocated before, and does nothing else: it may interrupt any code, also the
-//! allocator.
+//! The kernel sends SIGPROF to a running thread after each [`TICK`] of CPU time. The handler only writes the thread's
+//! return addresses into preallocated memory, because it may interrupt any code, including the allocator.
 
 use std::io;
 use std::sync::OnceLock;
@@ -12,8 +11,8 @@ use std::time::Duration;
 
 use super::SECONDS_MAX;
 
-/// The processor time between two samples of a process that has one processor. With more of them it is longer by as
-/// much, so a second never gives more samples.
+/// The CPU time between two samples on a single processor. It is multiplied by the number of processors, so the maximum
+/// number of samples per second is constant.
 const TICK: Duration = Duration::from_millis(10);
 /// The most samples of a profile, with some to spare because the kernel counts time in ticks of its own.
 const SAMPLES_MAX: usize = SECONDS_MAX as usize * 150;
@@ -30,7 +29,7 @@ struct Memory {
 static MEMORY: OnceLock<Memory> = OnceLock::new();
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
-/// What was going on at one moment: the addresses in the functions that were running, the innermost first.
+/// A stack sample: the addresses of the active frames, innermost first.
 pub(super) type Stack = Vec<usize>;
 
 /// Takes samples until it is stopped or dropped. There must be only one at a time.
@@ -40,7 +39,7 @@ pub(super) struct Sampler {
 
 /// The samples of one profile.
 pub(super) struct Samples {
-    /// The processor time that each stands for.
+    /// The CPU time that each sample represents.
     pub tick: Duration,
     pub stacks: Vec<Stack>,
 }

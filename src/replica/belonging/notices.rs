@@ -37,7 +37,7 @@ fn claim(from: NodeId, own: NodeId) -> String {
     )
 }
 
-/// Says that `node` has come back, although an operator has let this node go on without it.
+/// The notice that `node` has reappeared after this node was force-recovered without it.
 fn has_returned(node: NodeId) -> String {
     format!(
         "{node} belongs to the cluster that this node was recovered from, and has contacted this node; check with \

@@ -1,9 +1,9 @@
 //! Gives up a state that differs from the others', without ending the process.
 //!
-//! What happens is what a restart with a damaged state does: an empty store takes the state's place, and the core begins
-//! again from what is on the disk. Log and vote stay, so the node goes on voting and acknowledging; it applies its log
-//! from the beginning, or waits for a snapshot if the log does not go back that far. The core keeps nothing that a
-//! crash would not leave, so this is as safe as a crash, also on a leader.
+//! The procedure is the same as for a restart with a corrupt state: an empty store replaces the state, and the Raft
+//! core is reinitialized from disk. The log and the vote are kept, so the node continues to vote and acknowledge
+//! entries. It reapplies its log from the start, or waits for a snapshot if the log has been compacted. The core
+//! retains only what would survive a crash, so this is as safe as a crash, even on a leader.
 
 use super::super::pointer::{self, StatePointer, Trust};
 use super::{Alarm, Decision, Denial, Driver, Read, ReplicaError, TransferError};

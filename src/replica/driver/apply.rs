@@ -14,17 +14,17 @@ use crate::proto::admin::Status;
 use crate::raft::{Entry, Payload};
 use crate::types::Index;
 
-/// One turn of the loop applies entries for a heartbeat interval divided by this, and then serves reads for as long. Large
-/// values take long to read, and so do keys that only the disk has. A leader that went on with hundreds of them would be silent
-/// meanwhile, and deposed.
+/// One loop iteration applies entries for at most the heartbeat interval divided by this, and then serves reads for the
+/// same time. Large values and uncached keys are slow to read. A leader that processed hundreds of them without a break
+/// would miss heartbeats and be deposed.
 const TURNS_PER_HEARTBEAT: u32 = 4;
 
 /// A read whose client has yet to take earlier answers has its turn again after this time.
 const PUT_OFF: Duration = Duration::from_millis(5);
 
 impl<M: StateMachine> Driver<M> {
-    /// Applies committed entries while the overlay has room, then serves the reads that waited for them, as many of both as this
-    /// turn has time for.
+    /// Applies committed entries while the overlay has capacity, then serves the reads that waited for them, both
+    /// within this iteration's time budget.
     pub(super) fn apply_some(&mut self) -> Result<(), ReplicaError> {
         let overlay_bytes_max = 2 * self.options.apply_overlay_bytes_max;
         let waits = !self.unapplied.is_empty() && self.surroundings.buggify.forces(Point::SlowApply);
@@ -143,7 +143,7 @@ impl<M: StateMachine> Driver<M> {
         self.reads.extend(self.put_off.drain(..).map(|read| (Index(0), read)));
     }
 
-    /// Answers a read from the state as it is, once its client has room for that.
+    /// Serves a read from the current state, once its client has buffer space for the reply.
     pub(super) fn serve(&mut self, read: Read<M>) {
         if !read.reply.has_room() || self.surroundings.buggify.forces(Point::FullStream) {
             return self.let_wait(read);

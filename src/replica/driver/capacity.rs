@@ -1,5 +1,6 @@
-//! Decides whether the group takes writes that need room: not once its state has reached the quota, nor while the disks
-//! that it needs are short of room. Deletes, sessions and changes of members go on.
+//! Decides whether the group accepts writes that grow its state. It rejects them once the state has reached the quota,
+//! and while disks that it needs for a quorum are low on space. Deletes, session commands and membership changes are
+//! still accepted.
 //!
 //! The leader decides this for the requests that it is asked, outside of the log, so replicas never apply an entry
 //! differently for it.
@@ -26,7 +27,7 @@ fn is_reached(bytes: u64, quota: u64, was_reached: bool) -> bool {
 }
 
 impl<M: StateMachine> Driver<M> {
-    /// Decides anew, if this replica leads.
+    /// Re-evaluates the decision, if this replica is the leader.
     pub(super) fn look_at_room(&mut self) {
         if !self.raft.is_leader() {
             return;
@@ -77,7 +78,7 @@ impl<M: StateMachine> Driver<M> {
         Some(Full { why, is_disk: true })
     }
 
-    /// Why the disk of a member is short of room, if it is.
+    /// The reason why a member's disk is low on space, if it is.
     fn no_room_at(&self, node: NodeId) -> Option<String> {
         let told = match self.conditions.get(&node) {
             _ if node == self.identity.id => self.condition.told()?.no_room,

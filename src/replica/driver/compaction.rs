@@ -54,12 +54,12 @@ impl<M: StateMachine> Driver<M> {
         self.drop_part(through, PART_ENTRIES_MAX);
     }
 
-    /// Drops the next part of a compaction that is under way. Called when a write of the log has ended.
+    /// Deletes the next batch of entries of a compaction in progress. Called when a log write has completed.
     pub(super) fn go_on_compacting(&mut self) {
         let Some(Compaction { through, last }) = self.compaction.take() else { return };
         // A part takes as many more entries as have come since the one before, so the log shrinks under any load.
         let come = self.raft.log().last().index.0.saturating_sub(last.0);
-        // The state may have begun anew meanwhile, and need the log again.
+        // A rebuild of the state may have started in the meantime, which needs the log again.
         self.drop_part(through.min(self.state.durable().base.position.index), PART_ENTRIES_MAX + come);
     }
 

@@ -1,7 +1,7 @@
 //! The damaged state that an empty one has taken the place of.
 //!
-//! It stays until a snapshot has come: if no other member is left, it is all that there is. If the disk is short of room, it makes
-//! way as soon as a leader sends the snapshot.
+//! The store is kept until a snapshot has arrived, because it is the only copy if no other member survives. If the disk
+//! is low on space, it is deleted as soon as a leader starts sending the snapshot.
 
 use super::Driver;
 use crate::machine::StateMachine;

@@ -56,7 +56,7 @@ impl<M: StateMachine> Driver<M> {
             && self.surroundings.buggify.usually(Point::GatheredProposals)
     }
 
-    /// Admits a proposal, or refuses it at once if its deadline has passed or applying cannot keep up.
+    /// Admits a proposal, or rejects it immediately if its deadline has passed or applying has fallen behind.
     fn admit(&mut self, command: Bytes, deadline: Moment, reply: Answer<M::Reply>) {
         let now = self.surroundings.clock.now();
         let denial = if now >= deadline {

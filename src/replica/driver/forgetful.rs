@@ -1,8 +1,9 @@
 //! Notices a member that has lost entries which it had acknowledged, because an operator has put back an older copy of its
 //! data directory.
 //!
-//! A leader sends a member nothing from before its last acknowledgement. So such a member would refuse every append for as
-//! long as that leader leads. A refusal may also be an old message that came late, so only refusals that go on count.
+//! A leader never resends entries that a member has acknowledged, so such a member would reject every AppendEntries for
+//! the rest of that leader's term. A single rejection may be a delayed old message, so only persistent rejections
+//! count.
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,15 @@
-//! Requests that come while leadership is on its way to another member.
+//! Handles requests that arrive during a leadership transfer.
 //!
-//! A client that is refused before the next leader is known has to look for it, and pauses longer after each attempt. So
-//! its answer waits here for the few milliseconds that a transfer takes. It names the next leader, to which the client
-//! goes at once.
+//! A client that is rejected before the next leader is known has to search for it, with increasing backoff. The
+//! rejection is therefore delayed for the few milliseconds that a transfer takes, so that it can redirect the client to
+//! the new leader.
 
 use super::{Answer, Decision, Denial, Driver, TransferError};
 use crate::machine::StateMachine;
 use crate::raft::{Refusal, Role, Timer};
 use crate::types::NodeId;
 
-/// The most answers that wait. Further ones are given at once.
+/// The maximum number of delayed rejections. Further ones are sent immediately.
 const WAITING_MAX: usize = 4096;
 
 /// Sends one answer, which names this leader if it is known.
@@ -43,7 +43,7 @@ impl Handover {
 }
 
 impl<M: StateMachine> Driver<M> {
-    /// Refuses a request, at once or when the next leader is known.
+    /// Rejects a request, either immediately or once the next leader is known.
     pub(super) fn refuse<T: Send + 'static>(&mut self, reply: Answer<T>, reason: Refusal) {
         let denial = Denial::from(reason);
         let seeks_leader = matches!(denial, Denial::NotLeader(None) | Denial::Transferring(_));
@@ -59,7 +59,8 @@ impl<M: StateMachine> Driver<M> {
         self.handover.tell(self.raft.leader(), |leader| reply.send(Decision::Unknown(leader)));
     }
 
-    /// Notes whether leadership is on its way. Gives the answers that waited, once it has arrived or stays here.
+    /// Tracks whether a leadership transfer is in progress, and sends the delayed rejections once it has completed or
+    /// failed.
     pub(super) fn follow_handover(&mut self) {
         if matches!(self.raft.role(), Role::Leader(leader) if leader.transfer.is_some()) {
             self.handover.is_under_way = true;

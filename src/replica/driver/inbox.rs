@@ -37,7 +37,7 @@ pub enum Denial {
     /// Too much is waiting.
     #[error("the node is overloaded: too many requests are queued")]
     Overloaded,
-    /// Leadership is on its way to this node.
+    /// Leadership is being transferred to the given node.
     #[error("leadership is being transferred to {0}")]
     Transferring(NodeId),
     /// The deadline passed before the driver took the request.
@@ -59,13 +59,13 @@ impl From<Refusal> for Denial {
     }
 }
 
-/// The reason why a transfer of leadership failed. Except after `Stopped`, nothing of it is under way any more.
+/// The reason why a leadership transfer failed. Except after `Stopped`, the transfer is no longer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// This node does not lead. Names the leader if one is known.
     #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
-    /// Leadership is already on its way to this member.
+    /// A transfer to the given member is already in progress.
     #[error("a leadership transfer to {0} is already in progress")]
     UnderWay(NodeId),
     /// The member has no vote.
@@ -208,10 +208,10 @@ pub enum ReplicaError {
     Inconsistent(String),
 }
 
-/// Takes the outcome of a proposal or a query, and the stages that it has passed. The driver's loop calls it, so it may not wait
-/// for anything. It is dropped if the replica ends.
+/// Receives the outcome of a proposal or query, with the stages that it passed through. It is called from the driver's
+/// loop, so it must not block. It is dropped if the replica stops.
 pub(crate) trait Recipient<T>: Send {
-    /// Whether it has room for what is read. If not, the read waits until it has.
+    /// Whether the recipient has buffer space for the result of a read. If not, the read waits until it does.
     fn has_room(&self) -> bool {
         true
     }

@@ -17,11 +17,11 @@ use crate::raft::{Base, Input};
 use crate::storage::BoxFuture;
 use crate::types::{Index, NodeId, Term};
 
-/// A snapshot that is on its way to another node.
+/// A snapshot that is being sent to another node.
 pub(super) struct Outgoing {
     /// The entry up to which it holds the state.
     pub index: Index,
-    /// Notified when the receiver opens its stream to this node anew.
+    /// Notified when the receiver reopens its stream to this node.
     pub reopened: Arc<Notify>,
     pub task: JoinHandle<()>,
 }
@@ -33,8 +33,8 @@ impl<M: StateMachine> Driver<M> {
         }
         let first_index = self.raft.log().first_index();
         let snapshot = match self.held.take() {
-            // The receiver may have a part of the held snapshot. It is still useful as long as the log goes on from
-            // there.
+            // The receiver may already have part of the held snapshot, which stays useful while the log still continues
+            // from it.
             Some(held) if held.summary.base.position.index.next() >= first_index => held,
             _ => Arc::new(self.state.snapshot()?),
         };

@@ -78,7 +78,7 @@ impl<M: StateMachine> Driver<M> {
         let records = without_disk(self.raft.membership(), node, force, |node| self.answers(node));
         let Some(records) = records.map_err(ChangeError::Refused)? else { return Ok(None) };
         self.step(Input::Identify { records, replaced: Some(node) });
-        // The core ignores the request while another change is under way.
+        // The core ignores the request while another change is in progress.
         let is_recorded = self.raft.membership().store_of(node) == Some(StoreId(0));
         if is_recorded { Ok(None) } else { Err(ChangeError::Busy) }
     }

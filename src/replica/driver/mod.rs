@@ -76,7 +76,7 @@ enum Alarm {
     ReleaseSnapshot,
     /// The rest of a partly received snapshot was not offered in time, so the part is deleted.
     DropLeftover,
-    /// Reads whose clients had no room have their turn again.
+    /// Retry the reads that were blocked by client backpressure.
     Reads,
 }
 
@@ -143,9 +143,9 @@ pub(super) struct Driver<M: StateMachine> {
     wheel: Wheel<Alarm>,
     election_draws: Site,
 
-    /// Writes that wait for the one under way.
+    /// Writes queued behind the one in flight.
     persists: Vec<Persist>,
-    /// The write under way, and the last id that it makes durable.
+    /// The write in flight, and the last ID that it makes durable.
     writing: Option<(WriteId, Completion)>,
     /// The start of that write, if an observer measures it.
     writing_since: Option<Moment>,
@@ -157,7 +157,7 @@ pub(super) struct Driver<M: StateMachine> {
     flushing: Option<(Summary, Completion)>,
     /// The start of that flush, if an observer measures it.
     flushing_since: Option<Moment>,
-    /// Committed entries that the overlay has no room for yet, or this turn of the loop no time.
+    /// Committed entries that are not applied yet, because the overlay is full or the loop iteration ran out of time.
     unapplied: VecDeque<Entry>,
     /// The time from which this turn of the loop applies nothing more; `None` if it has applied nothing yet.
     apply_until: Option<Moment>,
@@ -200,7 +200,7 @@ pub(super) struct Driver<M: StateMachine> {
     receiving: Option<(Term, Option<oneshot::Sender<()>>)>,
     staged: Option<Staged>,
     /// For each follower that is being sent a snapshot: the index from which it will need the log, and a signal that it
-    /// has opened its stream anew.
+    /// has reopened its stream.
     sending: BTreeMap<NodeId, Outgoing>,
     /// The snapshot that is being sent, or was when its stream failed. The next follower is offered the same one.
     held: Option<Arc<Snapshot>>,
@@ -412,8 +412,8 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    /// Completes the write under way and flushes the state, so that the next start has nothing to apply again. Events
-    /// that arrive meanwhile are not taken.
+    /// Completes the write in flight and flushes the state, so that the next start has nothing to reapply. Events that
+    /// arrive in the meantime are not processed.
     async fn stop(&mut self) -> Result<(), ReplicaError> {
         if self.writing.is_some() {
             completion(&mut self.writing).await?;
@@ -439,7 +439,7 @@ fn state_error(error: StorageError) -> ReplicaError {
     }
 }
 
-/// Waits for the work under way and returns its result. Never resolves if there is none.
+/// Waits for the work in progress and returns its result. Never resolves if there is none.
 async fn completion<T>(work: &mut Option<(T, Completion)>) -> Result<(), StorageError> {
     match work {
         Some((_, future)) => future.await,

@@ -78,7 +78,7 @@ async fn open_stores(
             Some(number) if number > pointer.number + 1 => {
                 return Err(ReplicaError::Inconsistent(pointer::is_gone(name)));
             }
-            // The store holds a part of a snapshot, and its sender may go on with it.
+            // The store holds a partial snapshot, which its sender may resume.
             Some(number) if number == pointer.number + 1 => has_leftover = true,
             // The store holds the state before the last snapshot, or a damaged one.
             Some(number) if number != pointer.number => earlier.push(name),

@@ -6,8 +6,8 @@ use crate::raft::{Effect, Timer};
 use crate::replica::options::Tuning;
 
 impl<M: StateMachine> Driver<M> {
-    /// Goes on with another tuning, or says why not. Timers that run begin anew, so that a long one does not delay a short
-    /// one that takes its place.
+    /// Switches to a new tuning, or returns why it is invalid. Running timers are restarted, so that a shortened
+    /// timeout takes effect without waiting for the old one.
     pub(super) fn tune(&mut self, tuning: Tuning) -> Result<(), String> {
         let options = self.options.tuned(tuning);
         options.check()?;

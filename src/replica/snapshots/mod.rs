@@ -5,8 +5,8 @@
 //! state that it already has, and says after which key it wants the rest. Then the sender sends chunks in key order,
 //! and an end; the answer is the result.
 //!
-//! - The receiver writes each chunk, synced, into a store beside the current one ([`staging`]). If the stream breaks or
-//!   either side crashes, only the chunk under way is lost.
+//! - The receiver writes and fsyncs each chunk into a store next to the current one ([`staging`]). If the stream breaks
+//!   or either side crashes, only the chunk in flight is lost.
 //! - What is received must add up to the sender's own summary of its state: the replica hash, the number and the size
 //!   of all pairs. The parts may come from several attempts and several senders: replicas that have applied the same
 //!   entries hold the same pairs.

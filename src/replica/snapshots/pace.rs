@@ -1,4 +1,4 @@
-//! How a snapshot on its way gives way to clients.
+//! Throttles snapshot transfers in favor of client traffic.
 //!
 //! At full speed a snapshot takes what it can get of processors, disks and network. What that costs clients depends on the
 //! machines and on the load, so it is measured. The stream works in stretches at full speed, with a pause after each one, and
@@ -6,9 +6,9 @@
 //! the time falls short of that rate is lost to the stretch. The pauses are made long enough that clients lose only one
 //! request in [`LOSS_PARTS`]. A snapshot that costs them nothing is hardly held up, and one without clients not at all.
 //!
-//! A snapshot that came too late would be of no use: the log has to go on where the snapshot ends, and the log has a bound.
-//! So the pauses let the log use up no larger share of its room than the share of the snapshot that has been sent. A snapshot
-//! that is in time at full speed is then in time with the pauses, too.
+//! A snapshot is useless if it arrives too late: the log must still continue from the snapshot's index, and the log's
+//! size is bounded. The pauses therefore never let the log consume a larger fraction of its capacity than the fraction
+//! of the snapshot already sent. A snapshot that would arrive in time at full speed also does so when throttled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use crate::env::timers::Moment;
 
-/// The most that is on its way between the two replicas: in queues, in the windows of HTTP/2, and in the chunks at both
-/// ends. As long as this fills, the speed of sending says nothing.
+/// The maximum number of bytes in flight between the two replicas: in queues, HTTP/2 windows and the chunks at both
+/// ends. While these buffers fill, the send rate is not meaningful.
 const UNDER_WAY_BYTES_MAX: u64 = 4 << 20;
 
 /// The bytes of a stretch. A shorter one would cost too little to be measured.
@@ -85,7 +85,7 @@ pub(super) struct Pace {
     load: Arc<Load>,
     /// The log's room when the stream began, in bytes, and the pairs that were left to send.
     first: (u64, u64),
-    /// The bytes of the stretch that is under way.
+    /// The bytes sent in the current burst.
     sent_bytes: u64,
     /// The last pause; `None` before the first stretch.
     pause: Option<Pause>,
@@ -149,8 +149,8 @@ impl Pace {
         self.lost_seconds += (lost_seconds - self.lost_seconds) / self.weighed;
     }
 
-    /// Returns the longest pause that leaves as much of the log's room as `pairs_left` are of the snapshot, if the log
-    /// goes on growing as it did from `before` to `now`.
+    /// Returns the longest pause after which the free fraction of the log is still the fraction of the snapshot that
+    /// `pairs_left` represents, assuming that the log keeps growing as it did from `before` to `now`.
     fn in_time(&self, pairs_left: u64, before: &Reading, now: &Reading) -> Duration {
         let (first_room, first_pairs) = self.first;
         let needed = u128::from(first_room) * u128::from(pairs_left) / u128::from(first_pairs.max(1));
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn there_is_no_pause_for_which_the_log_would_have_to_be_cut() {
-        // At full speed the log grows by 60 MB until the snapshot is there, and it has room for 67 MB.
+        // At full speed the log grows by 60 MB during the transfer, and its capacity is 67 MB.
         let driver = Driver { entry_bytes: 1_000, ..Driver::default() };
         let paused = driver.send(3_000, 3_000);
         let grown_bytes = driver.log_bytes();

@@ -49,7 +49,7 @@ pub(in crate::replica) struct Sending {
     /// What the snapshot gives way to.
     pub load: Arc<Load>,
     pub belonging: Arc<Belonging>,
-    /// Notified when the receiver opens its stream to this node anew, because its process may have been restarted.
+    /// Notified when the receiver reopens its stream to this node, which may mean that its process restarted.
     pub reopened: Arc<Notify>,
 }
 

@@ -51,7 +51,8 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    /// Continues the store `name` if it holds a part of the state that `summary` sums up. Otherwise starts it anew.
+    /// Resumes the store `name` if it holds part of the state that `summary` describes. Otherwise starts from an empty
+    /// store.
     pub async fn open(
         volume: &dyn Volume,
         name: &str,
@@ -114,7 +115,7 @@ impl Staging {
         }
     }
 
-    /// Tells the sender after which key it is to go on.
+    /// Tells the sender the key after which to resume.
     pub fn wanted(&self) -> pb::SnapshotWanted {
         pb::SnapshotWanted { after: self.after.clone(), pairs: self.content.keys }
     }

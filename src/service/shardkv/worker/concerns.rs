@@ -1,12 +1,12 @@
-//! Tells operators what stands still: in the log once, and in the node's status for as long as it lasts.
+//! Reports stalled work to operators: once in the log, and in the node's status for as long as it lasts.
 
 use std::collections::BTreeMap;
 
 use super::Worker;
 use crate::types::GroupId;
 
-/// Operators are told of a step once it has failed this often in a row. That takes some seconds, in which most failures pass
-/// by themselves, such as a source that elects a leader.
+/// A step is reported after this many consecutive failures. That takes a few seconds, during which most transient
+/// failures, such as a leader election at the source, resolve.
 pub(super) const TOLD_AFTER_FAILURES: u32 = 6;
 
 /// The part of the work that a concern is about.
@@ -18,7 +18,7 @@ pub(super) enum Topic {
     Identity,
     /// The group's data is older than it was.
     Older,
-    /// Shards stand still on their way.
+    /// Shard migrations are stalled.
     Shards {
         /// The group that has to do something; `None` if it is this one.
         source: Option<GroupId>,

@@ -1,10 +1,10 @@
 //! Follows the controllers' configs: adopts each in turn as soon as it is there, and then reports that to the
 //! controllers.
 //!
-//! The group waits at any controller for the config that follows its own. A controller that is behind, or cut off from
-//! the others, may not have it, so from time to time the group also asks linearizably. Neither costs an entry in a log.
-//! A config that the controllers do not keep any more did not concern the group, as [`crate::machine::ctrler`]
-//! explains: the group goes on with the oldest one that is kept. [`Follower`] decides all of this.
+//! The group long-polls any controller for its next config. A lagging or partitioned controller may not have it, so the
+//! group also sends a periodic linearizable query. Neither appends to a log. A config that the controllers no longer
+//! retain did not affect the group, as [`crate::machine::ctrler`] explains, so the group skips to the oldest retained
+//! config. [`Follower`] makes all of these decisions.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //!   not use up the room for others.
 //! - Every call has a deadline, every failure a pause with jitter that grows. Data that comes slowly gets more time
 //!   (`sources.rs`). Nothing is proposed unless something is to be done, so an idle cluster's logs do not grow.
-//! - What goes on failing is told to operators (`concerns.rs`).
+//! - Persistent failures are reported to operators (`concerns.rs`).
 
 mod concerns;
 mod configs;
@@ -47,9 +47,9 @@ pub struct MigrationOptions {
     /// The tasks that are due are looked up after the first time if entries were applied, and after the second in any
     /// case.
     pub look_ms: (u64, u64),
-    /// The most tasks that need one source at the same time, besides as many that go on with a shard of which a part has
-    /// arrived; also the most copies that are deleted here at the same time. Each shard that is being pulled needs memory for
-    /// two chunks.
+    /// The maximum number of concurrent tasks per source, plus as many again that continue a partially received shard.
+    /// It also limits the number of old copies that are deleted here concurrently. Each shard being pulled needs memory
+    /// for two chunks.
     pub errands_per_source_max: usize,
     /// The most bytes of keys and values that the group pulls per second, for all shards together.
     pub pull_bytes_per_second_max: u64,
@@ -119,7 +119,7 @@ impl From<Failed> for String {
 pub(super) struct Worker {
     group: GroupId,
     node: NodeId,
-    /// An operator has said that the group's data is gone for good.
+    /// An operator has declared the group's data permanently lost.
     data_lost: bool,
     options: MigrationOptions,
     surroundings: Surroundings,

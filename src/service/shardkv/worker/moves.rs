@@ -1,10 +1,11 @@
 //! Moves shards. The work for all of them runs at the same time, within bounds.
 //!
-//! The tasks that are due are read from the group's state ([`Task`]). Only the ones under way are remembered here,
-//! and they are forgotten with the leadership. A task that fails waits for a while and is looked up again.
+//! Pending tasks are derived from the group's state ([`Task`]). This module tracks only the tasks in flight, and
+//! discards them when leadership is lost. A failed task is looked up again after a backoff.
 //!
-//! A source has a few *places* for tasks that are under way (`errands_per_source_max`). A shard of which nothing has come yet also
-//! waits for its [`Turn`] there, because its source stops serving it once it is asked for it.
+//! Each source has a few *places* (slots) for tasks in flight (`errands_per_source_max`). A shard whose transfer has
+//! not started also waits for its [`Turn`] at the source, because the source stops serving a shard as soon as it is
+//! requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,8 +47,8 @@ struct Waiting {
     is_first: bool,
 }
 
-/// What operators are told at `now` of the tasks that go on failing: those of one kind together, for each source. `all` are the
-/// tasks that are to be done.
+/// Returns the notices at `now` for persistently failing tasks, grouped by kind and source. `all` is the set of pending
+/// tasks.
 fn concerns(waiting: &BTreeMap<TaskId, Waiting>, all: &BTreeSet<TaskId>, now: Moment) -> Concerns {
     let is_told =
         |waiting: &Waiting| waiting.failures >= TOLD_AFTER_FAILURES || now.since(waiting.since) >= TOLD_AFTER;
@@ -244,9 +245,9 @@ impl Worker {
 
     /// Pulls and inserts a shard chunk by chunk. While one chunk goes through the log, the next one is pulled.
     ///
-    /// The source serves a shard until it is asked for it. So it is asked for one shard after the other, and each stands still
-    /// for as long as its own data takes. Without an answer to the first question the shard may stand still already, so it keeps
-    /// its `turn` for the next attempt.
+    /// The source serves a shard until it is requested. Shards are therefore requested one at a time, so that each is
+    /// unavailable only while its own data is copied. If the first request got no response, the shard may already be
+    /// frozen, so it keeps its `turn` for the next attempt.
     async fn pull(
         &self,
         source: &Source,
@@ -334,7 +335,7 @@ impl Worker {
                 source.did_not_answer(now);
                 Err("the chunk was lost".to_owned().into())
             }
-            // The data that the source froze is gone, and it has begun anew: its operator has said so.
+            // The source's operator has declared the frozen data lost, and the source has restarted from empty state.
             pulled::What::Chunk(chunk) if !after.is_empty() && is_of_nothing(&chunk) => {
                 self.what_has_arrived(shard, by, &after).await
             }

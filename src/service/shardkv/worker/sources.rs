@@ -1,4 +1,4 @@
-//! The groups that shards come from: which shard is pulled next, how much is asked for at once, and how long that may take.
+//! Per-source migration state: which shard is pulled next, the size of each request, and its timeout.
 //!
 //! What is slow and what is gone look alike: nothing comes. So after a question for data that was not answered in time a small
 //! one is asked first ([`Source::is_silent`]). If that is answered, the source is slow: from then on it is asked for less at
@@ -34,7 +34,7 @@ const LARGE_BYTES: u64 = 64 << 10;
 /// earlier, and a single replica of the source can hand over a frozen shard.
 const TURN_KEPT: Duration = Duration::from_secs(60);
 
-/// How much a source is asked for at once, and how long one attempt to get it may take.
+/// The size of a request to a source, and the timeout of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pace {
     pairs_max: u64,
