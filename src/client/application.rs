@@ -1,4 +1,4 @@
-//! Requests to an application's own machine ([`crate::machine::application`]).
+//! Client requests to a custom application state machine ([`crate::machine::application`]).
 
 use bytes::Bytes;
 
@@ -7,8 +7,8 @@ use super::{Client, Outcome, Refused, own, unexpected};
 use crate::proto::kv::{Read, done, mutation, mutation_result, request};
 
 impl Client {
-    /// Has the application of this group execute `command`, and returns its reply. The command takes effect at most
-    /// once, over all retries.
+    /// Executes `command` on this group's application and returns its reply. The command takes effect at most once,
+    /// even if it is retried.
     pub async fn apply(&self, command: Bytes) -> Outcome<Bytes> {
         let (group, session) = self.one_group();
         let command = mutation::Operation::Application(command);
@@ -25,7 +25,7 @@ impl Client {
         })
     }
 
-    /// Has the application of this group answer `query`, linearizably.
+    /// Runs `query` on this group's application as a linearizable read.
     pub async fn read(&self, query: Bytes) -> Outcome<Bytes> {
         let read = Request::new(request::Operation::Read(Read { query, stale: false }));
         let outcome = self.one_group().0.send(&read, self.context.deadline()).await;

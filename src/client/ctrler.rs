@@ -1,4 +1,4 @@
-//! Requests to the controllers: make a config, query configs, wait for the next one.
+//! Client requests to the controllers: create a config, query configs, and wait for the next config.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub enum Which {
 /// The controllers' answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The config that was asked for; `None` if it does not exist yet or is not kept any more.
+    /// The requested config, or `None` if it does not exist yet or is no longer retained.
     pub config: Option<Config>,
     /// The number of the latest config.
     pub latest: ConfigNum,
@@ -37,21 +37,21 @@ pub struct Found {
 }
 
 impl Client {
-    /// Makes the next config and returns its number. Takes effect at most once, over all retries.
+    /// Creates the next config and returns its number. The change takes effect at most once, even if it is retried.
     pub async fn change(&self, change: Change) -> Outcome<ConfigNum> {
         let (group, session) = self.one_group();
         let change = mutation::Operation::Change(pb::Change { change: Some(change) });
         session.execute(group, change, self.context.deadline()).await.and_then(changed)
     }
 
-    /// Queries a config, linearizably: the latest one is the latest at some moment of this call.
+    /// Queries a config linearizably: a config returned as the latest was the latest at some point during this call.
     pub async fn query(&self, which: Which) -> Outcome<Found> {
         self.ask(which, pb::Query::default()).await
     }
 
-    /// Waits for the config after `after`, for about half of the time of an attempt; finds `None` if there is none yet.
-    /// Any controller may answer, and one that is behind does not know the latest config. So a caller that waits in a
-    /// loop should also use [`Client::query`] from time to time.
+    /// Long-polls for the config after `after`, for about half the attempt timeout; the result has no config if none
+    /// exists yet. Any controller may respond, and a lagging one does not know the latest config, so a caller that
+    /// waits in a loop should also call [`Client::query`] periodically.
     pub async fn await_config(&self, after: ConfigNum) -> Outcome<Found> {
         let wait_ms = self.context.options.attempt_ms / 2;
         self.ask(Which::After(after), pb::Query { stale: true, wait_ms, ..pb::Query::default() }).await
@@ -200,9 +200,8 @@ fn found(done: Done) -> Outcome<Found> {
 /// it belongs to another cluster at the same addresses, whose configs count from 1 again: a backup was restored there.
 const ADOPTED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The latest config that a client knows, shared by all operations that use it to find a group. It is fetched when it
-/// is first needed, and again only when an operation finds it out of date. Several operations that find that at the
-/// same time share one fetch.
+/// A client's cached config, shared by all operations that use it for routing. It is fetched on first use and refetched
+/// only when an operation finds it stale. Concurrent operations that find it stale share one fetch.
 pub struct ConfigCache {
     ctrlers: Client,
     known: Mutex<Option<Known>>,

@@ -1,11 +1,11 @@
-//! The members of one group as a client knows them, and its attempts to get an operation done there.
+//! A client's view of one group's members, and its retry loop for operations on that group.
 //!
-//! Members are numbered by their places in the client's list, which are their ids only if the list is whole and in
-//! order. A refusal names the leader by id and address, and the client goes there although it may not be in the list:
-//! one address is enough. Messages call a node by its address, which is always true.
+//! Members are numbered by their position in the client's list, which equals their ID only if the list is complete and
+//! in order. A redirect names the leader by ID and address, and the client follows it even if that address is not in
+//! the list, so one address is enough to start. Error messages identify nodes by address, which is unambiguous.
 //!
-//! The members of a group change. A node that does not lead also sends the addresses of all members. The client uses
-//! those only once its own list has failed: no node in it can be reached, or none leads for longer than an election
+//! Membership can change, so a non-leader also returns the addresses of all members. The client falls back to them only
+//! once its own list has failed: no listed node is reachable, or none has been leader for longer than an election
 //! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot.
 
 mod attempts;

@@ -1,4 +1,4 @@
-//! Turns the addresses in configs and commands into those that clients connect to.
+//! Resolves the addresses in configs and commands to the addresses that clients connect to.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

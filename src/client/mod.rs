@@ -1,13 +1,13 @@
-//! The client: finds the leader, retries, and reports exactly what is known of an operation's outcome. In a sharded
-//! store it finds the group first (`shards.rs`).
+//! The client. It finds the leader, retries, and reports exactly what is known about an operation's outcome. In a
+//! sharded store it first routes the request to the owning group (`shards.rs`).
 //!
-//! - `Ok`: it took effect between invocation and return. `Refused`: it was certainly not executed. `Unknown`: it
-//!   may have been, or may still be.
-//! - A mutation keeps its session number over all its retries, so it takes effect at most once.
-//! - The leader is remembered; without one the nodes are asked in turn, with jittered backoff.
+//! - `Ok`: the operation took effect between invocation and return. `Refused`: it was definitely not executed.
+//!   `Unknown`: it may have been executed, or may still be.
+//! - A mutation keeps its sequence number across retries, so it takes effect at most once.
+//! - The client caches the leader. Without a known leader it tries the nodes in turn, with jittered backoff.
 //! - The same client serves the simulator, the command line and the benchmark, and records its own history.
 //!
-//! A client of a sharded store; [`Client::new`] makes one of a single group:
+//! This example creates a client of a sharded store. Use [`Client::new`] for a single group.
 //!
 //! ```no_run
 //! use eraft::addresses::Addresses;
@@ -62,10 +62,10 @@ use group::{Context, Group, Request, Router};
 use session::Session;
 use shards::Shards;
 
-/// The most time that closing a session takes, in milliseconds.
+/// The timeout for closing a session, in milliseconds.
 pub const CLOSE_MS: u64 = 1_000;
 
-/// The timings of a client.
+/// The options of a client.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// The members of the group. For a sharded store, its controllers.
@@ -74,18 +74,18 @@ pub struct ClientOptions {
     pub cluster_id: String,
     /// The simulator's number of this client; 0 otherwise.
     pub number: u64,
-    /// The node that this client is a part of, if there is one.
+    /// The node that this client runs in, if any.
     pub node: Option<NodeId>,
-    /// An operation without an answer after this time ends as unknown or refused.
+    /// The overall timeout. An operation without a response by then ends as unknown or refused.
     pub deadline_ms: u64,
-    /// The most time for one attempt at one node.
+    /// The timeout of one attempt on one node.
     pub attempt_ms: u64,
-    /// The pause between attempts grows from the first value to the second, with jitter.
+    /// The backoff between attempts grows from the first value to the second, with jitter.
     pub backoff_ms: (u64, u64),
     /// The servers' session window: the maximum number of mutations in flight (per shard in a sharded store). Further
     /// mutations are queued.
     pub session_window: u64,
-    /// Planted bugs; of size zero without the feature `mutants`.
+    /// The active mutants; zero-sized without the `mutants` feature.
     pub mutants: Mutants,
 }
 
@@ -109,11 +109,11 @@ impl ClientOptions {
 /// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<T> {
-    /// It took effect.
+    /// The operation took effect.
     Ok(T),
-    /// It was certainly not executed, for this reason.
+    /// The operation was definitely not executed, for this reason.
     Refused(Refused),
-    /// It may have been executed, or may still be. Holds the last error.
+    /// The operation may have been executed, or may still be. Holds the last error.
     Unknown(String),
 }
 
@@ -142,17 +142,16 @@ impl<T> Outcome<T> {
 pub struct Refused {
     /// Whether the same request may succeed later.
     pub unavailable: bool,
-    /// The reason in words.
+    /// A human-readable description of the reason.
     pub detail: String,
 }
 
-/// A client of one group, or of a sharded store. Share it in an [`Arc`]: operations run concurrently, and none disturbs
-/// another.
+/// A client of one group or of a sharded store. Share it in an [`Arc`]: operations run concurrently and independently.
 ///
-/// - An operation whose future is dropped, as a timeout of the caller does, may have been executed, or may still be. The
-///   client can be used as before.
-/// - A client may be made before there is a tokio runtime. If the runtime ends in which its connections are, it connects
-///   again in the next one.
+/// - An operation whose future is dropped, for example by the caller's timeout, may have been executed or may still be.
+///   The client remains usable.
+/// - A client can be created before a tokio runtime exists. If the runtime that holds its connections shuts down, it
+///   reconnects in the next one.
 pub struct Client {
     context: Arc<Context>,
     recorder: Option<Arc<Recorder>>,
@@ -189,7 +188,7 @@ impl Client {
         Self { context, recorder, target: Target::Shards(Box::new(shards)) }
     }
 
-    /// Lets the nodes name `trace` in their logs of this client's operations.
+    /// Attaches `trace` to this client's operations, so that it appears in the nodes' logs.
     pub fn traced(self, trace: TraceId) -> Self {
         let _ = self.context.trace.set(trace);
         self
@@ -229,9 +228,9 @@ impl Client {
         })
     }
 
-    /// Closes the session, if there is one and no operation uses it; for a sharded store, those of all shards.
-    /// Otherwise the servers keep it until it has been idle for long. Waits for [`CLOSE_MS`] at most and returns no
-    /// error, because an open session only takes room in a table. The next mutation opens another.
+    /// Closes the session if one is open and idle; in a sharded store, closes the sessions of all shards. The servers
+    /// keep an unclosed session until it expires. Waits at most [`CLOSE_MS`] and returns no error, because an open
+    /// session costs only a table entry. The next mutation opens a new session.
     pub async fn close(&self) {
         let deadline = self.context.deadline_within(CLOSE_MS);
         match &self.target {

@@ -1,4 +1,4 @@
-//! Scans: pages of keys in order, from one group or from all shards.
+//! Paginated scans in key order, over one group or all shards.
 
 use std::sync::Arc;
 
@@ -40,10 +40,11 @@ impl Client {
     /// `pairs_max`, and at least one if any exists. While the page reports more pairs, pass its last key as `after` to
     /// continue.
     ///
-    /// Of one group, a page is the state at one moment of this call. Of a sharded store, it is put together from all
-    /// shards: **each shard's part is its state at one moment of this call, but not all at the same moment**, so a
-    /// page may show a later write to one shard and not an earlier one to another. Pages of one scan are from different
-    /// moments in any case; no key is seen twice, and none that was there all the time is missed.
+    /// For a single group, a page is a snapshot from one point during this call. For a sharded store, it is merged from
+    /// all shards: **each shard's part is a snapshot from some point during this call, but not all from the same
+    /// point**, so a page may include a later write to one shard and miss an earlier write to another. Different pages
+    /// of a scan always come from different points in time. No key is returned twice, and no key that existed
+    /// throughout the scan is missed.
     pub async fn scan(&self, prefix: Bytes, after: Option<Bytes>, pairs_max: usize) -> Outcome<Page> {
         let query = Query { prefix, after, pairs_max: pairs_max.max(1) };
         let deadline = self.context.deadline();
@@ -64,8 +65,8 @@ impl Client {
         }
     }
 
-    /// As [`Client::scan`], in one part of the store. For reading all keys, this is cheaper by a factor of the number
-    /// of shards, but the keys come in order only within each part.
+    /// Like [`Client::scan`], within one part of the store. For reading all keys this is cheaper by a factor of the
+    /// number of shards, but keys are ordered only within each part.
     pub async fn scan_part(
         &self,
         part: Option<ShardId>,

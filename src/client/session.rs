@@ -1,10 +1,11 @@
-//! A client's session: its id, its sequence numbers, and the numbers in use.
+//! A client session: its ID and the allocation of sequence numbers.
 //!
-//! Invariants: a number is used for one operation only, over all its retries. Each request tells the servers the lowest
-//! number in use, and they forget the replies below it. No number is used that is a window or more above it.
+//! Invariants: a sequence number belongs to one operation and all its retries. Each request carries the lowest number
+//! still in use, and the servers discard the cached replies below it. All numbers in use are less than one window above
+//! that number.
 //!
-//! The servers forget a session that was idle for long. An operation whose session is gone is done again in a new one,
-//! but only if no attempt at it can have been taken. Otherwise it could run twice.
+//! The servers expire idle sessions. An operation whose session has expired is retried in a new session only if no
+//! earlier attempt can have been accepted, because it could otherwise run twice.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -1,12 +1,13 @@
-//! Finds the way through a sharded store: from a key to its shard, to the group that serves it, to that group's leader.
+//! Request routing in a sharded store: from a key to its shard, to the group that serves the shard, to that group's
+//! leader.
 //!
-//! - The config is fetched once, and again only when a group says that it does not serve the shard, or does not answer.
-//!   While the controllers cannot be reached, the known config is used. A client may outlive its cluster: the config of
-//!   one that was restored from a backup has a lower number, and may have another number of shards.
-//! - A shard has a session of its own, which travels with it: an operation keeps its number over all its attempts, at
-//!   the old owner and at the new one, so it takes effect at most once.
-//! - A shard that moves is served by its old owner until the new one begins to pull it. So a request that reaches the
-//!   new owner too early goes back to the old one. Once the shard is being pulled, its operations wait until the
+//! - The config is cached, and refetched only when a group reports that it does not serve the shard or does not
+//!   respond. The cached config stays in use while the controllers are unreachable. A client may outlive its cluster:
+//!   after a restore from a backup, the config has a lower number and possibly a different number of shards.
+//! - Each shard has its own session, which migrates with it. An operation keeps its sequence number across attempts at
+//!   the old and the new owner, so it takes effect at most once.
+//! - A migrating shard is served by its old owner until the new owner starts to pull it, so a request that reaches the
+//!   new owner too early is retried at the old one. While the shard is being pulled, its operations wait until their
 //!   deadline. Other shards are not affected.
 
 use std::collections::BTreeMap;

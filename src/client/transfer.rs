@@ -1,4 +1,4 @@
-//! Requests from one group of a sharded store to another about a shard that moves between them.
+//! Shard migration requests between the groups of a sharded store.
 
 use super::group::{Request, Router};
 use super::{Client, Outcome, unexpected};

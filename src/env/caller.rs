@@ -1,7 +1,7 @@
-//! The parties that call a node, and what they may ask for.
+//! The identity and roles of a node's callers.
 //!
-//! A node without TLS trusts every caller. With TLS, a caller is known by its certificate, or by having none. What each
-//! call needs is listed in `service/access.rs`.
+//! A node without TLS trusts every caller. With TLS, a caller is identified by its certificate, or is anonymous if it
+//! has none. `service/access.rs` lists the roles that each call requires.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Messages of any size as frames of a bounded size.
+//! Splits messages of any size into frames of bounded size, and reassembles them.
 //!
 //! gRPC rejects messages above its size limit (in eRaft, replication stalled permanently at 4 MB: B6), so larger
 //! messages are split into parts. Streams preserve order, but the simulator may drop or reorder a part. The whole

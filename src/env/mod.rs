@@ -1,8 +1,8 @@
 //! The environment of a node: time, randomness, links to other nodes, and observers.
 //!
-//! In a real build these are the system's clock, its randomness and TCP. In the simulator the same types are made by
-//! the seed and inject faults. Code above this layer takes a [`Surroundings`] and reaches the world through nothing
-//! else, except for its disk, which is a [`Volume`](crate::storage::Volume).
+//! Production builds use the system clock, the operating system's randomness and TCP. In the simulator, the same types
+//! are driven by the seed and inject faults. Code above this layer accesses its environment only through a
+//! [`Surroundings`], and its disk only through a [`Volume`](crate::storage::Volume).
 
 pub mod buggify;
 pub mod caller;

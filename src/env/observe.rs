@@ -1,7 +1,7 @@
 //! The hook through which metrics, logs, the simulator's trace and its invariants observe a node.
 //!
-//! Events are facts, in the order in which they happened on that node. An observer must not block, and nothing it
-//! does may change what the node does.
+//! Events are reported in the order in which they happened on the node. An observer must not block or affect the node's
+//! behavior.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
-//! Counter-based randomness: every draw is a function of (seed, domain, site, ordinal), never of what was drawn
-//! before it.
+//! A counter-based RNG: every sample is a function of (seed, domain, site, ordinal) and is independent of earlier
+//! samples.
 //!
-//! Removing a fault, adding a draw elsewhere or an option moves no other draw, so a shrunk or edited schedule
-//! replays the rest unchanged. In a real node the seed comes from the operating system, in the simulator from the
-//! scenario. Nothing in node code draws from anywhere else.
+//! Removing a fault, or adding an option or a sample elsewhere, changes no other sample, so the rest of a shrunk or
+//! edited schedule replays unchanged. The seed comes from the operating system in production and from the scenario in
+//! the simulator. Node code has no other source of randomness.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

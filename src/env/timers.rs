@@ -1,8 +1,8 @@
-//! The only place with a clock in code that also runs in the simulator.
+//! Clocks and timers. This is the only source of time for code that also runs in the simulator.
 //!
-//! [`Clock`] reads the node's time, [`Wheel`] holds its deadlines: one sleep per node, however many operations
-//! wait, because madsim keeps a dropped sleep in its heap until it is due. The simulator's clock faults act here
-//! (`drift.rs`): a node's clock runs at its own rate, jumps, and shows an earlier wall time.
+//! [`Clock`] reads the node's time and [`Wheel`] holds its deadlines. Each node uses a single sleep for all waiting
+//! operations, because madsim keeps a dropped sleep in its heap until it is due. The simulator's clock faults are
+//! applied here (`drift.rs`): drift, forward jumps, and a wall clock that is set back.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

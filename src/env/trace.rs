@@ -1,8 +1,8 @@
-//! Names for single requests in logs, and where their time goes.
+//! Request tracing: IDs that identify a request in logs, and a breakdown of its latency.
 //!
-//! A client's command needs no extra bytes to be followed through a cluster: its session and its number there are in
-//! the request and in the entry, so every node that has the entry finds the same [`CommandId`]. A [`TraceId`] comes from
-//! the program that calls the client, and names the request at the node that serves it.
+//! A command can be traced through a cluster without extra bytes: both the request and the log entry contain its
+//! session and sequence number, so every node that has the entry derives the same [`CommandId`]. A [`TraceId`] is
+//! supplied by the application that calls the client, and identifies the request on the node that serves it.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Streams that carry a connection, and what puts TLS on them.
+//! The byte streams underlying a connection, and the interface that adds TLS to them.
 
 use std::io;
 

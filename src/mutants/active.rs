@@ -1,4 +1,4 @@
-//! The planted bug of one node: a release has the same type, without any.
+//! The mutant that is active on a node. Release builds have the same type, which is always empty.
 
 use super::MutantId;
 

@@ -1,4 +1,4 @@
-//! The names of planted bugs. A release has none of them.
+//! Parses and prints mutant names. Release builds contain none.
 
 use std::fmt;
 use std::str::FromStr;

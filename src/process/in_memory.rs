@@ -1,4 +1,4 @@
-//! Groups that live in one process, for first steps, examples and tests.
+//! In-process, in-memory groups for getting started, examples and tests.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -16,7 +16,7 @@ use crate::types::NodeId;
 
 /// Starts a group of `count` nodes that run `machine` in this process, on free ports of 127.0.0.1. Returns their
 /// addresses, for [`ClientOptions::new`](crate::client::ClientOptions::new). The nodes keep their data in memory and
-/// run as long as the tokio runtime does. Nodes that are to stay are started one by one, with [`serve`].
+/// run as long as the tokio runtime does. Start persistent nodes individually with [`serve`].
 pub async fn serve_in_memory<M: Served>(
     machine: M,
     count: u64,

@@ -1,5 +1,5 @@
-//! The parts of a node that only real processes have: signals, logs, TLS, the end after a panic, randomness; groups in
-//! one process, for first steps.
+//! The production-only parts of a node: signal handling, logging, TLS, exit on panic, and randomness. Also provides
+//! in-process groups for getting started.
 
 pub mod admin;
 mod in_memory;

@@ -1,5 +1,5 @@
-//! Ends the process after a panic in any task or thread. Tokio would end only the task, and a node that still answers
-//! on its port but has no driver is worse than one that is down.
+//! Exits the process after a panic in any task or thread. Tokio would abort only the task, and a node that still
+//! accepts connections but has no driver is worse than one that is down.
 
 use std::sync::mpsc::channel;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Watches the free space on the disk of a node, and tells the node when it falls short of a reserve.
+//! Monitors a node's free disk space, and notifies the node when it drops below the reserve.
 
 use std::path::PathBuf;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! Writes to standard error without waiting for a reader that hangs, such as a log collector, or a terminal after
+//! Writes to standard error without blocking on a stalled reader, such as a hung log collector or a terminal after
 //! Ctrl-S.
 
 use std::io::{self, Write};

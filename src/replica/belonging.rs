@@ -1,11 +1,11 @@
-//! What a node knows about its group. The node's services, its driver and the search for a group share it.
+//! A node's membership state, shared by its services, its driver and group discovery.
 //!
 //! A node ID alone does not establish membership: the group also records the store ID of each member's data directory.
 //! A node that connects with the same ID but a different directory is unrecognized (a `Stranger`), regardless of either
 //! side's `--cluster`, until the group has recorded the new directory in place of the old one.
 //!
-//! The record also says where others reach each member. A member knows that best itself, so if it is started with
-//! another address, the group records that one.
+//! The group also records each member's advertised address. The member itself is authoritative: if it is started with a
+//! different address, the group records the new one.
 
 mod notices;
 

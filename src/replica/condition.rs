@@ -1,4 +1,4 @@
-//! What a replica tells its peers of itself besides Raft's messages. It travels with them, in each batch.
+//! The status that a replica piggybacks on each batch of Raft messages to its peers.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

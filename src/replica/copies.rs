@@ -1,4 +1,4 @@
-//! Keeps two processes from being one member.
+//! Prevents two processes from acting as the same member.
 //!
 //! A data directory can be copied and then used in two places, for example when a cloned machine is started or an old
 //! machine boots after its node has moved. Both processes would vote and acknowledge entries as the same member, so a
@@ -7,8 +7,8 @@
 //! address; otherwise the node exits. Service managers restart such a node repeatedly, so it is also rejected while the
 //! original process restarts.
 //!
-//! A copy of a whole cluster may run beside the original, at other addresses. The process at a recorded place then has
-//! another address on record for the node that asks, and so is ignored.
+//! A copy of a whole cluster may run alongside the original, at different addresses. In that case the process at a
+//! recorded address has a different address on record for the requesting node, and is ignored.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The identity of a node and its group, which every stream between peers begins with.
+//! The identity of a node and its group, which is sent at the start of every peer stream.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,24 +24,23 @@ pub(super) const LOG_VERSION: u32 = 2;
 /// name, so that controllers and groups still find each other.
 pub const RECOVERED: char = '~';
 
-/// The name of the cluster that a group with the name `cluster_id` belongs to. Only a number is an ending: `prod~a` and `prod~b`
-/// are two clusters.
+/// The name of the cluster that the group named `cluster_id` belongs to. Only a numeric suffix is stripped: `prod~a`
+/// and `prod~b` are different clusters.
 pub fn cluster_name(cluster_id: &str) -> &str {
     let is_number = |ending: &str| !ending.is_empty() && ending.bytes().all(|byte| byte.is_ascii_digit());
     let recovered = cluster_id.rsplit_once(RECOVERED).filter(|(_, ending)| is_number(ending));
     recovered.map_or(cluster_id, |(cluster, _)| cluster)
 }
 
-/// The purpose of a Raft group. The groups of one cluster have nodes with the same ids, and the purpose tells them
-/// apart.
+/// The service that a Raft group provides. Groups in one cluster reuse node IDs, and the service distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// The only group of its cluster: it keeps all keys, or runs the machine of an application. Such a cluster needs a
-    /// name of its own, so that no other machine is run over its data.
+    /// The only group of its cluster, which stores all keys or runs an application's state machine. Such a cluster
+    /// needs a unique name, so that no other state machine is run on its data.
     Kv,
-    /// The group decides which group keeps which shard.
+    /// The controller group, which assigns shards to groups.
     Ctrler,
-    /// The group keeps some of the shards.
+    /// A shard group, which stores some of the shards.
     Shard(GroupId),
 }
 
@@ -81,7 +80,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The first frame of a stream to `to`, which says which node speaks to which.
+    /// The first frame of a stream to `to`, which identifies the sender and the receiver.
     pub fn hello(&self, to: NodeId) -> pb::Hello {
         pb::Hello {
             format_version: FORMAT_VERSION,
@@ -99,7 +98,7 @@ impl Identity {
         }
     }
 
-    /// Returns the peer that says `hello`, or why this node does not talk to it.
+    /// Returns the peer that sent `hello`, or the reason for rejecting it.
     pub fn check(&self, hello: &pb::Hello) -> Result<NodeId, String> {
         let from = self.check_group(hello)?;
         if self.nodes.contains_key(&from) {

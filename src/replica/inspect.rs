@@ -1,4 +1,4 @@
-//! Looks at the stores of a stopped replica, and repairs nothing.
+//! Inspects the stores of a stopped replica without repairing them.
 
 use super::LOG_STORE;
 use super::driver::ReplicaError;

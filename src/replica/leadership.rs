@@ -1,7 +1,7 @@
-//! Tells whether a replica leads, for work that only its leader does.
+//! Reports whether a replica is the leader, for leader-only background work.
 //!
-//! This is a hint: another replica may already lead in a later term. So the work has to be right even if two replicas
-//! do it.
+//! This is only a hint: another replica may already be leader in a later term. The work must therefore be correct even
+//! if two replicas do it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

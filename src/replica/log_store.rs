@@ -1,7 +1,7 @@
 //! The log store: hard state and entries as keys.
 //!
-//! Invariants: the hard state is rewritten in every batch; entries lie under their index without holes, from the
-//! one after the base; both are checked at open.
+//! Invariants: the hard state is rewritten in every batch, and entries are keyed by index, without gaps, starting after
+//! the base. Both are checked on open.
 
 use std::sync::Arc;
 

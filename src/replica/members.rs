@@ -1,39 +1,39 @@
-//! Turns an operator's request into the members that a group is to have. Pure.
+//! Computes the target membership for an operator's request. This module is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::{MemberRecord, Membership};
 use crate::types::{NodeId, StoreId};
 
-/// The most members of a group: each write waits for a majority of them, and the leader sends the log to all.
+/// The maximum number of members in a group. Each write waits for a majority, and the leader replicates the log to all.
 pub const MEMBERS_MAX: usize = 15;
 
-/// A change of a group's members. All of it happens, or nothing.
+/// An atomic membership change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// The address of a node to add, as HOST:PORT. It gets the log and has no vote.
+    /// The address of a node to add as a learner, as HOST:PORT. A learner receives the log but does not vote.
     pub add: Option<String>,
-    /// The members that are to get a vote.
+    /// The members to promote to voters.
     pub promote: BTreeSet<NodeId>,
-    /// The members that are to leave.
+    /// The members to remove.
     pub remove: BTreeSet<NodeId>,
-    /// Make the change even if too few of the new voters answer, so that the group would stop working.
+    /// Make the change even if too few of the new voters respond, so that the group would lose its quorum.
     pub force: bool,
-    /// A member whose disk is gone. Its data directory counts for nothing any more, and the member is awaited with an
-    /// empty one, at the same address. Refused together with other changes.
+    /// A member whose disk is lost. Its data directory is retired, and the group expects the member to return at the
+    /// same address with an empty one. Cannot be combined with other changes.
     pub disk_gone: Option<NodeId>,
 }
 
 /// The reason why a membership change failed. Except after `Stopped`, no part of the change is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// This node does not lead. Names the leader if one is known.
+    /// This node is not the leader. Holds the leader if one is known.
     #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
-    /// Another change, a new leader or a transfer of the leadership comes first; try again soon.
+    /// Another change, a leader change or a leadership transfer must complete first; retry soon.
     #[error("another membership change or a leadership transfer is in progress")]
     Busy,
-    /// The change would do harm, or makes no sense.
+    /// The change is unsafe or invalid.
     #[error("{0}")]
     Refused(String),
     /// This node stopped while it waited.
@@ -44,7 +44,7 @@ pub enum ChangeError {
 /// The result of planning a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// The members that the group is to have; `None` if nothing has to change.
+    /// The target membership, or `None` if nothing has to change.
     pub to: Option<Membership>,
     /// The id of the member to be added.
     pub added: Option<NodeId>,

@@ -1,7 +1,7 @@
-//! The async shell round the core: the loop, its timers, the streams to the peers, the stores.
+//! The async runtime around the Raft core: the event loop, timers, peer streams and stores.
 //!
-//! A [`Replica`] is one member of a Raft group with its state machine. It runs on tokio with LevelDB and inside the
-//! simulator without a change: the differences between the two are behind [`Volume`] and [`Surroundings`].
+//! A [`Replica`] is one member of a Raft group with its state machine. The same code runs on tokio with LevelDB and in
+//! the simulator; [`Volume`] and [`Surroundings`] hide the differences.
 
 mod belonging;
 mod condition;
@@ -79,7 +79,7 @@ pub struct Setup<M: StateMachine> {
     pub config: Config,
     /// The node's id and group. A new group starts with all of `identity.nodes` as voters.
     pub identity: Identity,
-    /// Timings and bounds.
+    /// Timeouts and limits.
     pub options: Options,
     /// The clock, network and randomness that the replica uses.
     pub surroundings: Surroundings,
@@ -107,17 +107,18 @@ enum Start<M: StateMachine> {
 impl<M: StateMachine> Replica<M> {
     /// Opens the stores in `setup.volume`, repairs what a crash may have left, and prepares to run.
     ///
-    /// An empty volume is taken for that of a new group of all `setup.identity.nodes`. If it stands in for the lost
-    /// volume of a member, that is unsafe: the replica may then vote a second time, and a majority may come about that
-    /// lacks acknowledged entries. [`Replica::open_or_found`] detects this case.
+    /// An empty volume is assumed to belong to a new group of all `setup.identity.nodes`. This is unsafe if it replaces
+    /// a member's lost volume: the replica may vote twice in a term, and a majority may form that lacks acknowledged
+    /// entries. [`Replica::open_or_found`] detects this case.
     pub async fn open(setup: Setup<M>) -> Result<Self, ReplicaError> {
         let members = Membership::of(setup.identity.nodes.keys().copied());
         let opened = driver::open(&*setup.volume, setup.config.clone(), &members).await?;
         Self::member(setup, StoreId(0), opened, false).await
     }
 
-    /// As [`Replica::open`], for a volume with the id `store`. If it is empty, the running replica first asks all nodes
-    /// of `setup.identity` which group they belong to. Only if none of them belongs to one do they found a group.
+    /// Like [`Replica::open`], for a volume with the ID `store`. If the volume is empty, the running replica first asks
+    /// all nodes of `setup.identity` which group they belong to. They bootstrap a new group only if none of them
+    /// belongs to one.
     pub async fn open_or_found(setup: Setup<M>, store: StoreId) -> Result<Self, ReplicaError> {
         Self::open_newcomer(setup, store, false).await
     }
@@ -255,8 +256,8 @@ impl<M: StateMachine> Clone for Handle<M> {
 }
 
 impl<M: StateMachine> Handle<M> {
-    /// Proposes `command`. It is refused if the driver does not take it before `deadline`, which is a time of this
-    /// node's clock.
+    /// Proposes `command`. It is rejected unless the driver accepts it before `deadline`, measured on this node's
+    /// clock.
     pub async fn propose(&self, command: Bytes, deadline: Moment) -> Decision<M::Reply> {
         self.propose_timed(command, deadline).await.0
     }
@@ -283,7 +284,8 @@ impl<M: StateMachine> Handle<M> {
         self.submit(Answer::then(then), |reply| Event::Propose { command, deadline, reply });
     }
 
-    /// Reads from the state. The read is linearizable; with `stale` it sees what is applied here, which may be old.
+    /// Reads from the state. The read is linearizable unless `stale` is set, in which case it sees the locally applied
+    /// state.
     pub async fn query(&self, query: M::Query, stale: bool, deadline: Moment) -> Decision<M::Answer> {
         let (told, decided) = oneshot::channel();
         let tell = |decision: Decision<M::Answer>, _: Stages| drop(told.send(decision));
@@ -325,9 +327,9 @@ impl<M: StateMachine> Handle<M> {
         }
     }
 
-    /// Changes the members. `Ok` means that the change has begun, or that there is nothing to change; it holds the id
-    /// of the node to be added, if there is one. The change is over when the status shows no member as joining or
-    /// leaving. If this node stops leading before, the change may also come to nothing.
+    /// Starts a membership change. `Ok` means that the change has started or that nothing needs to change, and holds
+    /// the ID of the node being added, if any. The change is complete when the status shows no member as joining or
+    /// leaving. It may be abandoned if this node loses leadership before then.
     pub async fn change_members(&self, change: Change) -> Result<Option<NodeId>, ChangeError> {
         let (reply, changed) = oneshot::channel();
         match self.events.try_send(Event::Change { change, reply }) {
@@ -337,8 +339,8 @@ impl<M: StateMachine> Handle<M> {
         }
     }
 
-    /// Has all replicas sum up their states at one entry, in the background. Returns its index; each replica shows its sum
-    /// in its status.
+    /// Starts a consistency check, in which all replicas hash their states at one entry in the background. Returns that
+    /// entry's index; each replica reports its hash in its status.
     pub async fn compare(&self, deadline: Moment) -> Decision<()> {
         match self.propose(Bytes::from_static(sum::MARK), deadline).await {
             Decision::Done(_, index) => Decision::Done((), index),
@@ -408,7 +410,7 @@ impl<M: StateMachine> Handle<M> {
         self.applied.notified()
     }
 
-    /// Tells whether this replica leads, and when that changes.
+    /// Returns a handle that reports whether this replica is the leader, and when that changes.
     pub fn leadership(&self) -> &Leadership {
         &self.leadership
     }
@@ -419,8 +421,8 @@ impl<M: StateMachine> Handle<M> {
         self.context.condition.tell(|told| told.no_room = why.unwrap_or_default());
     }
 
-    /// Says whether clients can open no connection to this node any more. Leadership is then handed over to others rather
-    /// than to it.
+    /// Reports whether clients can no longer connect to this node. If so, other nodes are preferred as targets of a
+    /// leadership transfer.
     pub fn set_closed(&self, is_closed: bool) {
         self.context.condition.tell(|told| told.closed = is_closed);
     }
@@ -431,7 +433,7 @@ impl<M: StateMachine> Handle<M> {
         self.context.condition.set_concern(concern);
     }
 
-    /// Why the group takes only what frees room, if this replica leads and does not take everything.
+    /// The reason why the group rejects writes that grow its state, if this replica is the leader and rejects them.
     pub fn full(&self) -> Option<Full> {
         self.leadership.term().and_then(|_| self.context.condition.full())
     }
@@ -464,7 +466,7 @@ impl<M: StateMachine> Handle<M> {
         let _ = self.events.send(Event::Unreadable(error)).await;
     }
 
-    /// The replica's timings and bounds, as it was started.
+    /// The timeouts and limits that the replica was started with.
     pub fn options(&self) -> &Options {
         &self.context.options
     }

@@ -1,4 +1,4 @@
-//! The search of a node for its group: it asks the other nodes until its place is known.
+//! Group discovery for an uninitialized node, which polls the other nodes until it can bootstrap or join a group.
 //!
 //! This module sends the discovery requests, and [`crate::raft::founding`] decides what the responses mean. Each peer
 //! has at most one request in flight, on a dedicated stream, so that its responses are never reordered.

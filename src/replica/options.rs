@@ -1,47 +1,47 @@
-//! The timings and bounds of a replica, each with its unit.
+//! The timeouts and limits of a replica. Each name includes its unit.
 
 use std::time::Duration;
 
-/// How a replica paces and limits itself.
+/// The timeouts and limits of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// A leader sends a heartbeat this often.
+    /// The leader's heartbeat interval.
     pub heartbeat_ms: u64,
-    /// An election timeout is drawn from this range, inclusive, each time it is armed.
+    /// The inclusive range from which the election timeout is sampled each time it is reset.
     pub election_timeout_ms: (u64, u64),
-    /// The applied state is flushed at the latest this long after it changed.
+    /// The maximum delay between a change to the applied state and its flush.
     pub apply_flush_ms: u64,
     /// Above this many bytes the applied state is flushed; above twice as many, applying waits.
     pub apply_overlay_bytes_max: usize,
     /// Above this many bytes the log in memory is compacted.
     pub log_bytes_max: usize,
-    /// The most events that wait for the driver.
+    /// The capacity of the driver's event queue.
     pub inbox_capacity: usize,
-    /// The most events that the driver takes before it looks at its disk and timers again.
+    /// The maximum number of events that the driver processes before it checks its disk and timers again.
     pub inbox_batch_max: usize,
-    /// The most ready reads that wait until the state has reached their index, and the most that wait until their clients have
-    /// taken earlier answers; more are refused.
+    /// The maximum number of confirmed reads that wait for the state to reach their index, and separately of reads that
+    /// wait for their clients to consume earlier replies. Further reads are rejected.
     pub reads_max: usize,
-    /// The most streams of clients at a time; more are refused.
+    /// The maximum number of concurrent client streams. Further streams are rejected.
     pub client_streams_max: usize,
-    /// The most messages that wait for one peer; more are dropped.
+    /// The capacity of the message queue to each peer. Further messages are dropped.
     pub peer_queue_capacity: usize,
     /// The stream to a peer is reopened if the peer has not responded to any request for this long.
     pub peer_silence_ms: u64,
-    /// How long one attempt to connect may take.
+    /// The timeout of one connection attempt.
     pub connect_timeout_ms: u64,
-    /// The pause between attempts to connect grows from the first value to the second, with jitter.
+    /// The backoff between connection attempts grows from the first value to the second, with jitter.
     pub reconnect_backoff_ms: (u64, u64),
-    /// The most bytes of pairs in one chunk of a snapshot.
+    /// The maximum size of the pairs in one snapshot chunk, in bytes.
     pub snapshot_chunk_bytes_max: usize,
-    /// A snapshot stream is given up when nothing moves on it for this long.
+    /// A snapshot stream is aborted after making no progress for this long.
     pub snapshot_silence_ms: u64,
     /// After a snapshot stream has failed, the sender keeps the snapshot, and the receiver its part, for this long.
     pub snapshot_hold_ms: u64,
-    /// A leader whose state has this many bytes of keys and values, or more, refuses to put, append and compare-and-set.
-    /// 0: no limit. The commands of an application's own machine are not limited.
+    /// Once its state holds this many bytes of keys and values, the leader rejects put, append and compare-and-set. 0
+    /// means no limit. Commands of a custom application state machine are not limited.
     pub quota_bytes: u64,
-    /// The states of the replicas are compared this often. 0: only on demand.
+    /// The interval between consistency checks of the replicas. 0 means on demand only.
     pub compare_every_ms: u64,
 }
 
@@ -93,7 +93,7 @@ impl Options {
         Self { heartbeat_ms, election_timeout_ms, apply_flush_ms, log_bytes_max, ..self.clone() }
     }
 
-    /// Returns an error in words if an option is out of its range or contradicts another.
+    /// Returns an error message if an option is out of range or conflicts with another.
     pub fn check(&self) -> Result<(), String> {
         let (low, high) = self.election_timeout_ms;
         if low > high {

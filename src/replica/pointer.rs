@@ -1,9 +1,9 @@
-//! The small file that names the store of the state, and says whether that store can be trusted.
+//! The pointer file, which names the current state store and records whether it can be trusted.
 //!
-//! An empty store takes the place of a damaged one, until a snapshot comes; log and vote stay. The damaged one is kept as
-//! long, because the replica does not know yet whether another member is left. Damage in the middle of a store is only found
-//! when it is read, and a read may also fail for a passing reason. So a replica that cannot read its state marks the store as
-//! suspect and ends. The next start verifies the whole store before it decides.
+//! A corrupt store is replaced with an empty one until a snapshot arrives; the log and the vote are kept. The corrupt
+//! store is also kept until then, because the replica does not yet know whether another member survives. Corruption
+//! inside a store is detected only on read, and a read can also fail transiently. A replica that cannot read its state
+//! therefore marks the store as suspect and exits, and the next start verifies the whole store before deciding.
 
 use super::ReplicaError;
 use crate::storage::{StorageError, Volume};

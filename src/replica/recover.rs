@@ -11,9 +11,9 @@ use crate::types::{Index, NodeId, StoreId};
 /// The state from which a replica starts its new single-member group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The members of the group before, as far as this replica knows.
+    /// The group's previous members, as far as this replica knows.
     pub before: Membership,
-    /// The last entry of its log, which counts as committed from now on.
+    /// The last entry of its log, which is treated as committed from now on.
     pub last: Position,
 }
 

@@ -1,9 +1,9 @@
-//! The state store behind its overlay.
+//! The state store and its in-memory overlay.
 //!
-//! Applied entries collect in a bounded overlay that reads see; it is flushed, off the consensus path, as one
-//! atomic batch together with the applied position. A crash loses exactly the overlay: a restart applies the log
-//! again from the durable position, so nothing is applied twice (eRaft kept no applied index and doubled every
-//! append at a restart: B2).
+//! Applied entries accumulate in a bounded overlay that is visible to reads. It is flushed off the consensus path, in
+//! one atomic batch with the applied position. A crash loses exactly the overlay, and a restart replays the log from
+//! the durable position, so nothing is applied twice (eRaft kept no applied index and doubled every append at a
+//! restart: B2).
 //!
 //! The layers, newest first, are `recent` (applied since the last flush began), `flushing` (being written to disk) and
 //! the store. The most recently flushed layer stays in memory until the next flush completes, because it is likely to

@@ -1,7 +1,7 @@
-//! The nodes that come under a member's id with an empty data directory.
+//! Tracks nodes with an unrecognized store ID, which connect under a member's ID with an empty data directory.
 //!
-//! One of them may take the member's place only while it runs. It may have been started by mistake, because a disk was
-//! not mounted, and the member may be about to come back with all that it had.
+//! Such a node may replace the member only while it is running. It may have been started by mistake, for example with
+//! an unmounted disk, and the real member may be about to return with all its data.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! Reads a whole state and sums it up, beside the replica's work.
+//! Computes the checksum of a whole state in the background.
 
 use crate::env::timers::Clock;
 use crate::machine::view::{KeyRange, PageLimit, View, ViewError};

@@ -1,13 +1,13 @@
-//! Streams to the peers: one long-lived stream per direction and pair, carrying batches of Raft messages. Without TLS it comes
-//! directly on TCP, and otherwise over gRPC.
+//! Peer transport: one long-lived stream per pair and direction, which carries batches of Raft messages. It uses plain
+//! TCP without TLS, and gRPC otherwise.
 //!
-//! - The queue to a peer is bounded and never blocks: what does not fit is lost, and Raft sends it again. A dead
-//!   peer costs one attempt to connect per backoff (eRaft spun at 90% of a core: B5).
+//! - The queue to a peer is bounded and never blocks: overflow is dropped, and Raft retransmits it. A dead peer costs
+//!   one connection attempt per backoff interval (eRaft spun at 90% of a core: B5).
 //! - A stream is opened when there is something to send, and reopened with jittered backoff when it breaks or is
 //!   suspected dead. It is suspected dead if requests got no response for `peer_silence_ms`, or if the peer reopened
 //!   its own stream, as it does when it gets no responses, and has not responded since. Other messages from the peer
 //!   prove nothing, because they arrive on the peer's stream.
-//! - The first frame names the cluster, the sender and the receiver. A node refuses a stream that is not meant for it.
+//! - The first frame names the cluster, the sender and the receiver. A node rejects a stream that is not meant for it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! What a member says of the address at which others reach it.
+//! A member's advertised address.
 
 use std::net::SocketAddr;
 

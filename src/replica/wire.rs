@@ -1,5 +1,5 @@
-//! Converts between the core's types and protobuf, both ways. Everything that comes from a peer or a disk is checked
-//! here: a missing part or an impossible number is an error in words, never a panic.
+//! Converts between the Raft core's types and protobuf. All input from peers and disks is validated here: a missing
+//! field or an out-of-range number is an error, never a panic.
 
 use bytes::Bytes;
 use prost::Message as _;

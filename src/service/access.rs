@@ -1,4 +1,4 @@
-//! What each call to a node needs. A call that is not listed here is refused.
+//! The roles that each call to a node requires. Calls that are not listed here are rejected.
 
 use crate::env::caller::Role::{self, Client, Operator, Peer};
 use crate::proto::kv::{Mutation, mutation, request};

@@ -1,9 +1,10 @@
-//! Passes replies from where they are made to the stream or call that waits for them.
+//! Delivers replies to the stream or call that is waiting for them.
 //!
-//! The replica's loop makes most of them, many in one turn. A stream is woken once for all of its replies that are there, and a
-//! request that the loop answers needs neither a task nor a future meanwhile.
+//! Most replies are produced by the replica's loop, many per iteration. A stream is woken once for all of its ready
+//! replies, and a request that the loop answers needs neither a task nor a future while it waits.
 //!
-//! If a client sends reads and takes no replies, the loop answers only some of the reads, because replies may be large.
+//! Replies may be large, so if a client sends reads without consuming the replies, the loop applies backpressure and
+//! serves only some of the reads.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Serves an application's own machine to its clients.
+//! Serves a custom application state machine to its clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What operators have asked for, in the words of the audit log.
+//! Describes operators' requests for the audit log.
 
 use std::collections::BTreeSet;
 

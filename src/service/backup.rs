@@ -1,7 +1,7 @@
 //! Streams a copy of the user keys for a backup while the node continues to serve.
 //!
-//! All pairs of a stream come from the leader's state at one moment. A read through ReadIndex comes before it, so every
-//! write that was acknowledged before the request is in it. The state is never in memory as a whole.
+//! A stream is a point-in-time copy of the leader's state. It starts with a ReadIndex read, so it includes every write
+//! that was acknowledged before the request. The state is never held in memory as a whole.
 
 use std::sync::Arc;
 use std::time::Duration;

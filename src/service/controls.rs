@@ -1,5 +1,4 @@
-//! What operators may look at and change on a running node besides its group: its settings, the levels of its log,
-//! whether it is in service, and where its time goes.
+//! Runtime administration of a node, other than membership: settings, log levels, draining and profiling.
 
 use std::time::Duration;
 

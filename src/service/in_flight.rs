@@ -1,7 +1,7 @@
 //! Attaches retries of a request to the first attempt while that attempt is still in flight on this node.
 //!
-//! A client that gets no answer asks again. If each retry were another entry in the log, a slow group would get slower
-//! with every retry. The same holds for requests that open or close a session. A retry that joins gets the answer of
+//! A client retries when it gets no response. If each retry appended another log entry, retries would slow down an
+//! already slow group. The same applies to requests that open or close a session. An attached retry gets the reply of
 //! the first attempt, which the session would have returned anyway.
 
 use std::collections::BTreeMap;

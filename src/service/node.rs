@@ -1,5 +1,5 @@
-//! Runs one node of a Raft group with any machine that clients can reach: its replica and its gRPC server, real or
-//! simulated.
+//! Runs one node of a Raft group, in production or simulation: a replica with any client-facing state machine, and its
+//! gRPC server.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -57,9 +57,9 @@ pub const GRPC_MESSAGE_BYTES_MAX: usize = 4 << 20;
 pub struct NodeOptions {
     /// The node's id, group and addresses.
     pub identity: Identity,
-    /// The core's bounds, and its planted bug if it has one.
+    /// The Raft core's limits, and its mutant if it has one.
     pub raft: raft::Config,
-    /// The shell's timings and bounds.
+    /// The replica's timeouts and limits.
     pub replica: Options,
 }
 
@@ -74,10 +74,10 @@ impl NodeOptions {
 /// The reason why a node did not start or has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The options make no sense.
+    /// The options are invalid.
     #[error("{0}")]
     Options(String),
-    /// The machine's limits make no sense.
+    /// The state machine's limits are invalid.
     #[error("{0}")]
     Limits(#[from] LimitError),
     /// The data directory belongs to another node.
@@ -122,15 +122,15 @@ pub async fn serve<M: Served>(
 /// What only the command line asks of a node.
 #[derive(Clone, Default)]
 pub(crate) struct Asked {
-    /// The address to listen on, if it differs from the one at which others reach the node.
+    /// The address to listen on, if it differs from the advertised address.
     pub listen: Option<SocketAddr>,
-    /// The node is added to a group. It founds none, and `identity.nodes` only says where to look for it.
+    /// The node joins an existing group and never bootstraps one; `identity.nodes` is used only to discover the group.
     pub joins: bool,
     /// The group's data is permanently lost, and the group restarts with the data that other groups still hold.
     pub data_lost: bool,
     /// The settings that operators may change.
     pub controls: Option<Arc<dyn Controls>>,
-    /// Bounds the requests of each client, if it is given.
+    /// The per-client rate limiter, if any.
     pub pace: Option<Arc<Pace>>,
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]

@@ -1,5 +1,4 @@
-//! The requests of operators: the status of a node, changes of its group's members, the transfer of leadership, and the
-//! node's settings.
+//! The admin API: node status, membership changes, leadership transfer and settings.
 
 use std::time::Duration;
 

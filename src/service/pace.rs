@@ -1,4 +1,4 @@
-//! Bounds the requests that one client makes in a second, so that it leaves room for others.
+//! Per-client rate limiting, so that one client cannot starve the others.
 #![cfg_attr(madsim, allow(dead_code, reason = "only the command line of real nodes asks for it"))]
 
 use std::collections::BTreeMap;

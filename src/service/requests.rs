@@ -1,7 +1,7 @@
-//! Has the replica execute the requests of clients. Serves every machine.
+//! Executes client requests on the replica, for any state machine.
 //!
 //! - A request whose deadline has passed is refused before it is proposed.
-//! - A request is only answered with `Refused` if it was certainly not executed.
+//! - A request is answered with `Refused` only if it was definitely not executed.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -1,4 +1,4 @@
-//! Which commands make the state larger.
+//! Classifies commands by whether they grow the state.
 
 use crate::proto::kv::command;
 use crate::proto::kv::mutation::Operation::{Append, Cas, Put};

@@ -1,5 +1,5 @@
-//! The part of a machine that clients reach: it translates their requests into commands and queries, and the replies
-//! and answers back.
+//! The client-facing side of a state machine, which translates requests into commands and queries, and their results
+//! into replies.
 
 use std::time::Duration;
 
@@ -95,19 +95,19 @@ pub enum Action<Q> {
 pub struct Refusal {
     /// The kind of reason.
     pub reason: RefusedReason,
-    /// The reason in words.
+    /// A human-readable description of the reason.
     pub detail: String,
     /// The config that the group has adopted, if it is one of the sharded store.
     pub config: ConfigNum,
 }
 
 impl Refusal {
-    /// A refusal of the kind `reason`; `detail` says why in words.
+    /// A refusal of the kind `reason`, with the human-readable explanation `detail`.
     pub fn new(reason: RefusedReason, detail: impl Into<String>) -> Self {
         Self { reason, detail: detail.into(), config: ConfigNum(0) }
     }
 
-    /// A refusal of a request that makes no sense.
+    /// A refusal of a malformed request.
     pub fn malformed(detail: impl Into<String>) -> Self {
         Self::new(RefusedReason::RefusedMalformed, detail)
     }

@@ -4,8 +4,8 @@
 //! time would not advance for years and no session would expire. A leader that finds log time ahead of its own clock
 //! therefore continues from that time, at the rate of its own clock.
 //!
-//! This is decided where entries are made and not where they are applied. So an entry has the same effect under every
-//! version, and replicas of versions without this rule hold the same state.
+//! This rule is enforced when entries are proposed, not when they are applied. An entry therefore has the same effect
+//! in every version, and replicas of versions without the rule hold the same state.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The attempts at one request: what each answer means, which node to ask next, and what is known in the end.
+//! The retry state of one request: classifies each response, picks the next node, and determines the final outcome.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The errors of a simulated clock: it runs fast or slow, it jumps forward, and its wall time is set back.
+//! Simulated clock faults: drift, forward jumps, and a wall clock that is set back.
 //!
 //! The clock's monotonic time is a piecewise linear function of true time. A sleep is notified of each change to that
 //! function and recomputes its wake-up time. Only the wall clock is ever set back, as an operator or NTP would do;

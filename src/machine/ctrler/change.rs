@@ -1,10 +1,10 @@
-//! The changes that operators make to a config, and the reasons to refuse them.
+//! Operators' changes to a config, and the reasons for rejecting them.
 //!
 //! Invariants:
-//! - a change that is accepted makes exactly the next config, and one that differs; one that would change nothing is
-//!   refused, so a config number is never spent on a typing error;
-//! - a change that is refused makes nothing, for whatever mix of good and bad parts;
-//! - whatever the change, no shard of a kept config is forgotten: see the invariants of [`Config`].
+//! - an accepted change creates exactly one new config, which differs from the previous one; a no-op change is
+//!   rejected, so a typo never uses up a config number;
+//! - a rejected change has no effect, even if some of its parts are valid;
+//! - no change loses track of a shard of a retained config: see the invariants of [`Config`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,14 +1,14 @@
-//! A config: the group that owns each shard, since when, and the addresses of the groups.
+//! A config: each shard's owner and the config that assigned it, and the addresses of the groups.
 //!
 //! Invariants of every config that [`Change::apply`](super::Change::apply) makes:
 //! - a shard has an owner exactly if any group is joined, and the owner is joined;
 //! - a pinned shard has an owner: the group that it is pinned to;
-//! - `epoch` is the config that gave the shard to its owner (or took it from its last one), so (shard, epoch) names
-//!   one tenure, and epochs only grow;
+//! - `epoch` is the config that assigned the shard to its owner (or removed its last owner), so (shard, epoch)
+//!   identifies one ownership period, or tenure, and epochs only increase;
 //! - `source` is the last group that owned the shard before `epoch`, however long ago; a shard without a source was
 //!   never owned before and starts empty. It may be the owner itself, if no group was joined in between;
-//! - the addresses of every owner and every source are in the config: `groups` has those that are joined, `left`
-//!   exactly those that are a source and are not. So a group that left can still be asked for its data (eRaft gave
+//! - the config has the addresses of every owner and every source: `groups` holds the joined groups, and `left` holds
+//!   exactly the sources that are not joined. Data can therefore still be pulled from a group that left (eRaft gave
 //!   such shards to the next owner empty: B31).
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,10 @@
-//! The state machine of the controllers: takes operators' commands and groups' reports, and makes configs.
+//! The controllers' state machine. It applies operators' commands and groups' reports, and creates configs.
 //!
 //! Invariants:
-//! - the numbers of the kept configs are `oldest` to `latest` without a hole; once a config is made it never changes;
-//! - a command that is refused leaves everything as it was, except that the session remembers the refusal;
-//! - a config is forgotten only when every group that needs configs has reported a later one, and only when more than
-//!   [`CtrlerLimits::history_configs`] newer ones are there. A group needs configs from the one that joins it until it
+//! - the retained configs are numbered `oldest` to `latest` without gaps, and a config never changes once created;
+//! - a rejected command changes nothing, except that the session caches the rejection;
+//! - a config is discarded only when every group that needs configs has reported a later one and more than
+//!   [`CtrlerLimits::history_configs`] newer configs exist. A group needs configs from the one that joins it until it
 //!   reports, at the latest config, that it is not joined and holds nothing.
 
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! The configuration service. It decides which group serves which shard.
 //!
-//! A [`Config`] is one version of the placement. A [`Change`] makes the next one, by a pure function: every replica
-//! finds the same one, and so does a command that only shows what a change would do. [`CtrlerMachine`] keeps the
-//! configs in a replicated log, which only changes and reports enter: questions are answered by ReadIndex, so an idle
-//! cluster's log does not grow (eRaft's grew with each question: B11).
+//! A [`Config`] is one version of the shard placement. A [`Change`] produces the next version by a pure function, so
+//! every replica and every dry run computes the same result. [`CtrlerMachine`] keeps the configs in a replicated log
+//! that contains only changes and reports. Queries use ReadIndex, so an idle cluster's log does not grow (eRaft's grew
+//! with each query: B11).
 //!
 //! # How a group follows
 //!
@@ -16,7 +16,8 @@
 //! (`shardkv/adopt.rs`). Queries carry the group ID, so the controllers can tell a group that it had advanced further
 //! than its data shows, or that it is not really new (`past.rs`).
 //!
-//! Groups that hold configs back cost memory only: a config has at most [`CONFIG_BYTES_MAX`] bytes.
+//! A lagging group that keeps old configs from being discarded costs only memory, at most [`CONFIG_BYTES_MAX`] bytes
+//! per config.
 
 mod change;
 mod codec;

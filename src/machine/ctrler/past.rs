@@ -1,4 +1,4 @@
-//! Tells a new group from one that has lost its data, or a part of it.
+//! Distinguishes a new group from one that has lost some or all of its data.
 //!
 //! A group that holds no data and is not joined in its adopted config may be new. It may also reuse the ID of a group
 //! that left, or be a joined group whose disks were all replaced. Only the controllers can distinguish these cases. If

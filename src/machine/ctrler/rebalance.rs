@@ -1,15 +1,15 @@
-//! Assigns the shards to the groups. The result is a pure function of the groups and of where the shards are.
+//! Assigns shards to groups. The result is a pure function of the groups and the current placement.
 //!
-//! The rule, exactly. Of all ways to give each shard to one of the groups, pinned ones where they are pinned:
-//! 1. the **most level** one: the largest number of shards at a group is as small as can be, then the second
-//!    largest, and so on. Without pins every group has the floor or the ceiling of its fair share; a group that has
-//!    more than that in pins alone has only its pins, and the others share the rest alike;
-//! 2. among those the one with the **fewest moves** away from where the shards are at home;
-//! 3. among those the one in which the **lowest groups** have the larger shares;
-//! 4. among those the one that gives the **lowest shards** to the lowest groups: as a sequence of group ids by shard
-//!    it is the smallest.
+//! Among all assignments that keep pinned shards at their groups, it chooses:
+//! 1. the **most balanced** one, which minimizes the largest shard count of a group, then the second largest, and so
+//!    on. Without pins, every group gets the floor or the ceiling of its fair share. A group whose pins alone exceed
+//!    that share gets only its pinned shards, and the others split the rest evenly;
+//! 2. among those, the one with the **fewest moves** away from the shards' home groups;
+//! 3. among those, the one in which the **lowest group IDs** have the larger shares;
+//! 4. among those, the one that gives the **lowest shards** to the lowest group IDs, that is, the lexicographically
+//!    smallest sequence of group IDs by shard.
 //!
-//! So the result is unique. It does not depend on the order in which groups joined, and every replica finds the same.
+//! The result is therefore unique, independent of the order in which groups joined, and the same on every replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,13 @@
 //! Adopts configs in a group.
 //!
 //! Invariants:
-//! - the configs are adopted one by one, in order, and one that contradicts those before is refused;
-//! - a config is left out only if the controllers have dropped it and the group holds nothing. The controllers drop a
-//!   config only when every group that needs configs has reported a later one. A group needs them from the config that
-//!   joins it until it reports, at the latest config, that it is not joined and holds nothing (see
-//!   [`crate::machine::ctrler`]). So the dropped configs gave this group no shard. Either condition alone is not
-//!   enough: a group that holds nothing may get a shard in the next config, and the data of a group that holds
-//!   something is needed by others. The contents of the config are checked too.
+//! - configs are adopted one at a time and in order, and a config that contradicts earlier ones is rejected;
+//! - a config is skipped only if the controllers have discarded it and the group holds nothing. The controllers discard
+//!   a config only when every group that needs configs has reported a later one. A group needs them from the config
+//!   that joins it until it reports, at the latest config, that it is not joined and holds nothing (see
+//!   [`crate::machine::ctrler`]). The discarded configs therefore assigned no shard to this group. Neither condition is
+//!   sufficient alone: a group that holds nothing may get a shard in the next config, and other groups need the data of
+//!   a group that holds something. The contents of the config are also checked.
 
 use super::machine::{ShardMachine, ShardReply};
 use super::migrate::ShardState;

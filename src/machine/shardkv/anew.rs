@@ -1,7 +1,8 @@
 //! Restarts a group from empty state, when it reuses the ID of a group that left or has permanently lost its data.
 //!
-//! Both propose configs that the controllers never made, but that say the same about this group. So its machine follows
-//! them by the rules that it has for all (`adopt.rs`), and its log holds nothing that other versions do not know.
+//! In both cases the group proposes synthetic configs, which the controllers never created but which are equivalent for
+//! this group. Its state machine adopts them by the usual rules (`adopt.rs`), so its log contains nothing that other
+//! versions cannot apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Chunks: the parts in which a shard's data moves, with their bounds and checksums.
+//! The chunks in which a shard's data is migrated, with their size limits and checksums.
 //!
 //! Invariants: the keys of a chunk ascend, and all are greater than the key after which the chunk begins. The checksum
 //! covers every byte of the chunk, its shard, and the tenure that it is for.

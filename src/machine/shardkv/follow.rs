@@ -1,13 +1,13 @@
-//! Decides how a group follows the controllers' configs. Pure: the worker only asks and proposes what this module
-//! returns.
+//! Decides how a group follows the controllers' configs. This module is pure: the worker sends the queries and
+//! proposals that it returns.
 //!
-//! Invariant: the proposed config is the one after the adopted one, or the oldest that the controllers keep if they
-//! keep none in between. That holds for every answer of the controllers, however old it is. Whether the group may leave
-//! configs out is decided where the proposal is applied (`adopt.rs`).
+//! Invariant: the proposed config is the successor of the adopted one, or the controllers' oldest retained config if
+//! they retain none in between. This holds for every response from the controllers, however stale. Whether the group
+//! may skip configs is decided when the proposal is applied (`adopt.rs`).
 //!
-//! A [`Follower`] also looks whether these are its controllers, whether it is the group that they mean, and whether it has been
-//! further. Operators give groups of several clusters the same numbers, and start nodes with the addresses of another cluster or
-//! with other disks.
+//! A [`Follower`] also checks that these are the group's own controllers, that it is the group their configs refer to,
+//! and that it has not been rolled back. Operators reuse group IDs across clusters, and sometimes start nodes with
+//! another cluster's addresses or with the wrong disks.
 
 use prost::Message as _;
 

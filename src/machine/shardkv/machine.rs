@@ -1,11 +1,11 @@
-//! The state machine of a group: executes clients' commands for the shards that it serves, and the steps of migration.
+//! The state machine of a shard group. It applies client commands to the shards that it serves, and migration steps.
 //!
 //! Invariants:
-//! - a client's command takes effect only in the tenure that is served at its place in the log; what it writes, the
-//!   session's reply and the sum of the shard's content are one batch;
-//! - every step of migration names a shard and a config, and doing it again does nothing;
-//! - the configs are adopted one by one, in order; `adopt.rs` says when one may be left out;
-//! - a bad command writes nothing and is refused, the same on every replica.
+//! - a client command takes effect only in the tenure that is served at its log position; its writes, the cached reply
+//!   and the shard's checksum are written in one batch;
+//! - every migration step names a shard and a config, and is idempotent;
+//! - configs are adopted one at a time and in order; `adopt.rs` describes when one may be skipped;
+//! - an invalid command writes nothing and is rejected identically on every replica.
 
 use prost::Message as _;
 

@@ -1,9 +1,10 @@
-//! The state of one shard at one group: the group's tenures, and how the shard's data comes and goes. Pure.
+//! The migration state of one shard in one group: the group's tenures, and how the shard's data is received and handed
+//! over. This module is pure.
 //!
-//! The configs give a shard to one group after another. Each group's time with it is a **tenure**, named by the group
-//! and by the config that began it, its epoch ([`TenureId`]). A [`Tenure`] is what a group records about one of its
-//! own. The tenures of a shard are a queue: each but the last has a successor, which pulls the data once it is all
-//! here.
+//! Successive configs assign a shard to different groups. Each ownership period is a **tenure**, identified by the
+//! group and by its epoch, which is the config that started it ([`TenureId`]). A [`Tenure`] is a group's record of one
+//! of its own tenures. The tenures of a shard form a queue: each but the last has a successor, which pulls the data
+//! once its predecessor has all of it.
 //!
 //! ```text
 //!            last chunk inserted       source has confirmed
@@ -17,25 +18,25 @@
 //!   Pulling ──────────────────▶ BePulling ──── confirm ───▶ Deleting ──▶ forgotten
 //! ```
 //!
-//! In `Leaving` the shard is still served, in `BePulling` its data is frozen. `Leaving` is left out if a member of the
-//! group may not know it, and if no group follows. The names of the states are eRaft's but for that one, because commands
-//! print them.
+//! In `Leaving` the shard is still served; in `BePulling` its data is frozen. `Leaving` is skipped if a member of the
+//! group may not support it, or if the shard has no next owner. Commands print the state names, so all but `Leaving`
+//! match eRaft's.
 //!
 //! A shard may be assigned back while it is `Leaving`. A new tenure is then `Pulling` alongside the old one, which
 //! keeps serving until the intermediate owner starts to pull, because that group may never run. If the shard is
 //! assigned to a third group, clients can no longer find the first one, and the config freezes the data.
 //!
 //! Invariants:
-//! - a tenure is served only if its data is here and not frozen. A group adopts the configs in order, and a tenure's data is
-//!   complete only after that of its source was frozen, so one tenure of a shard is served, in one group;
+//! - a tenure is served only if its data is complete and not frozen. Groups adopt configs in order, and a tenure's data
+//!   is complete only after its source's data was frozen, so at most one tenure of a shard is served, in one group;
 //! - a tenure's successor is set once and never changes; only the successor gets its data;
-//! - data is frozen from an entry of the log until the confirmation: every replica that has applied the entry has the same
-//!   and may give it out, and no other does. The entry is the config that ends the tenure, or comes of the successor's
-//!   first question;
-//! - data is deleted only after the confirmation, and a tenure is forgotten only when its data is gone to the byte
-//!   and its own source has confirmed, so no copy is forgotten anywhere;
-//! - nothing here waits for another shard: a source that is gone delays its own shards only (eRaft adopted no further
-//!   config until every shard was in place: B33), and the order of shards does not matter (B32).
+//! - data is frozen from a log entry until the confirmation. Every replica that has applied that entry holds the same
+//!   data and may send it, and no other replica does. The entry is either the config that ends the tenure or is
+//!   triggered by the successor's first request;
+//! - data is deleted only after the confirmation, and a tenure's record is removed only when all its data is deleted
+//!   and its own source has confirmed, so no copy is leaked;
+//! - shards are independent: an unavailable source delays only its own shards (eRaft adopted no further config until
+//!   every shard was in place: B33), and the order of shards does not matter (B32).
 
 use std::collections::BTreeMap;
 

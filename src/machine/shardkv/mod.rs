@@ -1,15 +1,15 @@
-//! The sharded store: each group serves some shards of the key space, and hands them over while it serves.
+//! The sharded store. Each group serves some shards of the key space, and migrates shards while it serves the others.
 //!
-//! A config ([`crate::machine::ctrler::Config`]) says which group owns which shard. A group adopts the configs one by
-//! one, each as soon as it has the one before; what follows from a config is done **per shard** (`migrate.rs`): the old
-//! owner serves the shard until the new one asks for its data, and then freezes that; the new one pulls and inserts it chunk
-//! by chunk, and serves the shard once the last chunk is committed; then the old owner confirms that, deletes its copy in
-//! small parts, and forgets it. All of this goes through the logs of the two groups, so crashes, new leaders, lost and
-//! repeated messages change nothing but the time it takes.
+//! A config ([`crate::machine::ctrler::Config`]) assigns each shard to a group. A group adopts configs in order, each
+//! as soon as it has adopted the previous one, and then migrates **per shard** (`migrate.rs`). The old owner serves the
+//! shard until the new owner requests its data, and then freezes it. The new owner pulls and inserts the data chunk by
+//! chunk, and serves the shard once the last chunk is committed. The old owner then confirms the handover, deletes its
+//! copy in small batches, and removes its record. Every step goes through the logs of the two groups, so crashes,
+//! leader changes, and lost or duplicated messages only delay a migration.
 //!
-//! [`ShardMachine`] runs [`crate::machine::kv`]'s machine once per shard, over that shard's part of the keys. A shard's
-//! sessions and their table are among its pairs, so they travel with it: a retry that lands on the new owner gets the
-//! reply that the old one gave.
+//! [`ShardMachine`] runs the state machine of [`crate::machine::kv`] once per shard, over that shard's keys. A shard's
+//! sessions and session table are stored among its pairs, so they migrate with it: a retry that reaches the new owner
+//! gets the reply that the old owner cached.
 //!
 //! # Keys in the state store
 //!
@@ -21,15 +21,15 @@
 //! | `h/` shard | [`proto::shardkv::Tenures`](crate::proto::shardkv::Tenures) |
 //! | `d/` shard, born, then a key of [`crate::machine::kv`] | that shard's values, sessions and table |
 //!
-//! In these keys a shard takes 2 bytes and the config that brought it here (`born`) 8, both big endian. So the data of
-//! one shard from one time is exactly one range. Deleting it touches neither a neighbour (eRaft's did: B1) nor the same
-//! shard if it came back meanwhile.
+//! In these keys the shard takes 2 bytes and its data epoch (`born`, the config that brought the data here) takes 8,
+//! both big endian. One shard's data from one epoch is therefore exactly one key range. Deleting that range affects
+//! neither a neighboring shard (in eRaft it did: B1) nor the same shard if it has since been assigned back.
 //!
 //! # Positions
 //!
-//! The entries of a shard are counted on from owner to owner: a tenure's `offset` turns indexes of the group's log into
-//! positions of the shard. So the indexes that clients get grow monotonously wherever the shard goes, and so do the
-//! positions by which sessions are evicted.
+//! A shard's entry positions continue across owners: a tenure's `offset` converts the group's log indexes to shard
+//! positions. The indexes that clients see, and the positions by which sessions are evicted, therefore increase
+//! monotonically across migrations.
 
 mod adopt;
 mod anew;

@@ -1,4 +1,4 @@
-//! The queries of a group's state and their answers. They change nothing.
+//! Read-only queries of a shard group's state, and their results.
 
 use super::chunk::pack;
 use super::machine::{OTHER_SHARD, ShardMachine, known};

@@ -1,9 +1,9 @@
-//! The tasks of a group's leader: what it has to do next for each shard, the command that it proposes after another
-//! group's answer, and the tasks that it starts first. Pure, so the worker and the models share it.
+//! The migration tasks of a group's leader: the next step for each shard, the command to propose after another group
+//! responds, and the order in which tasks start. This module is pure, so the worker and the models share it.
 //!
 //! Invariants:
-//! - every task ends in at most one command, which names its shard and its config, so losing it, repeating it or doing
-//!   it under another leader changes nothing;
+//! - every task results in at most one command, which names its shard and config, so it is safe to lose it, repeat it
+//!   or run it under another leader;
 //! - each tenure has at most one task of each kind in flight, and each source a bounded number, so an unresponsive
 //!   source delays only its own shards.
 

@@ -1,4 +1,4 @@
-//! `/debug`: where the processor's time and the memory go.
+//! The `/debug` endpoints: CPU profile and heap statistics.
 
 use axum::Router;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};

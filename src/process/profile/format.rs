@@ -1,4 +1,4 @@
-//! The form of a profile: the part of `profile.proto` of google/pprof that is needed here.
+//! The pprof profile format: the subset of google/pprof's `profile.proto` that is used here.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};

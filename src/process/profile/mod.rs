@@ -1,7 +1,7 @@
-//! Where the processor's time goes, and the memory: for operators, while the node runs.
+//! CPU profiles and heap statistics of a running node.
 //!
-//! The profile has the form that `go tool pprof` and others read (gzipped protobuf, `profile.proto` of google/pprof).
-//! Only one is taken at a time, and none for longer than [`SECONDS_MAX`].
+//! Profiles use the format of `go tool pprof` (gzipped protobuf, google/pprof's `profile.proto`). Only one profile is
+//! collected at a time, for at most [`SECONDS_MAX`].
 
 mod format;
 mod sampler;

@@ -1,4 +1,4 @@
-//! Interrupts the process as it uses the processor, and notes where it is.
+//! A sampling profiler that records stack traces in proportion to CPU use.
 //!
 //! The kernel sends SIGPROF to a running thread after each [`TICK`] of CPU time. The handler only writes the thread's
 //! return addresses into preallocated memory, because it may interrupt any code, including the allocator.

@@ -1,4 +1,4 @@
-//! What operators are told of a node's group and its members.
+//! Status notices about a node's group and its members.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;

@@ -1,4 +1,4 @@
-//! Gives up a state that differs from the others', without ending the process.
+//! Discards and rebuilds a state that has diverged from the other replicas, without restarting the process.
 //!
 //! The procedure is the same as for a restart with a corrupt state: an empty store replaces the state, and the Raft
 //! core is reinitialized from disk. The log and the vote are kept, so the node continues to vote and acknowledge

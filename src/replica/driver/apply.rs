@@ -1,4 +1,4 @@
-//! Applying committed entries, flushing the state, serving reads.
+//! Applies committed entries, flushes the state, and serves reads.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! and while disks that it needs for a quorum are low on space. Deletes, session commands and membership changes are
 //! still accepted.
 //!
-//! The leader decides this for the requests that it is asked, outside of the log, so replicas never apply an entry
-//! differently for it.
+//! The leader makes this decision before proposing a request, outside the log, so it never causes replicas to apply an
+//! entry differently.
 
 use bytesize::ByteSize;
 

@@ -1,7 +1,8 @@
-//! Keeps the log within its bound.
+//! Log compaction.
 //!
-//! A log that has outgrown it loses its older half, in parts. The store deletes entry by entry, and new entries wait behind that
-//! write. Half of a usual log is some 300,000 small entries: in one write they would stop all replicas for 0.4 s at the same time.
+//! When the log exceeds its size limit, its older half is deleted in batches. The store deletes entries one by one, and
+//! new entries queue behind that write. Half of a typical log is about 300,000 small entries, and deleting them in one
+//! write would stall all replicas for 0.4 s at the same time.
 
 use super::Driver;
 use crate::env::buggify::Point;

@@ -1,9 +1,9 @@
-//! Compares the states of the replicas: on demand, and every so often.
+//! Consistency checks, which compare the replicas' states periodically and on demand.
 //!
-//! The leader proposes an entry that marks a place in the log. Each replica that applies it reads its whole state as of
-//! there, in the background, and tells the sum with its messages. The leader tells which sum a majority of the voters
-//! has. A replica that has another one gives its state up and gets a new one (`afresh.rs`). Without such a majority
-//! nothing is given up, and operators are told.
+//! The leader proposes a marker entry. Each replica that applies it hashes its whole state as of that entry in the
+//! background, and piggybacks the hash on its messages. The leader announces the hash that a majority of the voters
+//! has. A replica with a different hash discards and rebuilds its state (`afresh.rs`). Without such a majority, no
+//! state is discarded and operators are notified.
 
 use std::collections::BTreeMap;
 

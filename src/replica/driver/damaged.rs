@@ -1,4 +1,4 @@
-//! The damaged state that an empty one has taken the place of.
+//! Retains a corrupt state store after an empty one has replaced it.
 //!
 //! The store is kept until a snapshot has arrived, because it is the only copy if no other member survives. If the disk
 //! is low on space, it is deleted as soon as a leader starts sending the snapshot.

@@ -1,4 +1,4 @@
-//! Executes the effects of the core: writes, sends, timers, answers.
+//! Executes the Raft core's effects: writes, sends, timers and replies.
 
 use tokio::sync::oneshot;
 

@@ -1,4 +1,4 @@
-//! Notices a member that has lost entries which it had acknowledged, because an operator has put back an older copy of its
+//! Detects log regression: a follower has lost acknowledged entries because an operator restored an older copy of its
 //! data directory.
 //!
 //! A leader never resends entries that a member has acknowledged, so such a member would reject every AppendEntries for

@@ -1,4 +1,4 @@
-//! What comes into a driver's inbox, and what is answered.
+//! The events in a driver's inbox, and the replies to them.
 
 use bytes::Bytes;
 use tokio::sync::oneshot;

@@ -1,4 +1,4 @@
-//! The driver's part in snapshots: it starts streams and switches to a received state.
+//! Snapshot handling in the driver: starts transfers and installs received states.
 
 use std::sync::Arc;
 

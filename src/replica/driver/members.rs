@@ -1,5 +1,4 @@
-//! The driver's part in changes of members: it starts them, has data directories recorded, and opens and closes
-//! streams.
+//! Membership changes in the driver: starts them, records members' store IDs, and opens and closes peer streams.
 
 use super::super::members::{ChangeError, Plan, plan, without_disk};
 use super::super::options::ms;

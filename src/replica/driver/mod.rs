@@ -1,11 +1,11 @@
-//! The loop that runs a core: one task per replica, the only one that touches it.
+//! The event loop that drives a Raft core. Each replica has one such task, which owns the core exclusively.
 //!
-//! - Events are drained in bounded batches, stepped, and all their writes go to the log store as one synced batch
-//!   while the next events are stepped (group commit). Sends leave when the write that they name is durable.
-//! - Timers fire after the events of the same moment, so that a heartbeat that arrived re-arms the election timer
-//!   before it is looked at.
-//! - A failed write ends the replica: nothing is acknowledged any more, and it ends with that error.
-//! - Every request gets an answer: a result, a refusal if it was certainly not executed, or else *unknown*.
+//! - Events are drained and stepped in bounded batches. All their writes go to the log store as one fsynced batch while
+//!   the next events are stepped (group commit). A message is sent once the write that it depends on is durable.
+//! - Timers fire after events of the same instant, so that a heartbeat that has arrived resets the election timer
+//!   before the timer is checked.
+//! - A failed write stops the replica with that error, and nothing further is acknowledged.
+//! - Every request gets a reply: a result, a rejection if it was definitely not executed, or otherwise *unknown*.
 
 mod afresh;
 mod apply;

@@ -1,9 +1,9 @@
-//! Opening a replica's stores, and the rule that makes log and state fit after any crash.
+//! Opens a replica's stores and reconciles the log with the state after a crash.
 //!
-//! The state decides. If it is ahead of the log, or the log holds another term at the state's applied index, a snapshot
-//! was installed and the crash came before the log was reset; the log is reset when it is opened. If the log starts
-//! after the state ends, entries are missing and the replica refuses to start. The exception is a replica whose state is
-//! gone or damaged, and that is not alone: it gets a snapshot.
+//! The state is authoritative. If it is ahead of the log, or the log has a different term at the state's applied index,
+//! the node crashed between installing a snapshot and resetting the log, so the log is reset on open. If the log starts
+//! after the state ends, entries are missing and the replica refuses to start. The exception is a replica whose state
+//! is missing or corrupt and that has peers: it waits for a snapshot.
 
 use super::super::LOG_STORE;
 use super::super::log_store::LogStore;

@@ -1,6 +1,6 @@
-//! Notes when entries were committed and when they were durable here, so that a proposal's time can be split into stages.
+//! Records when entries were committed and when they became durable locally, to break a proposal's latency into stages.
 //!
-//! A note is taken for each step of the log, not for each proposal: many share one.
+//! Timestamps are recorded per advance of the log rather than per proposal, so many proposals share one.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Changes the timings and bounds of a running replica.
+//! Changes the timeouts and limits of a running replica.
 
 use super::{Alarm, Driver};
 use crate::machine::StateMachine;

@@ -1,20 +1,20 @@
-//! Moves a state from one replica to another in chunks, and continues after an interruption.
+//! Resumable, chunked snapshot transfer between replicas (InstallSnapshot).
 //!
-//! One stream is used in both directions. The sender says hello and offers its durable state, which it reads from a
-//! snapshot of its store and never holds in memory as a whole. The receiver asks its core, looks for a part of the same
-//! state that it already has, and says after which key it wants the rest. Then the sender sends chunks in key order,
-//! and an end; the answer is the result.
+//! A transfer uses one bidirectional stream. The sender sends a hello and offers its durable state, which it streams
+//! from a store snapshot and never holds in memory as a whole. The receiver consults its Raft core, looks for a partial
+//! copy of the same state, and replies with the key after which to resume. The sender then sends chunks in key order
+//! and an end marker, and the receiver replies with the result.
 //!
 //! - The receiver writes and fsyncs each chunk into a store next to the current one ([`staging`]). If the stream breaks
 //!   or either side crashes, only the chunk in flight is lost.
-//! - What is received must add up to the sender's own summary of its state: the replica hash, the number and the size
-//!   of all pairs. The parts may come from several attempts and several senders: replicas that have applied the same
+//! - The received data must match the sender's summary of its state: the replica hash and the number and size of all
+//!   pairs. The data may come from several attempts and several senders, because replicas that have applied the same
 //!   entries hold the same pairs.
-//! - The state's own record is written last: a store without it was never complete. Then the driver switches a pointer
-//!   file to that store.
-//! - The sender keeps its store snapshot for `snapshot_hold_ms` after a failure, so that the next attempt offers the
-//!   same state; the receiver keeps its part as long.
-//! - While clients are served, a large state takes a part of the time only ([`pace`]).
+//! - The applied-state record is written last, so a store without it is incomplete. The driver then switches the
+//!   pointer file to the new store.
+//! - After a failure the sender keeps its store snapshot for `snapshot_hold_ms`, so that the next attempt offers the
+//!   same state. The receiver keeps its partial copy for the same time.
+//! - Transfers of a large state are throttled while clients are being served ([`pace`]).
 
 mod pace;
 mod receive;

@@ -1,10 +1,10 @@
 //! Throttles snapshot transfers in favor of client traffic.
 //!
-//! At full speed a snapshot takes what it can get of processors, disks and network. What that costs clients depends on the
-//! machines and on the load, so it is measured. The stream works in stretches at full speed, with a pause after each one, and
-//! the leader counts requests. The second half of a pause shows the rate of requests without a snapshot; whatever the rest of
-//! the time falls short of that rate is lost to the stretch. The pauses are made long enough that clients lose only one
-//! request in [`LOSS_PARTS`]. A snapshot that costs them nothing is hardly held up, and one without clients not at all.
+//! An unthrottled snapshot competes with clients for CPU, disk and network. The cost depends on the hardware and the
+//! load, so it is measured. The stream sends in full-speed bursts with a pause after each, while the leader counts
+//! requests. The second half of a pause gives the baseline request rate, and any shortfall during the rest of the cycle
+//! is attributed to the burst. Pauses are sized so that clients lose only one request in [`LOSS_PARTS`]. A snapshot
+//! that costs clients nothing is barely delayed, and one without clients is not delayed at all.
 //!
 //! A snapshot is useless if it arrives too late: the log must still continue from the snapshot's index, and the log's
 //! size is bounded. The pauses therefore never let the log consume a larger fraction of its capacity than the fraction

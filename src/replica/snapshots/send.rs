@@ -1,4 +1,4 @@
-//! The sending side: one attempt to bring a follower to a snapshot's state.
+//! The sending side: one attempt to transfer a snapshot to a follower.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

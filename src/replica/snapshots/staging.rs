@@ -1,13 +1,14 @@
-//! The received part of a snapshot, in a store beside the current state.
+//! A partially received snapshot, staged in a store next to the current state.
 //!
-//! Invariants: each chunk is one synced batch, and keys only ascend. So after a crash the store holds a whole beginning of
-//! the state, and nothing twice. How far it goes is noted with the first chunk, and then from time to time; the next process
-//! adds up what follows the note. The last batch removes the note and adds the state's own record, after everything was
-//! found to add up to the sender's sum. A store with pairs and without a note cannot be continued, and is thrown away.
+//! Invariants: each chunk is one fsynced batch, and keys only ascend, so after a crash the store holds a prefix of the
+//! state without duplicates. A progress note is written with the first chunk and then periodically; after a restart,
+//! the checksum of the pairs that follow the note is recomputed. Once the data matches the sender's checksum, the last
+//! batch removes the note and adds the applied-state record. A store that has pairs but no note cannot be resumed and
+//! is discarded.
 //!
-//! *Why not with each chunk:* the note is the lowest key of the store, so a table that holds it overlaps all others, and
-//! LevelDB merges them again and again. That doubled what is written to the disk. Each note still has a write buffer of
-//! pairs written once more.
+//! The note is not written with every chunk because it is the store's lowest key: a table that contains it overlaps all
+//! others, so LevelDB compacts them repeatedly, which doubles the bytes written. Each note still causes one write
+//! buffer of pairs to be rewritten.
 
 use std::sync::Arc;
 

@@ -27,7 +27,7 @@ pub struct GroupOptions {
     pub limits: KvLimits,
     /// The controllers, whose configs the group follows.
     pub ctrlers: BTreeMap<NodeId, SocketAddr>,
-    /// The pace at which shards move.
+    /// The timeouts and rate limits of shard migration.
     pub migration: MigrationOptions,
 }
 

@@ -1,4 +1,4 @@
-//! Follows the controllers' configs: adopts each in turn as soon as it is there, and then reports that to the
+//! Follows the controllers' configs: adopts each in order as soon as it is available, and reports progress to the
 //! controllers.
 //!
 //! The group long-polls any controller for its next config. A lagging or partitioned controller may not have it, so the

@@ -1,11 +1,13 @@
-//! The work of a group's leader besides serving: it follows the configs, moves shards, and reports to the controllers.
+//! The background work of a shard group's leader: following configs, migrating shards, and reporting to the
+//! controllers.
 //!
-//! - Everything that it does goes through the group's log or is idempotent elsewhere, so it does not matter if two
-//!   leaders do it, or one is cut off in the middle. It runs while the replica leads and is dropped when it does not.
-//! - Each shard moves independently (`moves.rs`): a source that does not answer delays only its own shards, and does
-//!   not use up the room for others.
-//! - Every call has a deadline, every failure a pause with jitter that grows. Data that comes slowly gets more time
-//!   (`sources.rs`). Nothing is proposed unless something is to be done, so an idle cluster's logs do not grow.
+//! - Every action goes through the group's log or is idempotent, so it is safe for two leaders to run it, or for one to
+//!   be interrupted. The worker runs while the replica is the leader and is dropped when it loses leadership.
+//! - Each shard migrates independently (`moves.rs`): an unresponsive source delays only its own shards and does not use
+//!   up the task slots of other sources.
+//! - Every call has a deadline, and every failure is followed by an increasing, jittered backoff. Slow transfers get
+//!   longer timeouts (`sources.rs`). Nothing is proposed unless there is work to do, so an idle cluster's logs do not
+//!   grow.
 //! - Persistent failures are reported to operators (`concerns.rs`).
 
 mod concerns;

@@ -1,4 +1,4 @@
-//! Moves shards. The work for all of them runs at the same time, within bounds.
+//! Migrates shards, with bounded concurrency.
 //!
 //! Pending tasks are derived from the group's state ([`Task`]). This module tracks only the tasks in flight, and
 //! discards them when leadership is lost. A failed task is looked up again after a backoff.

@@ -1,4 +1,4 @@
-//! A bound on bytes per second, for all shards that are being pulled.
+//! A bandwidth limit, in bytes per second, shared by all shards that are being pulled.
 //!
 //! The limit is enforced afterwards: after a chunk was pulled, the next one waits for the time that the chunk takes at
 //! the rate.

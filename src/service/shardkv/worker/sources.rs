@@ -1,8 +1,8 @@
 //! Per-source migration state: which shard is pulled next, the size of each request, and its timeout.
 //!
-//! What is slow and what is gone look alike: nothing comes. So after a question for data that was not answered in time a small
-//! one is asked first ([`Source::is_silent`]). If that is answered, the source is slow: from then on it is asked for less at
-//! once, or given more time.
+//! A slow source is indistinguishable from a dead one. After a data request times out, a small request is therefore
+//! sent first ([`Source::is_silent`]). If that succeeds, the source is slow, and later requests ask for less data or
+//! get a longer timeout.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
