@@ -104,7 +104,7 @@ impl Signals {
         tokio::select! {
             biased;
             signal = self.next() => {
-                tracing::info!(target: "eraft::node", signal, "stopping during startup");
+                tracing::info!(target: "eraft::node", signal, "stopping before startup completed");
                 exit_now(0)
             }
             done = step => done,
