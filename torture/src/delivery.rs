@@ -18,10 +18,10 @@ pub enum Delivery {
 }
 
 /// What is missing where nothing can be loaded into a node's process.
-const NO_SHIM: &str = "needs a C compiler, which is not there";
+const NO_SHIM: &str = "needs a C compiler, which was not found";
 
 /// What operators do wrong is left to simulated nodes.
-const NO_MISTAKES: &str = "real nodes always start with their own list, on their own directory";
+const NO_MISTAKES: &str = "real nodes always start with the correct node list and data directory";
 
 /// Whether a fault must be injected or triggered inside the process, by the shim.
 pub fn needs_shim(fault: &FaultEvent) -> bool {
@@ -47,9 +47,9 @@ pub fn of(fault: &FaultEvent, has_shim: bool) -> Delivery {
         FaultKind::OpsOtherList | FaultKind::OpsNoMount | FaultKind::OpsOtherGroup => Not(NO_MISTAKES),
         FaultKind::OpsRecover | FaultKind::OpsOtherCluster => Not(NO_MISTAKES),
         _ if !has_shim && fault.after.is_some_and(needs_shim_to_see) => Not(NO_SHIM),
-        FaultKind::NetLoss => Otherwise("TCP repeats what is lost, so it comes late"),
+        FaultKind::NetLoss => Otherwise("TCP retransmits lost packets, so loss appears as delay"),
         FaultKind::NodeCrash | FaultKind::NodeCrashAll if !has_shim => {
-            Otherwise("a killed process: without a C compiler nobody knows what was synced")
+            Otherwise("a process kill; tracking fsync requires a C compiler")
         }
         _ if needs_shim(fault) && !has_shim => Not(NO_SHIM),
         _ => Whole,
@@ -93,7 +93,7 @@ impl Shortfall {
         let steps = plans.first().map(|plan| left_out(&plan.steps)).unwrap_or_default();
         if !steps.is_empty() {
             let words = steps.into_iter().collect::<Vec<_>>().join(", ");
-            shortfall.missing.push(format!("steps {words} (they look into simulated nodes)"));
+            shortfall.missing.push(format!("steps {words} (they inspect the internals of simulated nodes)"));
         }
         shortfall
     }
@@ -119,7 +119,7 @@ pub fn without_effect(
 fn settings(configuration: &Configuration) -> Vec<String> {
     let mut missing = Vec::new();
     if !configuration.buggify.is_empty() {
-        missing.push("buggify (rare behaviour is forced in simulated nodes only)".to_owned());
+        missing.push("buggify (available only in the simulator)".to_owned());
     }
     let network = &configuration.network;
     if network.duplicate > 0.0 || network.reorder > 0.0 {
@@ -129,7 +129,7 @@ fn settings(configuration: &Configuration) -> Vec<String> {
     }
     let (cluster, usual) = (&configuration.cluster, eraft_sim::scenario::Cluster::default());
     if cluster.ctrlers > 0 && cluster.groups == 0 {
-        missing.push("ctrler.linearizable (the commands of `eraft` record no history)".to_owned());
+        missing.push("ctrler.linearizable (the `eraft` admin commands record no history)".to_owned());
     }
     let differing = [
         ("peer_silence_ms", cluster.peer_silence_ms != usual.peer_silence_ms),

@@ -25,10 +25,11 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(2);
 #[command(
     name = "eraft-torture",
     version,
-    about = "Runs the simulator's scenarios on real eraft processes, and judges what clients saw",
-    after_help = "Everything stays on loopback addresses. Only processes that it has started are signalled, and the nodes \
-                  of yours that you name to `shell`.\n\n\
-                  Exit codes: 0 passes · 1 a violation · 2 usage or malformed input · 5 undecided · 70 internal error · \
+    about = "Runs the simulator's scenarios on real eraft processes, and checks the client history",
+    after_help = "All traffic stays on loopback addresses. Signals go only to processes that this program started, \
+                  and to existing nodes that you pass to `shell`.\n\n\
+                  Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided · 70 internal \
+                  error · \
                   130 interrupted",
     disable_help_subcommand = true
 )]
@@ -41,11 +42,11 @@ struct Cli {
 enum Command {
     /// Run a scenario.
     Run(run::Arguments),
-    /// Run scenarios for minutes, several at a time.
+    /// Run a soak test: several scenarios in parallel, for minutes each.
     Soak(soak::Arguments),
-    /// Run scenarios in the simulator and on real processes, and compare.
+    /// Run scenarios in the simulator and on real processes, and compare the verdicts.
     Parity(parity::Arguments),
-    /// Cut, kill and pause by hand.
+    /// Partition, kill and pause nodes interactively.
     Shell(shell::Arguments),
 }
 
@@ -68,7 +69,7 @@ pub fn main() -> ExitCode {
     };
     let result = runtime.block_on(async {
         let signals = eraft::process::shutdown::Signals::catch()
-            .map_err(|error| Failure::internal(format!("signals: {error}")))?;
+            .map_err(|error| Failure::internal(format!("cannot install signal handlers: {error}")))?;
         let command = async {
             match cli.command {
                 Command::Run(arguments) => run::execute(arguments).await,
@@ -79,8 +80,8 @@ pub fn main() -> ExitCode {
         };
         tokio::select! {
             biased;
-            // What the command has started ends with it.
-            signal = signals.first() => Err(Failure { code: 130, message: format!("signal {signal}: stopped") }),
+            // Dropping the command stops the processes that it started.
+            signal = signals.first() => Err(Failure { code: 130, message: format!("interrupted by signal {signal}") }),
             result = command => result,
         }
     });
@@ -95,20 +96,24 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The program whose processes are run: the one that was named, or one beside this program, with planted bugs if one is to
-/// be switched on.
+/// Finds the node binary: the given path, or else a binary next to this program. A mutant requires `eraft-planted`.
 fn program(asked: Option<&Path>, mutant: Option<MutantId>) -> Result<PathBuf, Failure> {
     if let Some(path) = asked {
         return match path.is_file() {
             true => Ok(path.to_owned()),
-            false => Err(Failure::usage(format!("--eraft {}: there is no such file", path.display()))),
+            false => Err(Failure::usage(format!("--eraft {}: no such file", path.display()))),
         };
     }
     let own = std::env::current_exe().map_err(|error| Failure::internal(error.to_string()))?;
     let names = if mutant.is_some() { &["eraft-planted"][..] } else { &["eraft", "eraft-planted"] };
     let mut beside = names.iter().map(|name| own.with_file_name(name));
     beside.find(|path| path.is_file()).ok_or_else(|| {
-        let message = format!("there is no {} beside {}: name it with --eraft PATH", names[0], own.display());
+        let message = format!(
+            "cannot find {} next to {}; specify the binary with --eraft \
+                               PATH",
+            names[0],
+            own.display()
+        );
         Failure::usage(message)
     })
 }

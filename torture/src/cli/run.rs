@@ -18,51 +18,51 @@ use super::{Failure, program};
 use crate::arena::{Arena, Round, Start, keep_logs};
 use crate::delivery;
 
-/// Seeds whose plans are looked at before a soak, for what cannot be delivered.
+/// The number of seeds whose plans are checked for undeliverable faults before a timed run.
 const SOAK_PLANS: u64 = 100;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  eraft-torture run scenarios/scripted/kill_leader_under_load.toml\n  \
                         eraft-torture run scenarios/swarm/kv.toml --seed 7 --only 'node.*,net.partition'\n  \
                         eraft-torture run scenarios/swarm/shardkv.toml --minutes 10\n\n\
-                        A seed gives the operations and faults that it gives in the simulator. Time is real here, so a \
-                        second run with it is another run.")]
+                        A seed produces the same operations and faults as in the simulator. Timing is real here, so \
+                        two runs with the same seed can differ.")]
 pub(super) struct Arguments {
-    /// The scenario's file.
+    /// The scenario file.
     scenario: PathBuf,
-    /// The seed of operations and faults.
+    /// The seed that generates the operations and faults.
     #[arg(long, default_value_t = 0, env = "ERAFT_SEED")]
     seed: u64,
-    /// Go on for this long on the same cluster, with the seeds that follow. What clients saw is judged after each. Not for
-    /// scenarios with `steps`.
+    /// Run consecutive seeds on the same cluster for this many minutes, checking the client history after each. Not
+    /// supported for scenarios with `steps`.
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     minutes: Option<u64>,
-    /// Timeouts of nodes and clients, and what has to happen after the faults, take so many times as long: for a machine that
-    /// does other work too.
+    /// Multiply node and client timeouts, and the recovery deadlines after the faults, by this factor. Raise it on a
+    /// busy machine.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
     patience: u64,
-    /// The program `eraft` [default: the one beside this program].
+    /// The `eraft` binary to test [default: the one in this program's directory].
     #[arg(long, value_name = "PATH")]
     eraft: Option<PathBuf>,
-    /// Switch a planted bug on; `eraft-planted` has them.
+    /// Enable a mutant (a deliberately injected bug). Requires the `eraft-planted` binary.
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<MutantId>,
-    /// Only these kinds of faults, such as node.kill,net.*.
+    /// Inject only these kinds of faults, such as node.kill,net.*.
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     only: Vec<String>,
-    /// Fail if something of the scenario cannot be delivered to real processes, or has no effect on them.
+    /// Fail if any part of the scenario cannot be applied to real processes, or has no effect on them.
     #[arg(long)]
     strict: bool,
-    /// Where history, picture and logs of a failure go.
+    /// Directory for the history, timeline and logs of a failing run.
     #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
     out: PathBuf,
-    /// Write the clients' history here, also of a run that passes; of a soak that of the last round.
+    /// Write the client history to this file, even if the run passes. With --minutes, writes the last round's.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Draw the run here if it fails, and not in --out.
+    /// Write the timeline of a failing run to this file instead of --out.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// How to print the result.
+    /// Output format.
     #[arg(short, long, value_enum, default_value = "plain", env = "ERAFT_OUTPUT")]
     output: Output,
 }
@@ -70,7 +70,7 @@ pub(super) struct Arguments {
 /// How the result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Output {
-    /// Lines for people.
+    /// Human-readable lines.
     #[value(alias = "table")]
     Plain,
     /// One line of JSON.
@@ -81,7 +81,7 @@ pub(super) enum Output {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Summary {
     scenario: String,
-    /// The seed, of a soak that of the last round.
+    /// The seed of the last round.
     pub(super) seed: u64,
     rounds: u64,
     pub(super) verdict: Verdict,
@@ -90,12 +90,12 @@ pub(super) struct Summary {
     acknowledged: u64,
     /// Faults that had an effect, by their kind.
     pub(super) faults: BTreeMap<String, u64>,
-    /// What came in another way.
+    /// Faults that were approximated by another mechanism.
     delivered_otherwise: Vec<String>,
-    /// What real processes cannot have, and faults that had no effect.
+    /// Features that real processes do not support, and faults that had no effect.
     pub(super) not_delivered: Vec<String>,
     pub(super) violation: Option<Violation>,
-    /// The files that are left.
+    /// The files that were written.
     files: Vec<PathBuf>,
     pub(super) again: String,
 }
@@ -125,7 +125,7 @@ impl Summary {
         if self.rounds > 1 {
             facts.insert(2, ("rounds", self.rounds.to_string()));
         }
-        facts.extend(self.delivered_otherwise.iter().map(|fault| ("otherwise", fault.clone())));
+        facts.extend(self.delivered_otherwise.iter().map(|fault| ("approximated", fault.clone())));
         facts.extend(self.not_delivered.iter().map(|fault| ("not delivered", fault.clone())));
         facts.push(("verdict", self.verdict.word().to_owned()));
         if let Some(violation) = &self.violation {
@@ -134,11 +134,11 @@ impl Summary {
         }
         facts.extend(self.files.iter().map(|file| ("written", file.display().to_string())));
         if self.verdict != Verdict::Pass {
-            facts.push(("again", self.again.clone()));
+            facts.push(("rerun", self.again.clone()));
         }
         let mut out = std::io::stdout().lock();
         for (name, value) in facts {
-            // A reader that has left early is no failure.
+            // A closed pipe is not an error.
             let _ = writeln!(out, "{name:<13}  {value}");
         }
     }
@@ -152,7 +152,7 @@ fn keep_only(plan: &mut Plan, patterns: &[String]) -> Result<(), Failure> {
     };
     let is_known = |pattern: &&String| FaultKind::ALL.iter().any(|kind| matches(pattern, *kind));
     if let Some(unknown) = patterns.iter().find(|pattern| !is_known(pattern)) {
-        let message = format!("--only {unknown}: there is no such fault; `cargo sim list` shows all");
+        let message = format!("--only {unknown}: unknown fault; `cargo sim list` shows all faults");
         return Err(Failure::usage(message));
     }
     if !patterns.is_empty() {
@@ -212,8 +212,7 @@ impl Job {
     /// A cluster for it.
     pub(super) fn arena(&self) -> Result<Arena, Failure> {
         if self.time.is_some() && !self.source.scenario.steps.is_empty() {
-            let message =
-                "--minutes: a scenario with `steps` runs once, because they begin with a new cluster";
+            let message = "--minutes: a scenario with `steps` needs a fresh cluster and can run only once; omit --minutes";
             return Err(Failure::usage(message));
         }
         let seeds = self.seed..self.seed + if self.time.is_some() { SOAK_PLANS } else { 1 };
@@ -261,7 +260,7 @@ impl Job {
             eprintln!("{scenario}, seed {seed}: pass, {operations} operations, {wall_seconds:.0} s");
             arena.recover().await.map_err(Failure::internal)?;
         }
-        Err(Failure::internal("there are no more seeds"))
+        Err(Failure::internal("the seed range is exhausted"))
     }
 }
 
@@ -276,11 +275,16 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
         only: arguments.only.clone(),
     };
     let mut arena = job.arena()?;
-    arena.no_shim.iter().for_each(|why| eprintln!("no shim: {why}"));
-    arena.shortfall.otherwise.iter().for_each(|fault| eprintln!("delivered otherwise: {fault}"));
+    arena.no_shim.iter().for_each(|why| eprintln!("disk and clock faults are unavailable: {why}"));
+    arena.shortfall.otherwise.iter().for_each(|fault| eprintln!("approximated: {fault}"));
     arena.shortfall.missing.iter().for_each(|fault| eprintln!("not delivered: {fault}"));
     if arguments.strict && !arena.shortfall.missing.is_empty() {
-        return Err(Failure { code: 1, message: "--strict: not all of it can be delivered".to_owned() });
+        return Err(Failure {
+            code: 1,
+            message: "--strict: parts of the scenario cannot be applied to real \
+                                                processes"
+                .to_owned(),
+        });
     }
     let (mut summary, round) = job.run(&mut arena).await?;
     if arguments.strict && summary.verdict == Verdict::Pass && !summary.not_delivered.is_empty() {

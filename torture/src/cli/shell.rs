@@ -18,23 +18,23 @@ use crate::shell::{HELP, Line, Shell, Wanted, find, with_links};
 const CTRLERS: u64 = 3;
 
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n\nLines come from standard input, so a drill can be a file:\n  \
+#[command(after_help = format!("{HELP}\n\nCommands are read from standard input, so a drill can be scripted:\n  \
                                 printf 'kill 1\\nwait 2\\nrestart 1\\n' | eraft-torture shell"))]
 pub(super) struct Arguments {
-    /// Nodes of yours that run on this machine already, by all addresses of their group, which are loopback ones. They can
-    /// be killed and paused. Their links cannot be cut: only those of a cluster that this command starts go through proxies.
+    /// Attach to your own running nodes, given all loopback addresses of their group. They can be killed and paused but
+    /// not partitioned, which needs the proxies of a cluster that this command starts.
     #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     cluster: Vec<SocketAddr>,
-    /// The same by the --data of their `eraft up`.
+    /// Like --cluster, but attach to the nodes of the `eraft up` that uses this data directory.
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     data: Option<PathBuf>,
-    /// The nodes of the cluster that is started if none is named; with --groups, of each group.
+    /// Number of nodes to start (per group, with --groups), unless attaching to a running cluster.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
-    /// Start what `eraft up` does: three controllers, and so many groups that share the shards.
+    /// Start a sharded cluster like `eraft up`: three controllers and this many groups.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=8))]
     groups: u64,
-    /// The program `eraft` [default: the one beside this program].
+    /// The `eraft` binary to test [default: the one in this program's directory].
     #[arg(long, value_name = "PATH")]
     eraft: Option<PathBuf>,
 }
@@ -42,8 +42,7 @@ pub(super) struct Arguments {
 impl Arguments {
     async fn shell(&self) -> Result<(Shell, String), Failure> {
         if let Some(address) = self.cluster.iter().find(|address| !address.ip().is_loopback()) {
-            let message =
-                format!("--cluster {address}: only clusters on loopback addresses can be played with");
+            let message = format!("--cluster {address}: only clusters on loopback addresses are supported");
             return Err(Failure::usage(message));
         }
         if !self.cluster.is_empty() || self.data.is_some() {
@@ -51,11 +50,11 @@ impl Arguments {
             let found = find(&wanted).map_err(|error| Failure::internal(format!("/proc: {error}")))?;
             if found.is_empty() {
                 return Err(Failure::usage(
-                    "no such node of yours runs on loopback addresses of this machine",
+                    "found no matching node that you own on this machine's loopback addresses",
                 ));
             }
             let shell = Shell::Foreign(found);
-            let words = format!("these can be killed and paused; {}", with_links(&shell.names()));
+            let words = format!("these nodes can be killed and paused; {}", with_links(&shell.names()));
             return Ok((shell, words));
         }
         let (nodes, groups, ctrlers) = (self.nodes, self.groups, if self.groups > 0 { CTRLERS } else { 0 });
@@ -70,7 +69,7 @@ impl Arguments {
             _ => ("ERAFT_CTRLERS", Place::Ctrlers),
         };
         let addresses = arena.cluster.layout().list(place);
-        let words = format!("for the commands of eraft in another terminal: export {variable}={addresses}");
+        let words = format!("to use eraft from another terminal: export {variable}={addresses}");
         Ok((Shell::Own(Box::new(arena)), words))
     }
 }
@@ -89,7 +88,7 @@ fn lines() -> mpsc::Receiver<String> {
     receiver
 }
 
-/// Says something; a reader that has left early is no failure.
+/// Prints a line; a closed pipe is not an error.
 fn say(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -97,7 +96,7 @@ fn say(text: &str) {
 pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
     let (shell, words) = arguments.shell().await?;
     if matches!(shell, Shell::Own(_)) && !shell.is_ready().await {
-        return Err(Failure::internal("the cluster that was started has no leader"));
+        return Err(Failure::internal("the new cluster did not elect a leader in time"));
     }
     say(&format!("{}: {words}", shell.names().join(", ")));
     let is_typed = std::io::stdin().is_terminal();
@@ -120,7 +119,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
             Ok(said) => say(&said),
             Err(why) => {
                 say(&why);
-                // A drill with a mistake in it fails; people just type again.
+                // An error fails a scripted drill, but not an interactive session.
                 code = if is_typed { 0 } else { 2 };
             }
         }

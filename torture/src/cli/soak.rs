@@ -59,28 +59,28 @@ const LINE_MAX: usize = 79;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  eraft-torture soak\n  \
                         eraft-torture soak scenarios/swarm/kv.toml scenarios/swarm/shardkv.toml --minutes 60 --jobs 2\n\n\
-                        The same command goes on after an interruption, and with more --minutes. It begins anew if the program \
-                        or the scenario is another one.\n\
-                        Exit codes: 0 all pass · 1 a violation · 5 undecided · 70 a run went wrong")]
+                        Rerun the same command to resume after an interruption, or with a larger --minutes to extend \
+                        it. A scenario starts over if its file or the binary has changed.\n\
+                        Exit codes: 0 all pass · 1 violation · 5 undecided · 70 a run ended with an error")]
 pub(super) struct Arguments {
-    /// The scenarios' files [default: twelve that cover all kinds of faults].
+    /// The scenario files [default: twelve that cover all kinds of faults].
     scenarios: Vec<PathBuf>,
-    /// How long each scenario goes on.
+    /// Minutes to run each scenario.
     #[arg(long, value_name = "M", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     minutes: u64,
-    /// So many scenarios at a time: two for each processor at most.
+    /// Number of scenarios to run in parallel. Use at most two per CPU.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// Timeouts take so many times as long: for a machine that does other work too.
+    /// Multiply timeouts by this factor. Raise it on a busy machine.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
     patience: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// The program `eraft` [default: the one beside this program].
+    /// The `eraft` binary to test [default: the one in this program's directory].
     #[arg(long, value_name = "PATH")]
     eraft: Option<PathBuf>,
-    /// Where results are kept, and what the runs say, and what is left of those that do not pass.
+    /// Directory for results, logs and the files of failing runs.
     #[arg(long, value_name = "DIR", default_value = "artifacts/soak")]
     keep: PathBuf,
 }
@@ -184,7 +184,7 @@ async fn show(board: Arc<Board>) {
     }
 }
 
-/// Writes to standard error, on a terminal in place of the status line. A reader that has left early is no failure.
+/// Writes to standard error, on a terminal in place of the status line. A closed pipe is not an error.
 fn say(text: &str) {
     let mut out = std::io::stderr().lock();
     let clear = if out.is_terminal() { "\r\x1b[K" } else { "" };
@@ -258,7 +258,7 @@ impl Soak {
         let in_time = timeout(most, ended).await;
         let Ok(ended) = in_time else {
             end(&mut child).await;
-            return Err(format!("seed {seed} had no end within {} min", most.as_secs() / 60));
+            return Err(format!("seed {seed} did not finish within {} min", most.as_secs() / 60));
         };
         let status = ended.map_err(words)?;
         serde_json::from_slice(&said).map_err(|_| {
@@ -289,7 +289,7 @@ fn table(names: &[&str], all: &[Soaked]) -> String {
         text += &format!("{name:<width$}  {minutes:>7.1}  {operations:>10}  {faults:>6}  {words}\n");
     }
     for (name, soaked) in names.iter().zip(all).filter(|(_, soaked)| !soaked.again.is_empty()) {
-        text += &format!("{name}: {}\nagain: {}\n", soaked.message, soaked.again);
+        text += &format!("{name}: {}\nrerun: {}\n", soaked.message, soaked.again);
     }
     text
 }
@@ -304,7 +304,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
     let names: Vec<&str> = sources.iter().map(|source| &*source.scenario.name).collect();
     if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
         return Err(Failure::usage(
-            "two scenarios have the same name, and their results would be in one file",
+            "two scenarios have the same name and would share a results file; rename or omit one",
         ));
     }
     let tool = std::env::current_exe().map_err(|error| Failure::internal(error.to_string()))?;
@@ -334,7 +334,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
     say("");
     running.sort_by_key(|(place, _)| *place);
     let all: Vec<Soaked> = running.into_iter().map(|(_, soaked)| soaked).collect();
-    // A reader that has left early is no failure.
+    // A closed pipe is not an error.
     let _ = write!(std::io::stdout(), "{}", table(&names, &all));
     Ok(code(&all))
 }

@@ -117,7 +117,7 @@ pub async fn lacking(layout: &Layout, place: Place) -> Option<String> {
     };
     let has_all = |node: &NodeId| said.get(node).is_some_and(|status| status.applied >= leader.commit);
     let late = voters(layout, leader).into_iter().find(|node| !has_all(node))?;
-    Some(format!("{} lacks a part of the data", places::name(late)))
+    Some(format!("{} has not caught up", places::name(late)))
 }
 
 /// Whether all of `nodes`, which belong to one group, follow the same leader in its term.

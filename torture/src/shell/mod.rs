@@ -29,15 +29,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The help text that lists the commands.
 pub const HELP: &str = "\
-cut 1 2      n1 and n2 hear nothing of each other
-cut 1        n1 hears nothing of anybody, clients included
-heal         all cuts end, and paused nodes go on
+cut 1 2      partition n1 from n2
+cut 1        isolate n1 from all nodes and clients
+heal         heal all partitions and resume paused nodes
 kill 3       kill -9
-restart 3    starts a node that is down; one that runs is stopped in order first
-pause 2      a node stands still, until `resume 2` or `heal`
-status       who leads, and who runs
-wait 5       so many seconds
-quit         ends, with everything that was started here";
+restart 3    start n3; if it is running, shut it down gracefully first
+pause 2      pause n2 until `resume 2` or `heal`
+status       show each node's role and state
+wait 5       wait 5 seconds
+quit         exit, and stop every process that this shell started";
 
 /// A parsed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Line {
         let node = |word: &str| {
             let named = if word.parse::<u64>().is_ok() { format!("n{word}") } else { word.to_owned() };
             places::node_of(&named)
-                .ok_or_else(|| format!("`{word}` is no node; expected 2, n2, s1 or g100n2"))
+                .ok_or_else(|| format!("`{word}` is not a valid node; expected 2, n2, s1 or g100n2"))
         };
         Ok(match words[..] {
             [] => Line::Empty,
@@ -88,10 +88,11 @@ impl Line {
             ["help" | "?"] => Line::Help,
             ["quit" | "exit"] => Line::Quit,
             ["wait", seconds] => {
-                let seconds = seconds.parse().map_err(|_| format!("`{seconds}` is no number of seconds"))?;
+                let seconds =
+                    seconds.parse().map_err(|_| format!("`{seconds}` is not a valid number of seconds"))?;
                 Line::Wait(Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())?)
             }
-            _ => return Err(format!("`{}`: `help` shows what there is", words.join(" "))),
+            _ => return Err(format!("invalid command `{}`; type `help` for the list", words.join(" "))),
         })
     }
 }
@@ -121,7 +122,7 @@ impl Shell {
         let names = self.names();
         let name = places::name(id);
         if !names.contains(&name) {
-            return Err(format!("there is no {name}; there are {}", names.join(", ")));
+            return Err(format!("unknown node {name}; available nodes: {}", names.join(", ")));
         }
         let before = self.leader(Place::of(id)).await;
         let done = match self {
@@ -197,18 +198,24 @@ impl Shell {
             match (before, now) {
                 (Some(before), Some(now)) if now.1 > before.1 => {
                     let after = begun.elapsed().as_secs_f64();
-                    return format!("{} leads in term {}, {after:.1} s later.", places::name(now.0), now.1);
+                    return format!(
+                        "{} became leader in term {} after {after:.1} s.",
+                        places::name(now.0),
+                        now.1
+                    );
                 }
                 // A leader that was not touched leads on.
                 (Some(before), Some(now)) if !(loses && before.0 == id) => {
-                    return format!("{} leads on.", places::name(now.0));
+                    return format!("{} is still the leader.", places::name(now.0));
                 }
-                (None, Some(now)) => return format!("{} leads in term {}.", places::name(now.0), now.1),
+                (None, Some(now)) => {
+                    return format!("{} is the leader in term {}.", places::name(now.0), now.1);
+                }
                 (Some(before), Some(_)) if begun.elapsed() > ELECTION_MAX => {
-                    return format!("{} leads on.", places::name(before.0));
+                    return format!("{} is still the leader.", places::name(before.0));
                 }
                 _ if begun.elapsed() > ELECTION_MAX => {
-                    return "Nobody leads: no majority is left.".to_owned();
+                    return "No leader: a majority is not available.".to_owned();
                 }
                 _ => tokio::time::sleep(LOOK_EVERY).await,
             }
@@ -224,7 +231,7 @@ impl Shell {
                     "{name}: {} in term {}, {} entries applied, {} keys",
                     status.role, status.term, status.applied, status.keys
                 ),
-                None => format!("{name}: does not answer"),
+                None => format!("{name}: not responding"),
             }
         });
         lines.collect::<Vec<_>>().join("\n")
@@ -236,11 +243,11 @@ impl Shell {
                 let cuts = arena.net.links.names().len();
                 arena.net.links.end_all();
                 arena.cluster.layout().nodes().keys().for_each(|id| arena.cluster.resume(*id));
-                Ok(format!("{cuts} cuts end, and paused nodes go on."))
+                Ok(format!("Healed {cuts} partitions and resumed any paused nodes."))
             }
             Shell::Foreign(nodes) => {
                 nodes.iter().for_each(|node| _ = node.signal(Signal::CONT));
-                Ok("Paused nodes go on.".to_owned())
+                Ok("Resumed any paused nodes.".to_owned())
             }
         }
     }
@@ -249,7 +256,7 @@ impl Shell {
 async fn own(arena: &Arena, line: &Line, id: NodeId) -> Result<String, String> {
     let (cluster, name) = (&arena.cluster, places::name(id));
     let failed = |error: std::io::Error| format!("{name}: {error}");
-    let is_down = || format!("{name} does not run");
+    let is_down = || format!("{name} is not running");
     Ok(match line {
         Line::Cut(_, Some(other)) => {
             if *other == id || !cluster.layout().nodes().contains_key(other) {
@@ -259,22 +266,22 @@ async fn own(arena: &Arena, line: &Line, id: NodeId) -> Result<String, String> {
             let other = places::name(*other);
             let cut = Effect::Cut(Partition::Symmetric { left, right });
             arena.net.links.begin(&format!("{name}-{other}"), cut);
-            format!("{name} and {other} hear nothing of each other.")
+            format!("{name} is partitioned from {other}.")
         }
         Line::Cut(_, None) => {
             arena.net.links.begin(&name, Effect::Cut(Partition::Isolate(Party::Node(id))));
-            format!("{name} hears nothing of anybody.")
+            format!("{name} is isolated from all nodes and clients.")
         }
         Line::Kill(_) if cluster.kill(id, None) => format!("{name} is killed."),
-        Line::Pause(_) if cluster.pause(id) => format!("{name} stands still."),
+        Line::Pause(_) if cluster.pause(id) => format!("{name} is paused."),
         Line::Resume(_) => {
             cluster.resume(id);
-            format!("{name} goes on.")
+            format!("{name} is resumed.")
         }
         Line::Restart(_) => {
             let was_up = cluster.stop(id).await;
             cluster.start(id).map_err(failed)?;
-            format!("{name} is started{}.", if was_up { " again, after it stopped in order" } else { "" })
+            format!("{name} is started{}.", if was_up { " again, after a graceful shutdown" } else { "" })
         }
         _ => return Err(is_down()),
     })
@@ -294,19 +301,19 @@ pub fn with_links(names: &[String]) -> String {
         false => format!(" --groups {}", sizes.len().max(1)),
     };
     format!(
-        "their links cannot be cut, because nothing stands between them; to cut links, start such a cluster here: \
-         eraft-torture shell --nodes {nodes}{groups}"
+        "they cannot be partitioned, because they do not connect through this tool's proxies; to test partitions, \
+         start a similar cluster with: eraft-torture shell --nodes {nodes}{groups}"
     )
 }
 
 fn foreign(nodes: &[Foreign], line: &Line, name: &str) -> Result<String, String> {
-    let node = nodes.iter().find(|node| node.name == name).ok_or_else(|| format!("there is no {name}"))?;
+    let node = nodes.iter().find(|node| node.name == name).ok_or_else(|| format!("unknown node {name}"))?;
     let (signal, done) = match line {
         Line::Kill(_) => (Signal::KILL, format!("is killed. To start it again: {}\n ", node.command)),
         Line::Pause(_) => (Signal::STOP, "stands still.".to_owned()),
         Line::Resume(_) => (Signal::CONT, "goes on.".to_owned()),
         Line::Restart(_) => {
-            return Err(format!("{name} is not ours to start; this starts it: {}", node.command));
+            return Err(format!("{name} was not started by this shell; start it with: {}", node.command));
         }
         _ => {
             return Err(with_links(&nodes.iter().map(|node| node.name.clone()).collect::<Vec<_>>()));
@@ -314,7 +321,7 @@ fn foreign(nodes: &[Foreign], line: &Line, name: &str) -> Result<String, String>
     };
     match node.signal(signal) {
         true => Ok(format!("{name} {done}")),
-        false => Err(format!("{name} does not run")),
+        false => Err(format!("{name} is not running")),
     }
 }
 

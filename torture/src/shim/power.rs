@@ -13,7 +13,7 @@ use super::{Control, Count};
 /// random prefix of the unsynced data survives. Returns the number of bytes lost.
 pub fn lose_power(control: &Control, folder: &Path, mut torn: Option<&mut Draw>) -> io::Result<u64> {
     if control.count(Count::LostTrack) > 0 {
-        let why = "the node has opened too many files to tell what was synced: take fewer --minutes";
+        let why = "the node has opened too many files to track what was synced; reduce --minutes";
         return Err(io::Error::other(why));
     }
     let synced = control.synced();

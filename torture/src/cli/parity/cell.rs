@@ -101,7 +101,7 @@ impl Cell<'_> {
         match timeout(most, running).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(failure)) => went_wrong(format!("error: {}", failure.message)),
-            Err(_) => went_wrong(format!("no end within {} min", most.as_secs() / 60)),
+            Err(_) => went_wrong(format!("did not finish within {} min", most.as_secs() / 60)),
         }
     }
 
@@ -122,7 +122,7 @@ impl Cell<'_> {
         let Some(first) = lines.first() else {
             let said = String::from_utf8_lossy(&output.stderr);
             let said = said.lines().last().unwrap_or("nothing");
-            return Err(Failure::internal(format!("the simulator said: {said} ({})", output.status)));
+            return Err(Failure::internal(format!("the simulator failed: {said} ({})", output.status)));
         };
         let (verdict, words) = match self.mutant {
             None => (first.verdict, with_oracle(first.verdict.word().to_owned(), first.violation.as_ref())),

@@ -22,7 +22,7 @@ use cell::{Cell, Seen, World};
 /// The scenarios that are run if none is named.
 const FOLDERS: [&str; 3] = ["scenarios/lab", "scenarios/scripted", "scenarios/swarm"];
 
-/// The planted bugs that clients can see, each with the scenario in which they may.
+/// The mutants that clients can observe, each with a scenario that exposes it.
 const MUTANTS: [(MutantId, &str); 12] = [
     (MutantId::KvNoDedup, "scenarios/swarm/kv.toml"),
     (MutantId::KvDedupWithoutSession, "scenarios/swarm/kv.toml"),
@@ -42,42 +42,42 @@ const MUTANTS: [(MutantId, &str); 12] = [
 #[command(after_help = "Examples:\n  make torture  # builds eraft-torture and eraft-planted\n  \
                         target/release/eraft-torture parity --sim target/sim/release/eraft-sim scenarios/scripted/*.toml\n  \
                         target/release/eraft-torture parity --sim target/sim/release/eraft-sim --mutants --markdown\n\n\
-                        What was run is in --keep. The same command goes on from there after an interruption, and runs a \
-                        cell again only if the program or the scenario is another one.")]
+                        Results are saved in --keep, so the same command resumes after an interruption. A saved run \
+                        is repeated only if the binary or the scenario has changed.")]
 pub(super) struct Arguments {
-    /// The scenarios' files [default: all in scenarios/lab, scripted and swarm].
+    /// The scenario files [default: all in scenarios/lab, scripted and swarm].
     scenarios: Vec<PathBuf>,
-    /// The simulator's program, as `cargo sim` builds it.
+    /// The `eraft-sim` binary that `cargo sim` builds.
     #[arg(long, value_name = "PATH")]
     sim: PathBuf,
-    /// The program `eraft` [default: the one beside this program, and `eraft-planted` for planted bugs].
+    /// The `eraft` binary to test [default: the one in this program's directory; `eraft-planted` for mutants].
     #[arg(long, value_name = "PATH")]
     eraft: Option<PathBuf>,
-    /// The seed, in both worlds.
+    /// The seed for both the simulated and the real runs.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Also look for planted bugs that clients can see; `eraft-planted` has them.
+    /// Also test the mutants that clients can observe. Requires the `eraft-planted` binary.
     #[arg(long)]
     mutants: bool,
-    /// Only these planted bugs.
+    /// Test only these mutants.
     #[arg(long, value_name = "ID", value_delimiter = ',', requires = "mutants")]
     bugs: Vec<MutantId>,
-    /// Real processes get so much time for each planted bug.
+    /// Minutes to search for each mutant on real processes.
     #[arg(long, value_name = "M", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     minutes: u64,
-    /// So many cells at a time. Real clusters need processors of their own; see --patience.
+    /// Number of parallel runs. Each real cluster needs its own CPUs; see --patience.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// Timeouts take so many times as long: for a machine that does other work too.
+    /// Multiply timeouts by this factor. Raise it on a busy machine.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
     patience: u64,
-    /// A cell that takes longer is given up; for a planted bug --minutes come on top.
+    /// Abort a run after this many minutes, plus --minutes for a mutant.
     #[arg(long, value_name = "M", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     limit: u64,
-    /// Where results are kept.
+    /// Directory for saved results.
     #[arg(long, value_name = "DIR", default_value = "artifacts/parity")]
     keep: PathBuf,
-    /// Print a page in Markdown.
+    /// Print the report as Markdown.
     #[arg(long)]
     markdown: bool,
 }
@@ -88,7 +88,10 @@ fn usual() -> Result<Vec<PathBuf>, Failure> {
     for folder in FOLDERS {
         let entries = std::fs::read_dir(folder);
         let entries = entries.map_err(|error| {
-            Failure::usage(format!("{folder}: {error}; run it in the checkout, or name scenarios"))
+            Failure::usage(format!(
+                "{folder}: {error}; run this command from the repository root, or pass scenario \
+                                    files"
+            ))
         })?;
         let files = entries.flatten().map(|entry| entry.path());
         found.extend(files.filter(|path| path.extension().is_some_and(|end| end == "toml")));
@@ -110,14 +113,14 @@ async fn run(cells: &[Cell<'_>], table: &Arguments) -> Result<Vec<Seen>, Failure
     while let Some((place, seen, seconds)) = running.next().await {
         let (seen, was_kept) = seen?;
         done += 1;
-        let took = if was_kept { "kept".to_owned() } else { format!("{seconds} s") };
+        let took = if was_kept { "cached".to_owned() } else { format!("{seconds} s") };
         eprintln!("{done} of {}: {}: {} ({took})", cells.len(), cells[place].name(), seen.words);
         all[place] = Some(seen);
     }
     Ok(all.into_iter().flatten().collect())
 }
 
-/// Prints a row; a reader that has left early is no failure.
+/// Prints a row; a closed pipe is not an error.
 fn print(row: &[&str], is_markdown: bool) {
     let line = match is_markdown {
         true => format!("| {} |", row.join(" | ")),
