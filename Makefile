@@ -8,26 +8,26 @@ SIM ?= cargo sim
 
 .PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-operations bench-backup bench-porcupine release deb deploy-check mutants torture soak
 
-help: ## this list
+help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
 
-setup: ## install what the build needs, or say what to install
+setup: ## install the build dependencies, or list the missing ones
 	@scripts/setup
 
-demo: setup ## find a planted bug in the simulator, then run a real cluster through a crash
+demo: setup ## catch a mutant in the simulator, then fail over a real cluster
 	@scripts/demo
 
-test: setup ## all tests of both worlds, and a bounded fuzz with determinism check
+test: setup ## run the production and simulation tests, and a short fuzz campaign with a determinism check
 	@AHEAD=sim scripts/timed "tests, real" scripts/cargo-tests real
 	@scripts/timed "tests, simulated" scripts/cargo-tests sim
 	@scripts/timed "fuzz, determinism" $(MAKE) --no-print-directory fuzz SIM=target/sim/release/eraft-sim
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
 
-install-check: setup ## all ways to install and to depend on the packages, outside of the checkout
+install-check: setup ## test every way to install or depend on the packages, outside the checkout
 	@scripts/install-check
 
-fuzz: ## the swarm campaign, bounded
+fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/kv.toml --seeds $(FUZZ_SEEDS) --check-determinism 20
 	$(SIM) fuzz scenarios/swarm/raft.toml scenarios/swarm/disk.toml scenarios/swarm/snapshot.toml --seeds 0..50 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/founding.toml scenarios/swarm/members.toml --seeds 0..300 --check-determinism 10
@@ -44,19 +44,19 @@ fuzz: ## the swarm campaign, bounded
 	@scripts/same-digests kv=0..20 ctrler=0..6 shardkv=0..6
 	@scripts/no-mutants
 
-torture: setup ## real processes that are killed, paused and cut off: TORTURE=scenarios/swarm/kv.toml MINUTES=10 make torture
+torture: setup ## kill, pause and partition real processes: TORTURE=scenarios/swarm/kv.toml MINUTES=10 make torture
 	cargo build --release -p eraft-torture
 	target/release/eraft-torture run $(or $(TORTURE),scenarios/swarm/kv.toml) --minutes $(or $(MINUTES),1) --eraft target/release/eraft-planted
 
-soak: release ## twelve scenarios on real processes for ten minutes each: SOAK="--jobs 2 --minutes 60" make soak
+soak: release ## run twelve scenarios on real processes for ten minutes each: SOAK="--jobs 2 --minutes 60" make soak
 	cargo build --release -p eraft-torture
 	target/release/eraft-torture soak $(SOAK)
 
-lab: setup ## eRaft's suites, ported: each scenario over 50 seeds, Figure 8 over 500
+lab: setup ## run the test suites ported from eRaft: 50 seeds each, 500 for Figure 8
 	cargo sim fuzz scenarios/lab/*.toml --seeds 0..50 --keep-going
 	cargo sim fuzz scenarios/lab/TestFigure8*.toml --seeds 0..500 --keep-going
 
-lint: setup ## formatting, clippy in both builds, documentation, dependencies
+lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
 	@scripts/timed "fmt" $(MAKE) --no-print-directory fmt
 	@scripts/timed "clippy, real" $(MAKE) --no-print-directory clippy-real
 	@scripts/timed "clippy, simulated" $(MAKE) --no-print-directory clippy-sim
@@ -83,36 +83,36 @@ deny:
 	@if command -v cargo-deny >/dev/null; then cargo deny check bans licenses sources; \
 	else echo "cargo-deny is not installed: skipped (cargo install cargo-deny)"; fi
 
-bench: setup ## throughput, latency and simulator speed, printed
+bench: setup ## measure throughput, latency and simulator speed
 	@scripts/bench
 
-bench-cluster: setup ## what a dead follower, a million keys, a long log and nobody at all cost a real cluster
+bench-cluster: setup ## measure a real cluster with a dead follower, a million keys, a long log and no load
 	@scripts/bench-cluster
 	@scripts/bench-cluster long
 
-bench-shards: setup ## two groups against one, and how long 100 MB of shards are on their way
+bench-shards: setup ## compare two groups with one, and time a 100 MB shard migration
 	@scripts/bench-shards
 
-bench-etcd: setup ## this store beside etcd, under the same load
+bench-etcd: setup ## compare eraft with etcd under the same load
 	@scripts/bench-etcd
 
-bench-operations: setup ## what metrics, logs and health checks cost, and a restart of all nodes under load
+bench-operations: setup ## measure the overhead of metrics, logs and health checks, and a rolling restart under load
 	@scripts/bench-operations
 
-bench-backup: setup ## a cluster saved, destroyed and restored: SIZE_MB=10000 NODES=1 make bench-backup
+bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NODES=1 make bench-backup
 	@scripts/bench-backup
 
 bench-porcupine: ## measure the checker; PORCUPINE_TIMINGS=/path/to/timings.jsonl adds a comparison with Porcupine
 	@cargo bench -p eraft-checker --bench porcupine
 
-release: setup ## the release binary, without planted bugs: target/release/eraft
+release: setup ## build the release binary, without mutants: target/release/eraft
 	. scripts/optimized && cargo build --release -p eraft
 
-deb: release ## a Debian package of it, in target/
+deb: release ## build a Debian package in target/
 	@scripts/package-deb
 
-deploy-check: ## what tools can say about the files in deploy/
+deploy-check: ## validate the files in deploy/
 	@scripts/deploy-check
 
-mutants: setup ## how soon each planted bug is found, at every layer
+mutants: setup ## measure how quickly each layer detects each mutant
 	cargo sim mutants
