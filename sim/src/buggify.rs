@@ -1,8 +1,8 @@
-//! Which of the product's buggify points a run forces, and how often it did.
+//! Decides when buggify points fire in a run, and counts how often they did.
 //!
-//! The plan names the points that are on, each with its probability. A draw is a function of (seed, point, party, how
-//! often that party has reached the point), so a point that is switched off changes no other draw. When the faults end,
-//! nothing is forced either.
+//! The plan lists the enabled points and their probabilities. Each decision is a function of the seed, the point, the
+//! node or client, and how often it has reached that point, so disabling one point changes no other decision. No point
+//! fires after the fault phase.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +71,7 @@ impl Switchboard for Points {
     }
 }
 
-/// The draws of clients are numbered from here, so that they differ from those of the nodes.
+/// The RNG streams of clients are numbered from here, so that they differ from those of the nodes.
 const CLIENTS: u64 = 1 << 32;
 
 #[cfg(test)]

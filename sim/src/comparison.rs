@@ -1,5 +1,5 @@
-//! Compares an artifact's run with the same run made again: the first event that differs, and the parts of the plan
-//! that no longer happen.
+//! Compares an artifact's recorded run with a replay: finds the first event that differs, and the parts of the plan
+//! that no longer occur.
 
 use eraft::env::buggify::Point;
 
@@ -79,7 +79,12 @@ impl Artifact {
         for then in &self.hits {
             let words = |hit: &Hit| format!("{} at {} ms", hit.parties.join("+"), hit.at_ms);
             match outcome.hits.iter().find(|now| now.fault == then.fault) {
-                None => unmatched.push(format!("{} fired then ({}), and not now", then.fault, words(then))),
+                None => unmatched.push(format!(
+                    "{} fired in the recorded run ({}), but not in this \
+                                                one",
+                    then.fault,
+                    words(then)
+                )),
                 Some(now) if now.parties != then.parties => {
                     unmatched.push(format!("{} hit {}, now {}", then.fault, words(then), words(now)));
                 }

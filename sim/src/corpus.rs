@@ -1,8 +1,7 @@
-//! The corpus: artifacts that are kept and run again.
+//! The corpus of regression artifacts.
 //!
-//! An artifact of healthy code shows a bug that has been fixed: its plan has to pass. An artifact of a planted bug is a
-//! schedule that is worth keeping: it has to fail in the same way. Either way the plan is applied as it is, even if its
-//! seed has come to mean another plan.
+//! An artifact without a mutant records a fixed bug, so its plan must pass. An artifact with a mutant must keep failing
+//! with the same violation. In both cases the stored plan is used, even if its seed now generates a different plan.
 
 use std::path::{Path, PathBuf};
 
@@ -22,8 +21,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// What makes two entries the same finding: the planted bug and the fingerprint. In healthy code the seed counts
-    /// too: two violations with one fingerprint may be two bugs.
+    /// Identifies equivalent entries by mutant and fingerprint. Without a mutant the seed is included, because two
+    /// violations with the same fingerprint may be different bugs.
     pub fn finding(&self) -> (Option<String>, String, Option<u64>) {
         let Artifact { mutant, violation, .. } = &self.artifact;
         let fingerprint =
@@ -58,7 +57,7 @@ impl Entry {
         Ok(wrong.map_or(Ok(outcome), Err))
     }
 
-    /// In words: why it proves little that the run ended as it has to.
+    /// Lists the reasons why the expected outcome may prove little, such as faults that no longer fire.
     pub fn doubts(&self, outcome: &Outcome) -> Vec<String> {
         match self.artifact.mutant {
             // What led to the bug may not have happened.
@@ -83,7 +82,7 @@ pub fn entries(directory: &Path) -> Result<Vec<Entry>, ArtifactError> {
     paths.into_iter().map(read).collect()
 }
 
-/// Puts `artifact` into the corpus, without the traces that a run produces anew. Never replaces another artifact.
+/// Puts `artifact` into the corpus, without the traces, which a replay regenerates. Never replaces another artifact.
 pub fn add(directory: &Path, artifact: &Artifact) -> Result<PathBuf, ArtifactError> {
     let mut small = artifact.clone();
     small.trace_tail.clear();
@@ -140,7 +139,11 @@ mod tests {
         assert_eq!(other_faults.doubts(&outcome), Vec::<String>::new());
         let parties = vec!["n1".to_owned()];
         other_faults.artifact.hits.push(Hit { fault: "net.loss#99".to_owned(), at_ms: 7, parties });
-        assert_eq!(other_faults.doubts(&outcome), ["net.loss#99 fired then (n1 at 7 ms), and not now"]);
+        assert_eq!(
+            other_faults.doubts(&outcome),
+            ["net.loss#99 fired in the recorded run (n1 at 7 ms), but not in \
+        this one"]
+        );
         let cured = Entry { artifact: Artifact { mutant: None, ..planted.clone() }, path: PathBuf::new() };
         assert!(cured.run(crate::world::run).unwrap().is_ok());
         let other =

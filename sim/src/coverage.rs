@@ -1,9 +1,8 @@
-//! How much of the protocol's state space the runs have reached: the states of a group's nodes, relative to each other.
+//! State coverage: which protocol states the runs reached, with each node described relative to its group.
 //!
-//! A node's state consists of its role, its term and log compared with the furthest ones of its group, and how far its
-//! commit index lags. A *pair* is two states that followed each other on one node. In a sharded store a node also has a
-//! *placement*: how far its group is with the configs, and what its shards are doing. It is counted together with the
-//! state.
+//! A node's state consists of its role, its term and log compared with the most advanced in its group, and its commit
+//! lag. A *pair* is a transition between two states on one node. In a sharded store a node also has a *placement*: its
+//! group's config lag and shard migration status. Placements are counted in combination with states.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! The digest of a run: xxh3-64 over each of its records, seeded with the digest of those before it.
+//! The digest of a run: a chained xxh3-64 hash, in which each record is hashed with the preceding digest as its seed.
 //!
-//! Two runs with one digest did the same. Only canonical bytes go in (never log text, task ids, addresses or
-//! formatted floats), each with its length before it, so that no two sequences of records have one image.
+//! Runs with equal digests behaved identically. Only canonical bytes are hashed, never log text, task ids, addresses or
+//! formatted floats. Each field is length-prefixed, so different record sequences have different encodings.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

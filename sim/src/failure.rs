@@ -1,4 +1,4 @@
-//! The failures of commands of the testbed.
+//! The error type of the `eraft-sim` and `eraft-torture` commands.
 
 /// Why a command did not do what it was asked for.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The deterministic simulator of eraft: a whole cluster in one thread, with seeded faults.
 //!
-//! A [`scenario`] says what runs are made of; with a seed it becomes a [`schedule::Plan`]; the world runs the plan
-//! inside madsim, and its oracles judge it. One (plan, seed) gives one digest, bit for bit.
+//! A [`scenario`] and a seed generate a [`schedule::Plan`]. The simulator executes the plan inside madsim, and oracles
+//! check the run. The same plan and seed always produce the same digest.
 
 pub mod artifact;
 #[cfg(madsim)]

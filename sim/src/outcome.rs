@@ -9,22 +9,22 @@ use crate::coverage::Coverage;
 use crate::digest::{Checkpoint, Trail, hex};
 use crate::trace::Record;
 
-/// The judgement of a run.
+/// The verdict of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     /// Every oracle holds.
     Pass,
-    /// One does not.
+    /// An oracle was violated.
     Fail,
     /// An oracle could not decide within its budget. Not a pass.
     Undecided,
-    /// A fault was not delivered, or an oracle judged nothing, although the scenario promises it.
+    /// A fault was not delivered, or an oracle was never exercised, although the scenario requires it.
     Vacuous,
 }
 
 impl Verdict {
-    /// The word for it.
+    /// The verdict's name in output.
     pub fn word(self) -> &'static str {
         match self {
             Verdict::Pass => "pass",
@@ -49,9 +49,9 @@ impl Verdict {
 pub struct Violation {
     /// The id of the oracle.
     pub oracle: String,
-    /// What makes two violations the same finding: the oracle, with the kind of violation or the message without numbers.
+    /// Identifies equivalent violations: the oracle, with the kind of violation or the message without numbers.
     pub fingerprint: String,
-    /// What was seen.
+    /// A description of the violation.
     pub message: String,
 }
 
@@ -67,8 +67,8 @@ impl Violation {
     }
 }
 
-/// When a fault fired, and what it hit: roles and chance are decided while the run goes on. A node that stays broken after
-/// the faults is recorded as a hit, too.
+/// When a fault fired and what it hit, since roles and random targets are resolved during the run. A node that is not
+/// healed after the fault phase is also recorded as a hit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hit {
     /// The fault's name in the plan.
@@ -91,10 +91,10 @@ impl Hit {
     }
 }
 
-/// Everything that one run leaves.
+/// The results of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// The judgement.
+    /// The verdict.
     pub verdict: Verdict,
     /// Why it is not a pass.
     pub violation: Option<Violation>,
@@ -102,7 +102,7 @@ pub struct Outcome {
     pub digest: u64,
     /// How many events.
     pub records: u64,
-    /// Digests on the way.
+    /// Intermediate digests.
     pub checkpoints: Vec<Checkpoint>,
     /// Two bytes of the digest after each event.
     pub trail: Trail,
@@ -114,21 +114,21 @@ pub struct Outcome {
     pub sim_seconds: f64,
     /// Real time, in seconds.
     pub wall_seconds: f64,
-    /// Processor time, in seconds: other work on the machine does not count.
+    /// CPU time in seconds, which excludes other load on the machine.
     pub core_seconds: f64,
     /// Client operations that were begun.
     pub operations: u64,
     /// Faults delivered, by id of their kind.
     pub faults: BTreeMap<String, u64>,
-    /// Points of the product's code that were forced, and how often.
+    /// How often each buggify point fired.
     pub buggify: BTreeMap<String, u64>,
-    /// How often each oracle judged something.
+    /// The number of checks that each oracle made.
     pub judged: BTreeMap<String, u64>,
     /// From the end of the faults to a leader that the healthy majority follows, in milliseconds.
     pub leader_after_ms: Option<u64>,
     /// States of the protocol that it reached.
     pub coverage: Coverage,
-    /// Whether the run went through all its phases. A violation of such a run was found by the judgement at its end.
+    /// Whether the run went through all its phases. A violation of such a run was found by the end-of-run checks.
     pub is_complete: bool,
     /// Shards that arrived at another group.
     pub migrations: u64,

@@ -1,4 +1,4 @@
-//! Numbers with their nouns, for messages.
+//! Formats a count with a singular or plural noun.
 
 /// A number with its noun: `1 node`, `2 nodes`.
 pub(crate) fn count(number: u64, noun: &str) -> String {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// The fields of a line that the simulator needs. A missing field has its default; the header has no process.
 #[derive(Deserialize)]
-#[cfg_attr(not(madsim), allow(dead_code, reason = "only the simulator judges"))]
+#[cfg_attr(not(madsim), allow(dead_code, reason = "used only by the simulation build"))]
 #[serde(bound(deserialize = "K: Deserialize<'de> + Default"))]
 pub(crate) struct Line<K = Value> {
     /// The logical process that asked or is answered.

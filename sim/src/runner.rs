@@ -1,6 +1,6 @@
-//! Runs one run in a thread of its own, and tells a panic of a node from one of the simulator.
+//! Executes each run in its own thread, and distinguishes a node's panic from a panic of the simulator.
 //!
-//! A fresh thread per run is part of determinism: thread-local state (hash seeds among it) starts anew each time.
+//! Determinism requires a fresh thread per run, so that thread-local state such as hash seeds is reset.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -22,7 +22,7 @@ const OWN_SOURCES: &str = "sim/src/";
 pub struct RunOptions {
     /// Write the whole trace here.
     pub trace: Option<PathBuf>,
-    /// Stop at this simulated time, in milliseconds. What can only be judged at the end is not judged then.
+    /// Stop at this simulated time, in milliseconds. End-of-run checks are then skipped.
     pub until_ms: Option<u64>,
     /// Steps of the search that explains the clients' operations, if fewer than a judgement normally has.
     pub check_steps_max: Option<u64>,
@@ -92,7 +92,7 @@ thread_local! {
     static CAUGHT: RefCell<Option<Option<Panicked>>> = const { RefCell::new(None) };
 }
 
-/// Processor time of the current thread, in seconds; `None` where the system does not tell.
+/// CPU time of the current thread in seconds, or `None` if the system does not report it.
 ///
 /// Read from /proc: the simulator forbids the clock of a thread.
 pub fn thread_core_seconds() -> Option<f64> {
@@ -123,7 +123,7 @@ pub fn run(simulate: Simulate, request: &RunRequest, options: &RunOptions) -> Re
             Ok(handle) => {
                 handle.join().unwrap_or_else(|_| Err(RunError::Internal("a run's thread died".to_owned())))
             }
-            Err(error) => Err(RunError::Internal(format!("no thread for a run: {error}"))),
+            Err(error) => Err(RunError::Internal(format!("cannot spawn a thread for a run: {error}"))),
         }
     })
 }
@@ -193,7 +193,7 @@ fn location_of(location: &std::panic::Location<'_>) -> String {
 fn message_of(payload: &(dyn std::any::Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| payload.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without words".to_owned())
+        .unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 #[cfg(test)]

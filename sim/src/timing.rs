@@ -1,4 +1,4 @@
-//! Drawn durations and one-shot alarms: what the simulated disk and the simulated network share.
+//! Random durations and one-shot alarms, shared by the simulated disk and network.
 //!
 //! Time here is the time since the start of the run ([`TimeHandle::elapsed`]), a plain [`Duration`].
 

@@ -1,7 +1,9 @@
-//! The event trace of a run: it makes the digest, keeps the last events for reports, and can be written to a file.
+//! The event trace of a run. It computes the digest, keeps the most recent events for reports, and can be written to a
+//! file.
 //!
-//! A trace file is a magic, a version, and bincode records up to its end. Besides the canonical bytes a record holds
-//! readable words; they are no part of the digest, so a run with `--trace` has the same digest as one without.
+//! A trace file consists of a magic number, a version and a sequence of bincode records. Each record holds canonical
+//! bytes and a readable description. The description is not part of the digest, so `--trace` does not change the
+//! digest.
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -189,13 +191,15 @@ pub enum TraceError {
     #[error("not a trace of eraft-sim")]
     NotATrace,
     /// Another version wrote it.
-    #[error("trace version {found}, this eraft-sim reads version {TRACE_VERSION}: record it again")]
+    #[error(
+        "trace version {found}, but this eraft-sim reads version {TRACE_VERSION}; record the trace again"
+    )]
     Version {
         /// The file's version.
         found: u32,
     },
     /// The file ends in the middle of a record or is damaged.
-    #[error("damaged after record {records}: {reason}")]
+    #[error("corrupt after record {records}: {reason}")]
     Damaged {
         /// The number of readable records before that.
         records: u64,

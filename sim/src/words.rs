@@ -1,4 +1,4 @@
-//! A plan in sentences, which a failing run shows first.
+//! Describes a plan in plain sentences, for the output of `shrink` and the timeline page.
 
 use crate::outcome::{Hit, Violation};
 use crate::plural::{count, count_of};
@@ -6,11 +6,11 @@ use crate::scenario::places::{self, OPERATORS};
 use crate::scenario::{Action, Command, Direction, Network, RotStore, Shape, Stores, Target, Trigger};
 use crate::schedule::{FaultEvent, Operation, Plan};
 
-/// Operations of one client that are listed; if there are more, only their number is given.
+/// The maximum number of operations listed per client. Longer lists are shown as a count.
 const OPERATIONS_LISTED_MAX: usize = 12;
 
-/// The group, the clients, the faults in the order of their time, what comes after them, and the violation: one
-/// sentence each.
+/// Describes the cluster, the clients, the faults in chronological order, the operations after the faults and the
+/// violation, with one sentence for each.
 pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) -> Vec<String> {
     let cluster = &plan.configuration.cluster;
     let mut sentences = vec![match cluster.ctrlers {
@@ -33,7 +33,7 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
     let before_faults = sentences.len();
     sentences.extend(of_network(&plan.configuration.network));
     for (point, chance) in &plan.configuration.buggify {
-        sentences.push(format!("{point} is forced {}% of the times.", chance * 100.0));
+        sentences.push(format!("Buggify point {point} fires with probability {}%.", chance * 100.0));
     }
     sentences.extend(faults.into_iter().map(|(_, sentence)| sentence));
     sentences.extend(hits.iter().filter_map(of_rest));
@@ -52,22 +52,21 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
     sentences
 }
 
-/// What the network does to messages between nodes all the time.
+/// Describes the background rates of message loss, duplication and reordering.
 fn of_network(network: &Network) -> Option<String> {
-    let fates =
-        [(network.loss, "are lost"), (network.duplicate, "arrive twice"), (network.reorder, "are overtaken")];
+    let fates = [(network.loss, "lost"), (network.duplicate, "duplicated"), (network.reorder, "reordered")];
     let fates = fates.into_iter().filter(|(rate, _)| *rate > 0.0);
     let fates: Vec<String> = fates.map(|(rate, fate)| format!("{:.1}% {fate}", rate * 100.0)).collect();
-    (!fates.is_empty()).then(|| format!("Of the messages between nodes {} all the time.", fates.join(", ")))
+    (!fates.is_empty()).then(|| format!("Messages between nodes, throughout the run: {}.", fates.join(", ")))
 }
 
-/// A node that stays broken after the faults.
+/// Describes a node that is not healed after the fault phase.
 fn of_rest(hit: &Hit) -> Option<String> {
     let how = match hit.stays()? {
-        "cut" => "cut off",
+        "cut" => "partitioned",
         how => how,
     };
-    Some(format!("From {} on {} stays {how}.", seconds(hit.at_ms), hit.parties.join(" and ")))
+    Some(format!("From {} onward, {} stays {how}.", seconds(hit.at_ms), hit.parties.join(" and ")))
 }
 
 /// The work of clients and operators in one phase.
@@ -91,13 +90,13 @@ fn of_one<T: Clone + Into<String>>(when: &str, number: u64, noun: &str, list: &[
     };
     if list.len() > OPERATIONS_LISTED_MAX {
         // The number is a bound: a run may end before all of them are done.
-        return Some(format!("{when}{who} does up to {}.", count(list.len() as u64, noun)));
+        return Some(format!("{when}{who} runs up to {}.", count(list.len() as u64, noun)));
     }
     let words: Vec<String> = list.iter().cloned().map(Into::into).collect();
-    Some(format!("{when}{who} does: {}.", words.join(", ")))
+    Some(format!("{when}{who} runs: {}.", words.join(", ")))
 }
 
-/// One fault: when it comes, what it hits, what it does, how long it lasts.
+/// Describes a fault's time, target, effect and duration.
 pub fn of_fault(fault: &FaultEvent, hit: Option<&Hit>) -> String {
     let when = match (hit, fault.after) {
         (None, None) => format!("At {} (not reached)", seconds(fault.at_ms)),
@@ -118,7 +117,7 @@ pub fn of_fault(fault: &FaultEvent, hit: Option<&Hit>) -> String {
     if let Some(duration_ms) = fault.duration_ms {
         sentence += &format!(", for {}", seconds(duration_ms));
     } else if fault.kind().may_last() {
-        sentence += ", and does not come back by itself";
+        sentence += ", with no scheduled recovery";
     }
     sentence + "."
 }
@@ -150,13 +149,13 @@ fn what(action: &Action, whom: &str, direction: Direction) -> String {
     match action {
         Action::NetLoss { rate } => format!("{} of the messages {ways} {whom} are lost", percent(*rate)),
         Action::NetDelay { delay_ms } => {
-            format!("messages {ways} {whom} take about {delay_ms} ms longer")
+            format!("messages {ways} {whom} are delayed by about {delay_ms} ms")
         }
         Action::NetReorder { rate, .. } => {
-            format!("{} of the messages {ways} {whom} are overtaken", percent(*rate))
+            format!("{} of the messages {ways} {whom} are reordered", percent(*rate))
         }
         Action::NetDuplicate { rate } => {
-            format!("{} of the messages {ways} {whom} arrive twice", percent(*rate))
+            format!("{} of the messages {ways} {whom} are duplicated", percent(*rate))
         }
         Action::NetPartition { shape, clients } => {
             let is_client = whom.starts_with('c') || whom == "a client";
@@ -166,27 +165,27 @@ fn what(action: &Action, whom: &str, direction: Direction) -> String {
                 (false, false) => "the other nodes",
             };
             match shape {
-                Shape::Symmetric => format!("{whom} is cut off from {others}"),
-                Shape::Inbound => format!("{whom} no longer hears {others}, which hear it"),
+                Shape::Symmetric => format!("{whom} is partitioned from {others}"),
+                Shape::Inbound => format!("{whom} can send to {others} but not receive from them"),
                 Shape::Outbound => {
-                    format!("{whom} is no longer heard by {others}, which it hears")
+                    format!("{whom} can receive from {others} but not send to them")
                 }
-                Shape::Bridge => format!("the group falls into two halves that both see {whom}"),
-                Shape::Ring => "every node sees another majority".to_owned(),
+                Shape::Bridge => format!("the group splits into two halves, bridged by {whom}"),
+                Shape::Ring => "a ring partition leaves each node with a different majority".to_owned(),
             }
         }
         Action::NetSlow { bytes_per_second } => {
-            format!("links {ways} {whom} carry {bytes_per_second} bytes a second")
+            format!("links {ways} {whom} are throttled to {bytes_per_second} bytes per second")
         }
         Action::NetReset => format!("the open connections of {whom} are reset"),
-        Action::NetForgotten => format!("a firewall forgets the open connections of {whom}"),
+        Action::NetForgotten => format!("a firewall silently drops the open connections of {whom}"),
         Action::NodeKill => format!("the process of {whom} is killed"),
-        Action::NodeRestart => format!("{whom} is started again"),
+        Action::NodeRestart => format!("{whom} is restarted"),
         Action::NodeCrash | Action::NodeCrashAll => format!("{whom} loses power"),
-        Action::NodePause => format!("{whom} stands still"),
+        Action::NodePause => format!("{whom} is paused"),
         Action::DiskTorn => format!("{whom} loses power in the middle of a write"),
-        Action::DiskSlow { factor } => format!("the disk of {whom} takes {factor} times as long"),
-        Action::DiskStall => format!("the disk of {whom} completes no write"),
+        Action::DiskSlow { factor } => format!("the disk of {whom} is {factor} times slower"),
+        Action::DiskStall => format!("the disk of {whom} stalls"),
         Action::DiskFull { stores } => match stores {
             Stores::Both => format!("the disk of {whom} is full"),
             Stores::Log => format!("there is no space left for the log of {whom}"),
@@ -202,20 +201,22 @@ fn what(action: &Action, whom: &str, direction: Direction) -> String {
         Action::ClockSetBack { jump_ms } => {
             format!("the wall clock of {whom} is set back by {}", seconds(*jump_ms))
         }
-        Action::ClientCrash => format!("the process of {whom} dies"),
-        Action::ClientPause => format!("{whom} stands still"),
-        Action::DiskBitrot { store: RotStore::Log } => format!("a bit in the log of {whom} turns"),
-        Action::DiskBitrot { store: RotStore::State } => format!("a bit in the state of {whom} turns"),
-        Action::DiskReplaced => format!("{whom} loses power, and comes back with an empty disk"),
-        Action::OpsTransfer => format!("an operator wants {whom} to lead"),
-        Action::OpsMembers => "an operator changes the members".to_owned(),
-        Action::OpsOtherList => format!("{whom} is started again with a wrong list of nodes"),
-        Action::OpsNoMount => format!("{whom} is started without its disk, on an empty directory"),
-        Action::OpsOtherGroup => format!("{whom} serves in another group of the same name"),
+        Action::ClientCrash => format!("the process of {whom} crashes"),
+        Action::ClientPause => format!("{whom} is paused"),
+        Action::DiskBitrot { store: RotStore::Log } => format!("a bit flips in the log of {whom}"),
+        Action::DiskBitrot { store: RotStore::State } => format!("a bit flips in the state of {whom}"),
+        Action::DiskReplaced => format!("{whom} loses power and restarts with an empty disk"),
+        Action::OpsTransfer => format!("an operator requests a leadership transfer to {whom}"),
+        Action::OpsMembers => "an operator changes the group's membership".to_owned(),
+        Action::OpsOtherList => format!("{whom} is restarted with a wrong node list"),
+        Action::OpsNoMount => {
+            format!("{whom} is restarted on an empty directory, as if its disk were not mounted")
+        }
+        Action::OpsOtherGroup => format!("{whom} is reassigned to another group with the same name"),
         Action::OpsRecover => format!("the group of {whom} is recovered from one member"),
         Action::OpsOtherCluster => format!("the address of {whom} is reused by another cluster"),
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
-            format!("the operator commands: {whom}")
+            format!("an operator runs: {whom}")
         }
     }
 }
@@ -226,7 +227,7 @@ fn trigger_words(trigger: Trigger) -> &'static str {
         Trigger::Election => "an election",
         Trigger::Sync => "a write to the log",
         Trigger::Snapshot => "a snapshot",
-        Trigger::Install => "a snapshot had come",
+        Trigger::Install => "a snapshot was received",
         Trigger::Flush => "applied state became durable",
         Trigger::Config => "a group adopted a config",
         Trigger::Arrival => "a shard arrived",
@@ -253,13 +254,13 @@ mod tests {
         let rest = [Hit::staying("n3", "cut", 2_000), Hit::staying("n1", "dead", 2_000)];
         assert_eq!(
             faults(&plan, &rest),
-            ["From 2.000 s on n3 stays cut off.", "From 2.000 s on n1 stays dead."]
+            ["From 2.000 s onward, n3 stays partitioned.", "From 2.000 s onward, n1 stays dead."]
         );
         plan.configuration.network.loss = 0.005;
-        assert_eq!(faults(&plan, &[]), ["Of the messages between nodes 0.5% are lost all the time."]);
+        assert_eq!(faults(&plan, &[]), ["Messages between nodes, throughout the run: 0.5% lost."]);
         plan.configuration.network.loss = 0.0;
         plan.configuration.buggify = [("log.short_write".to_owned(), 0.25)].into();
-        assert_eq!(faults(&plan, &[]), ["log.short_write is forced 25% of the times."]);
+        assert_eq!(faults(&plan, &[]), ["Buggify point log.short_write fires with probability 25%."]);
     }
 
     #[test]
@@ -282,9 +283,9 @@ mod tests {
             words,
             [
                 "A group of 3 nodes.",
-                "At 0.310 s, 7 ms after a vote, that node (n2) loses power, and does not come back by itself.",
-                "At 2.500 s, the leader (n3) no longer hears the other nodes, which hear it, for 0.040 s.",
-                "After the faults client c1 does: put k0 after 0ms, get k1 after 3ms.",
+                "At 0.310 s, 7 ms after a vote, that node (n2) loses power, with no scheduled recovery.",
+                "At 2.500 s, the leader (n3) can send to the other nodes but not receive from them, for 0.040 s.",
+                "After the faults client c1 runs: put k0 after 0ms, get k1 after 3ms.",
                 "At the end 2 keys are read.",
                 "At 2.600 s raft.vote_once is violated: n2 voted twice.",
             ]
@@ -292,7 +293,7 @@ mod tests {
         plan.liveness_operations[0].resize(OPERATIONS_LISTED_MAX + 1, operation("get k1 after 0ms"));
         let many = of_plan(&plan, &[], None);
         assert!(
-            many.contains(&"After the faults client c1 does up to 13 operations.".to_owned()),
+            many.contains(&"After the faults client c1 runs up to 13 operations.".to_owned()),
             "{many:?}"
         );
         let one_way = FaultEvent {
@@ -304,13 +305,13 @@ mod tests {
         assert!(of_fault(&one_way, None).contains("25% of the messages to a node are lost"));
         let cut = Action::NetPartition { shape: Shape::Symmetric, clients: false };
         let cut = FaultEvent { action: cut, target: Target::Client, ..one_way.clone() };
-        assert!(of_fault(&cut, None).contains("a client is cut off from the nodes"));
+        assert!(of_fault(&cut, None).contains("a client is partitioned from the nodes"));
         let full = FaultEvent { action: Action::DiskFull { stores: Stores::State }, ..one_way };
         assert!(of_fault(&full, None).contains("no space left for the state of a node"));
         let silent = of_plan(&plan, &[], None);
         assert_eq!(
             silent[1],
-            "After the first vote from 0.000 s on (not reached), that node loses power, and does not come back by itself."
+            "After the first vote from 0.000 s on (not reached), that node loses power, with no scheduled recovery."
         );
     }
 }

@@ -1,4 +1,5 @@
-//! `core`: the random schedulers over pure code, Raft's core or the machines of the sharded store.
+//! The `core` command, which runs a random scheduler over pure code: the Raft core or the state machines of the sharded
+//! store.
 
 use std::io::Write;
 use std::time::Duration;
@@ -18,25 +19,25 @@ use crate::shards;
                   cargo sim core --machine shard --mutant shardkv.skip_config"
 )]
 pub(super) struct Arguments {
-    /// What is scheduled: Raft's core, or groups and controllers of the sharded store.
+    /// The code to test: the Raft core, or the group and controller state machines of the sharded store.
     #[arg(long, value_enum, default_value = "raft", env = "ERAFT_MACHINE")]
     machine: Machine,
-    /// Begin no run after so many seconds.
+    /// Stop starting new runs after this many seconds.
     #[arg(long, value_name = "S", default_value_t = 10, env = "ERAFT_SECONDS")]
     seconds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 0, env = "ERAFT_SEED")]
     seed: u64,
-    /// At most so many seeds.
+    /// Maximum number of seeds to run.
     #[arg(long, value_name = "N", env = "ERAFT_SEEDS_MAX")]
     seeds_max: Option<u64>,
-    /// Threads; as many as there are processors if not said.
+    /// Number of threads [default: the number of CPUs].
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
-    /// Switch a planted bug on.
+    /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
-    /// How to print the result.
+    /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -54,8 +55,7 @@ impl Machine {
     }
 }
 
-/// Refuses a planted bug that the chosen scheduler does not run: without it the code is healthy, and `pass` would say
-/// nothing.
+/// Rejects a mutant in code that the chosen scheduler does not run, because a pass would be meaningless.
 fn check_seen(mutant: &Mutant, machine: Machine) -> Result<(), Failure> {
     super::check_layer(mutant, Layer::Core)?;
     let word = match Machine::of(mutant) {
@@ -63,7 +63,10 @@ fn check_seen(mutant: &Mutant, machine: Machine) -> Result<(), Failure> {
         Machine::Raft => "raft",
         Machine::Shard => "shard",
     };
-    Err(Failure::usage(format!("--mutant: `{}` is in another machine: add --machine {word}", mutant.id)))
+    Err(Failure::usage(format!(
+        "--mutant: `{}` belongs to another state machine; add --machine {word}",
+        mutant.id
+    )))
 }
 
 pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8, Failure> {
@@ -79,7 +82,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         ..Options::default()
     };
     let is_json = Output::or_default(arguments.output) == Output::Json;
-    let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} a second)");
+    let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} per second)");
     let (mut facts, violation, verdict) = match arguments.machine {
         Machine::Raft => {
             let report = core::run(&options);
@@ -95,7 +98,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
                 ("reads", report.reads.to_string()),
                 ("transfers", report.transfers.to_string()),
                 ("changes", report.changes.to_string()),
-                ("changes refused", report.changes_refused.to_string()),
+                ("changes rejected", report.changes_refused.to_string()),
             ];
             (facts, report.violation, report.verdict)
         }
@@ -120,7 +123,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     Ok(u8::from(verdict != Verdict::Pass))
 }
 
-/// What was found, and the command that shows it again.
+/// Returns the output rows that describe a violation.
 fn told(found: &CoreViolation) -> [(&'static str, String); 3] {
     [
         ("seed", found.seed.to_string()),

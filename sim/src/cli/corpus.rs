@@ -1,4 +1,4 @@
-//! `corpus`: the artifacts that are kept and run again.
+//! The `corpus` command, which manages and replays regression artifacts.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -13,22 +13,23 @@ use crate::corpus;
 use crate::parallel;
 use crate::runner::Simulate;
 
-/// Where the corpus is.
+/// The corpus directory.
 const DIRECTORY: &str = "scenarios/regressions";
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "An artifact of healthy code is a bug that was fixed: it has to pass. One of a planted bug has to fail as it did.\n\n\
+    after_help = "An artifact without a mutant records a fixed bug and must pass. An artifact with a mutant must \
+                  still fail with the same violation.\n\n\
                   Examples:\n  cargo sim corpus run\n  cargo sim corpus add artifacts/kv-17-sim-liveness.min.json\n  \
                   cargo sim corpus prune --dry-run"
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Where the corpus is.
+    /// The corpus directory.
     #[arg(long, global = true, value_name = "DIR", default_value = DIRECTORY, env = "ERAFT_CORPUS")]
     dir: PathBuf,
-    /// How to print the results; json is one line per artifact.
+    /// Output format; json prints one line per artifact.
     #[arg(short, long, global = true, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -39,28 +40,28 @@ struct Entry<'a> {
     artifact: &'a Path,
     /// `ok`, `wrong`, `added`, `removed` or `redundant`.
     state: &'static str,
-    /// What is wrong with its run, or what of its plan means nothing to this build.
+    /// Why the result is unexpected, or which parts of the plan this build no longer reproduces.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run everything again.
+    /// Replay every artifact in the corpus.
     Run {
-        /// Runs at once; as many as there are processors if not said.
+        /// Number of parallel runs [default: the number of CPUs].
         #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
         jobs: Option<u16>,
     },
-    /// Take artifacts in. Shrink them first.
+    /// Add artifacts to the corpus. Shrink them first.
     Add {
-        /// Their files.
+        /// The artifact files.
         #[arg(required = true)]
         artifacts: Vec<PathBuf>,
     },
-    /// Remove artifacts of planted bugs whose finding another one shows with less.
+    /// Remove a mutant's artifact if a smaller one shows the same violation.
     Prune {
-        /// Only say which.
+        /// List the redundant artifacts without removing them.
         #[arg(long, env = "ERAFT_DRY_RUN")]
         dry_run: bool,
     },
@@ -79,7 +80,7 @@ pub(super) fn execute(
                 let added = corpus::add(&arguments.dir, &artifact)?;
                 let ledger = arguments.dir.join("LEDGER.md");
                 let (ledger, seed) = (ledger.display(), artifact.found_by());
-                let words = format!("{}: give it a line in {ledger}, with seed {seed}", added.display());
+                let words = format!("added {}; describe it in {ledger}, with seed {seed}", added.display());
                 arguments.say(out, Entry { artifact: &added, state: "added", why: None }, &words)?;
             }
             Ok(0)
@@ -123,7 +124,7 @@ fn run(arguments: &Arguments, jobs: usize, simulate: Simulate, out: &mut impl Wr
         arguments.say(out, Entry { artifact, state, why }, &words)?;
     }
     if !arguments.is_json() {
-        writeln!(out, "{} artifacts, {wrong} wrong", entries.len())?;
+        writeln!(out, "{} artifacts, {wrong} with an unexpected result", entries.len())?;
     }
     Ok(u8::from(wrong > 0))
 }

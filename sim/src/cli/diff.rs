@@ -1,4 +1,4 @@
-//! `diff`: the first event that differs between two traces.
+//! The `diff` command, which finds the first event that differs between two traces.
 
 use std::fs::File;
 use std::io::{BufReader, Write};
@@ -21,9 +21,9 @@ const CONTEXT_RECORDS: usize = 5;
 pub(super) struct Arguments {
     /// A trace written by `--trace`.
     left: PathBuf,
-    /// Another one.
+    /// The trace to compare it with.
     right: PathBuf,
-    /// How to print the result.
+    /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -32,11 +32,11 @@ pub(super) struct Arguments {
 #[derive(Debug, Serialize)]
 struct Report {
     same: bool,
-    /// Events that are the same from the beginning.
+    /// The number of events in the common prefix.
     same_until_event: u64,
-    /// The last ones of them.
+    /// The last events of the common prefix.
     before: Vec<Record>,
-    /// What follows in the first trace, and in the second one.
+    /// The events after the common prefix, in the first and in the second trace.
     left: Vec<Record>,
     right: Vec<Record>,
 }
@@ -70,7 +70,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     }
     let found = match result {
         Err(records) => {
-            writeln!(out, "the same, {records} events")?;
+            writeln!(out, "the traces are identical ({records} events)")?;
             return Ok(0);
         }
         Ok(found) => found,
@@ -82,7 +82,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     for (mark, path, records) in [('-', paths[0], &found.left), ('+', paths[1], &found.right)] {
         writeln!(out, "{mark} {}", path.display())?;
         if records.is_empty() {
-            writeln!(out, "{mark} (it ends here)")?;
+            writeln!(out, "{mark} (end of trace)")?;
         }
         for record in records {
             writeln!(out, "{mark} {record}")?;

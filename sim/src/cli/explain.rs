@@ -1,4 +1,4 @@
-//! `explain`: an artifact as a picture.
+//! The `explain` command, which renders an artifact as an HTML timeline.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,16 +14,17 @@ use crate::runner::Simulate;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The file needs no network. Small artifacts make the best pictures: shrink first.\n\nExample:\n  \
+    after_help = "The HTML file is self-contained and works offline. Shrink the artifact first for a readable \
+                  timeline.\n\nExample:\n  \
                   cargo sim shrink FILE -o small.json && cargo sim explain small.json --html small.html"
 )]
 pub(super) struct Arguments {
-    /// The artifact's file.
+    /// The artifact: the JSON file that a failing run wrote.
     artifact: PathBuf,
-    /// Where the picture goes.
+    /// The HTML file to write.
     #[arg(long, value_name = "FILE", env = "ERAFT_HTML")]
     html: PathBuf,
-    /// How to print what was drawn.
+    /// Output format of the summary.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -35,7 +36,7 @@ struct Report<'a> {
     messages: usize,
     operations: usize,
     bytes: usize,
-    /// Is it the run of the artifact, by its digest?
+    /// Whether the run's digest matches the artifact's.
     digest_same: bool,
 }
 
@@ -71,7 +72,7 @@ pub(super) fn execute(
     if !drawing.is_same {
         writeln!(
             out,
-            "The run is another one than in the artifact: the code or the build has changed since."
+            "This run differs from the recorded one: the code or the build has changed since the artifact was written."
         )?;
     }
     Ok(0)

@@ -1,4 +1,4 @@
-//! `fuzz --forever`: a campaign that people leave running.
+//! `fuzz --forever`, an open-ended campaign that runs until it is interrupted.
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,9 +13,9 @@ use crate::forever::{self, Finding, News, Onlooker, State, StateError};
 use crate::fuzz::{Campaign, Head, Run, claim};
 use crate::runner::{self, Simulate};
 
-/// Where no terminal shows it, the status is said once in this time.
+/// The interval between status lines when standard error is not a terminal.
 const STATUS_EVERY: Duration = Duration::from_secs(60);
-/// The state and the page are written at most this often, unless there is news.
+/// The state and the page are written at most this often, unless there is a new finding.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
 
 impl From<StateError> for Failure {
@@ -64,11 +64,11 @@ struct Desk<'a, W> {
     out: &'a mut W,
     written: Instant,
     said: Instant,
-    /// The command with which it goes on.
+    /// The command that resumes the campaign.
     again: String,
 }
 
-/// Runs the campaign until it is stopped; `is_resumed`: goes on with the one in its output directory.
+/// Runs the campaign until it is stopped. With `is_resumed`, continues the campaign in its output directory.
 pub(super) fn execute(
     campaign: &Campaign,
     is_resumed: bool,
@@ -83,12 +83,12 @@ pub(super) fn execute(
         .map_err(|error| Failure::usage(format!("{}: {error}", campaign.out.display())))?;
     let _lock = claim(&campaign.out).map_err(Failure::usage)?;
     if !is_resumed && path.exists() {
-        let why = "a campaign was left here: go on with it by --resume, or take another --out";
+        let why = "an earlier campaign is stored here; continue it with --resume, or choose another --out";
         return Err(Failure::usage(format!("{}: {why}", path.display())));
     }
     let known = if is_resumed { State::read(&campaign.out, &head)? } else { None };
     let mut state = known.unwrap_or_else(|| State::new(head));
-    // Writes at once, so that a directory that cannot be written shows before a night of runs and not after it.
+    // Write immediately, so that an unwritable directory is reported before hours of runs.
     state.write(&campaign.out)?;
     let watch = Watch {
         campaign,
@@ -106,7 +106,7 @@ pub(super) fn execute(
     let written = state.write(&campaign.out).and_then(|()| state.write_page(&campaign.out, &again, false));
     // On a full disk, for example, or after a run that broke the simulator.
     let page = ended.and_then(|()| written.map_err(Failure::from)).map_err(|Failure { code, message }| {
-        Failure { code, message: format!("{message}; the campaign has ended, and goes on by: {again}") }
+        Failure { code, message: format!("{message}; the campaign stopped; resume it with: {again}") }
     })?;
     let summary = state.summary();
     let lines = state.findings.iter().map(|finding| Run::from(finding.line.clone()));
@@ -126,7 +126,7 @@ pub(super) fn execute(
                 &[
                     ("findings", state.findings.len().to_string()),
                     ("page", page.display().to_string()),
-                    ("go on", again),
+                    ("resume", again),
                 ],
             )?;
         }
@@ -150,7 +150,7 @@ impl<W: Write> Desk<'_, W> {
         Ok(())
     }
 
-    /// Keeps and reports what is new, and writes what there is to read.
+    /// Saves and reports new findings, and updates the state file and the status page.
     fn tell(&mut self, news: Vec<News>, watch: &Watch<'_>, state: &mut State) -> Result<(), Failure> {
         let is_due = !news.is_empty() || self.written.elapsed() >= WRITE_EVERY;
         for found in news {
@@ -180,7 +180,7 @@ impl<W: Write> Desk<'_, W> {
                 finding.picture.as_ref().map(|file| self.campaign.out.join(file).display().to_string());
             let picture = picture.unwrap_or_else(|| "cannot be written".to_owned());
             let mut facts = super::run::facts(&finding.line);
-            facts.push(("picture", picture));
+            facts.push(("timeline", picture));
             output::facts(self.out, &facts)?;
             writeln!(self.out)?;
         }
@@ -189,7 +189,7 @@ impl<W: Write> Desk<'_, W> {
     }
 }
 
-/// What is worth a look now and then.
+/// Returns the periodic status line.
 fn status(state: &State) -> String {
     let memory =
         runner::peak_memory_bytes().map_or_else(String::new, |bytes| format!(", {} MiB", bytes >> 20));
@@ -209,7 +209,7 @@ fn progress() -> ProgressBar {
     ProgressBar::no_length().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
 }
 
-/// The command with which the campaign goes on.
+/// Returns the command that resumes the campaign.
 fn command(campaign: &Campaign) -> String {
     let files = campaign.sources.iter().map(|source| shell_word(&source.file).into_owned());
     let mut words: Vec<String> =

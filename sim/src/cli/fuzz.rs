@@ -1,4 +1,4 @@
-//! `fuzz`: many seeds in parallel.
+//! The `fuzz` command, which runs many seeds in parallel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
@@ -23,7 +23,7 @@ use crate::outcome::Verdict;
 use crate::runner::{self, Simulate};
 use crate::scenario::oracles;
 
-/// Seeds if neither `--seeds` nor `--seconds` says otherwise.
+/// The number of seeds to run without `--seeds` or `--seconds`.
 const SEEDS_DEFAULT: u64 = 100;
 /// A summary names at most this many of the states that were never reached; `--summary` has all of them.
 const NEVER_SHOWN_MAX: usize = 3;
@@ -35,57 +35,57 @@ const NEVER_SHOWN_MAX: usize = 3;
                         cargo sim fuzz scenarios/swarm/kv.toml --seeds 0..100000 --out long --resume\n  \
                         cargo sim fuzz scenarios/swarm/*.toml --forever --out forever")]
 pub(super) struct Arguments {
-    /// The scenarios' files.
+    /// The scenario files.
     #[arg(required = true)]
     scenarios: Vec<PathBuf>,
-    /// Seeds from A up to, not including, B.
+    /// Run seeds A (inclusive) to B (exclusive).
     #[arg(long, value_name = "A..B", env = "ERAFT_SEEDS")]
     seeds: Option<Seeds>,
-    /// Begin no run after so many seconds.
+    /// Stop starting new runs after this many seconds.
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..), env = "ERAFT_SECONDS")]
     seconds: Option<u64>,
-    /// Runs at once; as many as there are processors if not said.
+    /// Number of parallel runs [default: the number of CPUs].
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
-    /// Only part I of N disjoint parts of the seeds.
+    /// Split the seeds into N disjoint parts and run only part I, counted from 1.
     #[arg(long, value_name = "I/N", env = "ERAFT_SHARD")]
     shard: Option<Shard>,
-    /// Switch a planted bug on.
+    /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
-    /// Run so many percent of the seeds twice and compare their digests.
+    /// Run this percentage of the seeds twice and compare their digests.
     #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=100), env = "ERAFT_CHECK_DETERMINISM")]
     check_determinism: u64,
-    /// Where artifacts of failures go.
+    /// Directory for the results and the artifacts of failing runs.
     #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
     out: PathBuf,
-    /// Go on after a failure.
+    /// Continue after a failure.
     #[arg(long, env = "ERAFT_KEEP_GOING")]
     keep_going: bool,
-    /// Go on until Ctrl-C, with new seeds and in bounded memory, and report each kind of failure once. --out has the
-    /// page index.html, which links them to their pictures; --resume goes on another day.
+    /// Run new seeds until Ctrl-C, in bounded memory, and report each distinct failure once. The page index.html in
+    /// --out links each failure to its timeline. Use --resume to continue later.
     #[arg(long, conflicts_with = "junit", env = "ERAFT_FOREVER")]
     forever: bool,
-    /// Go on with the campaign whose results are in --out.
+    /// Resume the campaign whose results are in --out.
     #[arg(long, env = "ERAFT_RESUME")]
     resume: bool,
     #[command(flatten)]
     ci: Ci,
-    /// How to print results; json is one line per run.
+    /// Output format; json prints one line per run.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
 
-/// For engines of continuous integration.
+/// Report options for CI systems.
 #[derive(Debug, Default, Args)]
 pub(super) struct Ci {
-    /// Write the results as JUnit's XML.
+    /// Write the results as JUnit XML.
     #[arg(long, value_name = "FILE", env = "ERAFT_JUNIT")]
     junit: Option<PathBuf>,
-    /// Write the summary as JSON: counts, and every state of the protocol that was never reached, in words.
+    /// Write the summary as JSON: counts, and a description of every protocol state that no run reached.
     #[arg(long, value_name = "FILE", env = "ERAFT_SUMMARY")]
     summary: Option<PathBuf>,
-    /// Print an annotation for each failure to standard error, as GitHub Actions reads it.
+    /// Print a GitHub Actions annotation to standard error for each failure.
     #[arg(long, env = "ERAFT_GITHUB")]
     github: bool,
 }
@@ -116,12 +116,14 @@ impl FromStr for Seeds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || format!("`{text}` is no range of seeds; expected 0..1000");
+        let malformed = || format!("`{text}` is not a valid seed range; expected a range such as 0..1000");
         let (first, end) = text.split_once("..").ok_or_else(malformed)?;
         let first = first.parse().map_err(|_| malformed())?;
         let end = if end.is_empty() { None } else { Some(end.parse().map_err(|_| malformed())?) };
         if end.is_some_and(|end| end <= first) {
-            return Err(format!("`{text}` holds no seed: the end is not part of the range"));
+            return Err(format!(
+                "`{text}` is an empty range: the end is exclusive and must be greater than the start"
+            ));
         }
         Ok(Self { first, end })
     }
@@ -143,7 +145,12 @@ impl FromStr for Shard {
             let (part, parts): (u64, u64) = (part.parse().ok()?, parts.parse().ok()?);
             (1..=parts).contains(&part).then_some(Self { part, parts })
         };
-        parse().ok_or_else(|| format!("`{text}` is no part; the second of four reads 2/4"))
+        parse().ok_or_else(|| {
+            format!(
+                "`{text}` is not a valid shard; expected I/N, such as 2/4 for the second of \
+                                       four"
+            )
+        })
     }
 }
 
@@ -163,10 +170,10 @@ impl Arguments {
         let is_open = self.seconds.is_some() || self.forever;
         let seeds = self.seeds.unwrap_or(Seeds { first: 0, end: (!is_open).then_some(SEEDS_DEFAULT) });
         if seeds.end.is_none() && !is_open {
-            return Err(Failure::usage("--seeds: without an end it takes --seconds or --forever"));
+            return Err(Failure::usage("--seeds: an open-ended range requires --seconds or --forever"));
         }
         if self.forever && seeds.end.is_some() {
-            return Err(Failure::usage("--forever takes --seeds without an end, as in 1000.."));
+            return Err(Failure::usage("--forever requires an open-ended --seeds range, such as 1000.."));
         }
         let shard = self.shard.unwrap_or(Shard { part: 1, parts: 1 });
         let sources: Vec<Source> =
@@ -190,8 +197,9 @@ impl Arguments {
         if self.resume && !self.forever && results.exists() {
             let (head, done, _) = results::read(&results)?;
             if let Some(why) = Head::of(&campaign).difference(&head) {
-                let why =
-                    format!("--resume: these are results of another campaign: {why}; take another --out");
+                let why = format!(
+                    "--resume: these results belong to another campaign: {why}; choose another --out"
+                );
                 return Err(Failure::usage(format!("{}: {why}", results.display())));
             }
             campaign.done = done;
@@ -200,13 +208,13 @@ impl Arguments {
     }
 }
 
-/// Refuses two scenarios of one name, because results are counted by a scenario's name. Refuses two scenarios with the
-/// same names for their artifacts too.
+/// Rejects scenarios with the same name, because results are keyed by name, and scenarios whose artifact names would
+/// collide.
 fn check_names(sources: &[Source]) -> Result<(), Failure> {
     let (mut names, mut artifacts) = (BTreeMap::new(), BTreeMap::new());
     for Source { file, scenario, .. } in sources {
         let refused = |other: &String, why: String| {
-            Failure::usage(format!("{other} and {file} {why}: leave one out, or give it another `name`"))
+            Failure::usage(format!("{other} and {file} {why}; omit one, or change its `name`"))
         };
         let name = file_word(&scenario.name);
         if let Some(other) = names.insert(name.clone(), file) {
@@ -242,11 +250,11 @@ pub(super) fn execute(
     if is_new && let Some(kept) = results::keep_interrupted(&campaign.out, campaign.shard)? {
         let (results, place) = (results::file_name(campaign.shard), kept.display());
         let what = if is_written(&kept) {
-            format!("another campaign is running in --out: its results go to {place} from here on")
+            format!("another campaign is running in --out; its results file was moved to {place}")
         } else {
             format!(
-                "the last campaign in --out was interrupted: its results are now in {place}; to go on with it, call them \
-                 {results} again and use --resume"
+                "the last campaign in --out was interrupted; its results were moved to {place}; to continue it, \
+                 rename that file to {results} and use --resume"
             )
         };
         writeln!(Stream(std::io::stderr()), "eraft-sim: {what}")?;
@@ -272,7 +280,8 @@ pub(super) fn execute(
     })?;
     bar.finish_and_clear();
     if let Some(Failure { code, message }) = trouble {
-        let message = format!("{message}; the campaign has ended after {} runs: --resume goes on", counted.0);
+        let message =
+            format!("{message}; the campaign stopped after {} runs; continue it with --resume", counted.0);
         return Err(Failure { code, message });
     }
     if !summary.is_interrupted {
@@ -298,7 +307,7 @@ fn progress(campaign: &Campaign) -> ProgressBar {
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-/// Reports a run and records it. What was found is said even if there is no room to write it down.
+/// Reports a run and records it. A failure is printed even if the results file cannot be written.
 fn tell(writer: &mut Writer, out: &mut impl Write, output: Output, run: &Run) -> Result<(), Failure> {
     let told = report(out, output, &run.line);
     writer.line(run)?;
@@ -343,27 +352,34 @@ pub(super) fn print_summary(
         ("operations", summary.operations.to_string()),
     ];
     if let Some(bytes) = memory_bytes_max {
-        facts.push(("memory", format!("{} MiB at most", bytes >> 20)));
+        facts.push(("memory", format!("{} MiB peak", bytes >> 20)));
     }
     facts.push(("faults", output::counts(&summary.faults)));
     if !summary.buggify.is_empty() {
-        facts.push(("forced", output::counts(&summary.buggify)));
+        facts.push(("buggify", output::counts(&summary.buggify)));
     }
     if let Some((median, p99, max)) = summary.leader_after_ms {
-        facts.push(("leader after", format!("median {median} ms, p99 {p99} ms, max {max} ms")));
+        facts.push(("time to leader", format!("median {median} ms, p99 {p99} ms, max {max} ms")));
     }
     if let Some((some, runs, median, all)) = summary.migrations {
-        let words = format!("{all} shards moved, in {some} of {runs} runs; {median} in the median run");
+        let words = format!("{all} shards moved in {some} of {runs} runs; median {median} per run");
         facts.push(("migrations", words));
     }
     if summary.determinism_checked > 0 {
         let differ = summary.nondeterministic.len();
-        facts
-            .push(("run twice", format!("{} seeds, {differ} with two digests", summary.determinism_checked)));
+        facts.push((
+            "determinism",
+            format!(
+                "{} seeds run twice, {differ} with different \
+                                           digests",
+                summary.determinism_checked
+            ),
+        ));
     }
     facts.push(("states", states(&summary.coverage)));
     if summary.is_interrupted {
-        facts.push(("interrupted", "not through: the same command with --resume goes on".to_owned()));
+        facts
+            .push(("interrupted", "incomplete; rerun the same command with --resume to continue".to_owned()));
     }
     for vacuous in &summary.vacuous {
         facts.push(("vacuous", vacuous.clone()));
@@ -377,7 +393,7 @@ pub(super) fn print_summary(
     output::facts(out, &facts)
 }
 
-/// In words: how many states of the protocol were reached, how many were not, and some examples of the latter.
+/// Describes how many protocol states were reached, with examples of those that were not.
 fn states(coverage: &Coverage) -> String {
     let report = coverage.report();
     let all = [&report.states_never, &report.placements_never, &report.placed_never];
@@ -388,7 +404,7 @@ fn states(coverage: &Coverage) -> String {
     if count == 0 {
         counts
     } else {
-        format!("{counts}; {count} never, among them: {}", examples.join(" · "))
+        format!("{counts}; {count} never reached, including: {}", examples.join(" · "))
     }
 }
 

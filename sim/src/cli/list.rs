@@ -1,4 +1,4 @@
-//! `list`: what there is.
+//! The `list` command, which prints the scenarios, faults, buggify points, invariants and mutants.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use crate::fuzz::Source;
 use crate::scenario::oracles::ORACLES;
 use crate::scenario::{self, FaultKind};
 
-/// Directories below the scenarios' one that are looked into.
+/// The maximum depth of subdirectories to search for scenarios.
 const DEPTH_MAX: usize = 4;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  cargo sim list -o json")]
 pub(super) struct Arguments {
-    /// Where the scenarios are.
+    /// The directory to search for scenarios.
     #[arg(long, value_name = "DIR", default_value = "scenarios", env = "ERAFT_SCENARIOS")]
     scenarios: PathBuf,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -56,7 +56,7 @@ struct Entry {
 struct FaultEntry {
     id: &'static str,
     about: &'static str,
-    /// Keys of a scenario that say something about it, besides `target`.
+    /// The scenario keys that configure the fault, besides `target`.
     parameters: &'static [&'static str],
 }
 
@@ -101,7 +101,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         Output::Json => output::json(out, &everything)?,
         output => print(out, output, &everything)?,
     }
-    // The rest of the list helps to mend a malformed scenario, so it is printed before the error.
+    // The rest of the list helps to fix a malformed scenario, so it is printed before the error.
     let errors: Vec<&str> =
         everything.scenarios.iter().filter_map(|scenario| scenario.error.as_deref()).collect();
     if errors.is_empty() { Ok(0) } else { Err(Failure::usage(errors.join("\n"))) }

@@ -1,4 +1,4 @@
-//! `merge`: the parts of a campaign as one.
+//! The `merge` command, which combines the results of a campaign's shards.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -11,12 +11,13 @@ use super::output::{self, Output};
 use crate::fuzz::{Summary, merge, summarise};
 use crate::outcome::Verdict;
 
-/// At most this many runs that did not pass are shown; a campaign of a planted bug may have thousands.
+/// At most this many runs that did not pass are shown; a campaign with a mutant may have thousands.
 const SHOWN_MAX: usize = 20;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits like `fuzz` would have: 0 all pass, 1 a failure, 5 undecided, or a part is missing or was not through.\n\nExample:\n  \
+    after_help = "Exit codes are those of `fuzz`: 0 if all runs passed, 1 for a failure, 5 if a run is undecided or a \
+                  shard is missing or incomplete.\n\nExample:\n  \
                   cargo sim merge shard-1 shard-2 shard-3 --junit fuzz.xml"
 )]
 pub(super) struct Arguments {
@@ -25,7 +26,7 @@ pub(super) struct Arguments {
     directories: Vec<PathBuf>,
     #[command(flatten)]
     ci: Ci,
-    /// How to print the summary.
+    /// Output format of the summary.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -43,9 +44,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
                 writeln!(out)?;
             }
             if let Some(more) = bad().count().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
-                writeln!(out, "and {more} more that did not pass: --junit FILE has all\n")?;
+                writeln!(out, "and {more} more that did not pass; use --junit FILE to list them all\n")?;
             }
-            // What is missing is said below.
+            // Missing shards are reported in the error below.
             print_summary(out, &Summary { is_interrupted: false, ..summary.clone() }, None)?;
         }
     }

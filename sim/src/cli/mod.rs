@@ -1,5 +1,5 @@
-//! The commands of `eraft-sim`. Exit codes: 0 passes or done, 1 a violation, 2 usage or malformed input,
-//! 5 undecided, 70 an internal error.
+//! The `eraft-sim` command line. It exits with 0 on success, 1 for a violation, 2 for a usage error or malformed input,
+//! 5 for an undecided verdict and 70 for an internal error.
 
 mod ci;
 mod core;
@@ -39,12 +39,13 @@ use crate::scenario::suggestion;
 #[command(
     name = "eraft-sim",
     version,
-    about = "Runs whole eraft clusters in one thread, with seeded faults, and judges them",
-    after_help = "Exit codes: 0 passes · 1 a violation · 2 usage or malformed input · 5 undecided · 70 internal error",
+    about = "Simulates an eraft cluster in one thread, injects faults from a seed, and checks its invariants",
+    after_help = "Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided · 70 internal \
+                  error",
     disable_help_subcommand = true
 )]
 struct Cli {
-    /// Show what nodes log, at the simulated time: error, warn, info, debug, or by module as in eraft::replica=debug.
+    /// Print node logs with simulated timestamps: error, warn, info, debug, or a filter like eraft::replica=debug.
     #[arg(long, global = true, value_name = "LEVEL", env = "ERAFT_LOG_LEVEL")]
     log_level: Option<String>,
     #[command(subcommand)]
@@ -53,48 +54,49 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Write a first scenario of your own, with comments.
+    /// Create a commented scenario file to start from.
     New(new::Arguments),
     /// Run a scenario once.
     Run(run::Arguments),
     /// Run many seeds in parallel.
     Fuzz(fuzz::Arguments),
-    /// Run an artifact again and compare.
+    /// Replay an artifact and check that it reproduces the recorded run.
     Replay(replay::Arguments),
-    /// Make an artifact's schedule as small as it can be with the same violation.
+    /// Reduce an artifact to a minimal plan that causes the same violation.
     Shrink(shrink::Arguments),
-    /// Examine the testbed: how soon each planted bug is found, and by what.
+    /// Run mutation tests: measure how quickly each mutant is detected, and by which oracle.
     Mutants(mutants::Arguments),
-    /// Draw an artifact's run as one HTML file.
+    /// Render an artifact's run as an HTML timeline.
     Explain(explain::Arguments),
-    /// Keep artifacts, and run those that are kept again.
+    /// Manage and replay the corpus of regression artifacts.
     Corpus(corpus::Arguments),
-    /// Put the shards of a campaign together.
+    /// Merge the results of a fuzz campaign that was split with --shard.
     Merge(merge::Arguments),
     /// Show the first event that differs between two traces.
     Diff(diff::Arguments),
     /// List scenarios, faults, invariants and mutants.
     List(list::Arguments),
-    /// Print the JSON schema of scenario files, by which editors complete and check them.
+    /// Print the JSON schema of scenario files, for completion and validation in editors.
     #[command(
-        after_help = "Editors with Taplo (Even Better TOML) take it from the first line of a scenario. `cargo sim new` writes both.\n\n\
+        after_help = "Editors with Taplo (Even Better TOML) read the schema's path from the first line of a scenario. \
+                      `cargo sim new` writes both the schema and that line.\n\n\
                       Example:\n  cargo sim schema > eraft-scenario.schema.json\n  \
                       and in the scenario: #:schema ./eraft-scenario.schema.json"
     )]
     Schema,
-    /// Run the random scheduler over the pure core.
+    /// Test the Raft core or the shard state machines under a random scheduler, without I/O.
     Core(core::Arguments),
-    /// Visit every state of bounded models of the core and of sessions.
+    /// Exhaustively check bounded models of the Raft core and the state machines.
     Model(model::Arguments),
-    /// Print a script that completes commands and options of `eraft-sim` in a shell.
+    /// Print a shell completion script for `eraft-sim`.
     #[command(
-        after_help = "It is for the program itself, which `cargo sim` builds as target/sim/release/eraft-sim; cargo completes \
-                      nothing behind an alias.\n\nExamples:\n  \
+        after_help = "The script completes the binary target/sim/release/eraft-sim, which `cargo sim` builds. It does \
+                      not work for the `cargo sim` alias itself.\n\nExamples:\n  \
                       cargo sim completion bash > ~/.local/share/bash-completion/completions/eraft-sim\n  \
                       cargo sim completion zsh > ~/.zfunc/_eraft-sim"
     )]
     Completion {
-        /// The shell.
+        /// The shell to generate the script for.
         shell: clap_complete::Shell,
     },
 }
@@ -114,14 +116,14 @@ impl From<ArtifactError> for Failure {
     }
 }
 
-/// An I/O error that names nothing else comes from writing to standard output.
+/// I/O errors without a path come from writing to standard output.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         Self::internal(format!("standard output: {error}"))
     }
 }
 
-/// Runs the command line; `simulate` runs one run.
+/// Runs the command line; `simulate` executes a single run.
 pub fn main(simulate: Simulate) -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -150,7 +152,7 @@ pub fn main(simulate: Simulate) -> ExitCode {
     }
 }
 
-/// Shows what nodes log on standard error.
+/// Sends node logs to standard error.
 fn log(level: &str) -> Result<(), String> {
     let filter = tracing_subscriber::EnvFilter::try_new(level).map_err(|error| error.to_string())?;
     let lines =
@@ -188,14 +190,14 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
     Ok(code)
 }
 
-/// The number of threads that was asked for, or else the number of processors.
+/// Returns the requested number of threads, or the number of CPUs.
 fn jobs(asked: Option<u16>) -> usize {
     asked.map_or_else(crate::parallel::processors, usize::from)
 }
 
-/// The first Ctrl-C sets `stop`, so that a search ends with what it has, and the second one ends the process.
+/// The first Ctrl-C sets `stop`, so that a search returns its results so far. The second one exits the process.
 fn end_on_interrupt(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
-    let named = |error: std::io::Error| Failure::internal(format!("signals: {error}"));
+    let named = |error: std::io::Error| Failure::internal(format!("cannot install signal handlers: {error}"));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         let code = 128 + signal;
         signal_hook::flag::register_conditional_shutdown(signal, code, stop.clone()).map_err(named)?;
@@ -209,33 +211,35 @@ fn read_scenario(path: &Path) -> Result<Source, Failure> {
     Source::read(path).map_err(Failure::usage)
 }
 
-/// The mutant with this id. An unknown id is refused.
+/// Looks up a mutant by its id. An unknown id is an error.
 fn mutant(asked: Option<&str>) -> Result<Option<&'static Mutant>, Failure> {
     let Some(asked) = asked else { return Ok(None) };
     let found = CATALOGUE.iter().find(|mutant| mutant.id == asked);
     found.map(Some).ok_or_else(|| {
         let mut hint = suggestion(asked, CATALOGUE.iter().map(|mutant| mutant.id));
         if hint.is_empty() {
-            hint = "; `cargo sim list` shows all".to_owned();
+            hint = "; `cargo sim list` shows all mutants".to_owned();
         }
-        Failure::usage(format!("there is no planted bug `{asked}`{hint}"))
+        Failure::usage(format!("unknown mutant `{asked}`{hint}"))
     })
 }
 
-/// Refuses an unknown id of a mutant.
+/// Rejects an unknown mutant id.
 fn check_mutant(asked: Option<&str>) -> Result<(), Failure> {
     mutant(asked).map(|_| ())
 }
 
-/// Refuses an artifact whose planted bug this build does not have.
+/// Rejects an artifact whose mutant this build does not have.
 fn check_mutant_of(artifact: &Path, id: Option<&str>) -> Result<(), Failure> {
     check_mutant(id).map_err(|_| {
         let (file, id) = (artifact.display(), id.unwrap_or_default());
-        Failure::usage(format!("{file}: this build has no planted bug `{id}`: take the one that wrote it"))
+        Failure::usage(format!(
+            "{file}: this build has no mutant `{id}`; use the build that wrote the artifact"
+        ))
     })
 }
 
-/// Reads an artifact and what its run was made of.
+/// Reads an artifact and the request that reproduces its run.
 fn read_artifact(path: &Path) -> Result<(Artifact, RunRequest), Failure> {
     let artifact = Artifact::read(path)?;
     let request = artifact.request()?;
@@ -243,7 +247,7 @@ fn read_artifact(path: &Path) -> Result<(Artifact, RunRequest), Failure> {
     Ok((artifact, request))
 }
 
-/// Refuses a mutant that has no effect at `layer`, and names the commands that can find it.
+/// Rejects a mutant that has no effect at `layer`, and names the commands that can find it.
 fn check_layer(mutant: &Mutant, layer: Layer) -> Result<(), Failure> {
     if mutant.layers.contains(&layer) {
         return Ok(());
@@ -257,7 +261,7 @@ fn check_layer(mutant: &Mutant, layer: Layer) -> Result<(), Failure> {
     });
     let others = others.collect::<Vec<_>>().join(" or ");
     Err(Failure::usage(format!(
-        "--mutant: `{id}` cannot be seen here, so a pass would say nothing; try {others}"
+        "--mutant: this command cannot detect `{id}`, so a pass would be meaningless; try {others}"
     )))
 }
 

@@ -1,4 +1,4 @@
-//! `model`: the model checker over the pure core and the key-value machine.
+//! The `model` command, which runs the model checker on the Raft core and the state machines.
 
 use std::io::Write;
 use std::time::Duration;
@@ -17,26 +17,26 @@ use crate::scenario::suggestion;
     after_help = "Examples:\n  cargo sim model\n  cargo sim model --only election --mutant election.vote_not_durable"
 )]
 pub(super) struct Arguments {
-    /// Switch a planted bug on.
+    /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
-    /// Only these models; all if not said.
+    /// Check only these models [default: all].
     #[arg(long, value_name = "MODEL", value_delimiter = ',', env = "ERAFT_ONLY")]
     only: Vec<String>,
-    /// Another bound for the models of a group: term_max, crashes, proposals, heartbeats, reads, transfers,
+    /// Override a bound of the Raft group models: term_max, crashes, proposals, heartbeats, reads, transfers,
     /// changes, depth.
     #[arg(long, value_name = "NAME=N", value_delimiter = ',', value_parser = bound, env = "ERAFT_BOUND")]
     bound: Vec<(String, u8)>,
-    /// Leave a model unfinished after so many seconds; the verdict is then `undecided`.
+    /// Stop exploring a model after this many seconds; the verdict is then `undecided`.
     #[arg(long, value_name = "S", env = "ERAFT_SECONDS")]
     seconds: Option<u64>,
     /// Fail if fewer distinct states are visited.
     #[arg(long, value_name = "N", default_value_t = 0, env = "ERAFT_DISTINCT_MIN")]
     distinct_min: u64,
-    /// Models at a time; as many as there are processors if not said.
+    /// Number of models to check in parallel [default: the number of CPUs].
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
-    /// How to print the result.
+    /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -48,7 +48,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     if let Some(unknown) = arguments.only.iter().find(|only| !names.contains(&only.as_str())) {
         let hint = suggestion(unknown, names.iter().copied());
         let all = names.join(", ");
-        return Err(Failure::usage(format!("--only: there is no model `{unknown}`{hint}; there are {all}")));
+        return Err(Failure::usage(format!(
+            "--only: unknown model `{unknown}`{hint}; available models: {all}"
+        )));
     }
     let mutants = mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get);
@@ -86,8 +88,11 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         }
     }
     if report.violation().is_none() && report.distinct < arguments.distinct_min {
-        let message =
-            format!("{} distinct states are fewer than {}", report.distinct, arguments.distinct_min);
+        let message = format!(
+            "visited {} distinct states, fewer than --distinct-min \
+                     {}",
+            report.distinct, arguments.distinct_min
+        );
         return Err(Failure { code: 1, message });
     }
     Ok(report.verdict.exit_code())
@@ -96,11 +101,12 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
 /// `crashes=2`.
 fn bound(text: &str) -> Result<(String, u8), String> {
     let names = Bounds::NAMES;
-    let (name, bound) = text.split_once('=').ok_or("a bound is NAME=N")?;
+    let (name, bound) = text.split_once('=').ok_or("expected NAME=N, such as crashes=2")?;
     if !names.contains(&name) {
-        return Err(format!("there is no bound `{name}`{}", suggestion(name, names)));
+        return Err(format!("unknown bound `{name}`{}", suggestion(name, names)));
     }
-    let bound = bound.parse().map_err(|_| format!("{name}: `{bound}` is not a number up to {}", u8::MAX))?;
+    let bound =
+        bound.parse().map_err(|_| format!("{name}: `{bound}` is not an integer from 0 to {}", u8::MAX))?;
     Ok((name.to_owned(), bound))
 }
 

@@ -1,4 +1,4 @@
-//! `mutants`: the exam of the testbed.
+//! The `mutants` command, which runs mutation tests to measure how well the testbed detects bugs.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -29,42 +29,44 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits 0 if every mutant that was examined is killed (with --check: within its budget), 1 if one survives.\n\n\
+    after_help = "Exits 0 if every mutant that was tested is killed (with --check: within its budget), 1 if one \
+                  survives.\n\n\
                   Examples:\n  cargo sim mutants --only kv.no_dedup\n  cargo sim mutants --layer core --update\n  \
                   cargo sim mutants --check\n  cargo sim mutants --shrink --only kv.\n  cargo sim mutants --layer simulation --without storage_faults --update"
 )]
 pub(super) struct Arguments {
-    /// Only at this layer.
+    /// Test only at this layer.
     #[arg(long, value_name = "L", value_enum, env = "ERAFT_LAYER")]
     layer: Option<StageWord>,
-    /// Only this mutant, or those whose id begins so.
+    /// Test only the mutants whose id starts with this prefix.
     #[arg(long, value_name = "ID", env = "ERAFT_ONLY")]
     only: Option<String>,
-    /// Write what was measured into the committed table.
+    /// Write the results to sim/mutants.toml and docs/MUTANTS.md.
     #[arg(long, env = "ERAFT_UPDATE")]
     update: bool,
-    /// Check the committed table instead: each mutant at its cheapest layer, with twice its 90th percentile of seeds.
+    /// Verify sim/mutants.toml: each mutant must be killed at its cheapest layer, with a budget of twice its p90 seed
+    /// count.
     #[arg(long, conflicts_with_all = ["update", "layer", "without"], env = "ERAFT_CHECK")]
     check: bool,
-    /// Make the first failing run of each mutant small instead, as `shrink` does, and draw it.
+    /// Measure shrinking: shrink and render the first failing run of each mutant.
     #[arg(long, conflicts_with_all = ["check", "layer", "without"], env = "ERAFT_SHRINK")]
     shrink: bool,
-    /// Leave an ingredient of the simulation out.
+    /// Disable a feature of the simulation, to measure its effect on detection.
     #[arg(long, value_name = "INGREDIENT", value_enum, env = "ERAFT_WITHOUT")]
     without: Vec<IngredientWord>,
-    /// Disjoint ranges of seeds.
+    /// Number of disjoint seed ranges to search for each mutant.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000), env = "ERAFT_RANGES")]
     ranges: u16,
-    /// Core-seconds for one range, at most.
+    /// Time limit for one seed range, in core-seconds.
     #[arg(long, value_name = "S", default_value_t = 60, env = "ERAFT_RANGE_SECONDS")]
     range_seconds: u64,
-    /// Threads; as many as there are processors if not said.
+    /// Number of threads [default: the number of CPUs].
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
-    /// Where the swarm scenarios are.
+    /// The directory of the swarm scenarios.
     #[arg(long, value_name = "DIR", default_value = "scenarios/swarm", env = "ERAFT_SWARM")]
     scenarios: PathBuf,
-    /// How to print the rows; json is one line per row.
+    /// Output format; json prints one line per row.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -153,13 +155,12 @@ pub(super) fn execute(
         }
     }
     if output != Output::Json {
-        let verdict =
-            if survivors.is_empty() { "every one is killed".to_owned() } else { survivors.join(", ") };
-        writeln!(out, "survivors: {verdict} ({examined} examined)")?;
+        let verdict = if survivors.is_empty() { "none".to_owned() } else { survivors.join(", ") };
+        writeln!(out, "survivors: {verdict} ({examined} tested)")?;
         if !unseen.is_empty() {
             writeln!(
                 out,
-                "not examined, because nothing here sees them, or too seldom: {}",
+                "not tested, because the selected layers detect them rarely or never: {}",
                 unseen.join(", ")
             )?;
         }
@@ -167,7 +168,7 @@ pub(super) fn execute(
     Ok(u8::from(!survivors.is_empty()))
 }
 
-/// Writes the table and its page. This happens after each row, because an exam takes long and may be interrupted.
+/// Writes the table and its page. This happens after each row, because a full run takes long and may be interrupted.
 fn commit_to(table: &mut Table) -> Result<(), Failure> {
     (table.date, table.commit) = (today(), commit());
     table.write(TABLE.as_ref())?;
@@ -203,7 +204,7 @@ fn shrink(
     if output != Output::Json {
         writeln!(out, "{}", summary_of_shrinking(&rows))?;
         if !lost.is_empty() {
-            writeln!(out, "not found: {}", lost.join(", "))?;
+            writeln!(out, "not detected: {}", lost.join(", "))?;
         }
     }
     Ok(u8::from(!lost.is_empty()))
@@ -217,7 +218,7 @@ fn print_shrinking(out: &mut impl Write, output: Output, row: &Shrinking) -> Res
     writeln!(
         out,
         "{:<46} faults {:>3} -> {:<2} operations {:>5} -> {:<3} nodes {} -> {} {:>4} plans; found {:>5.1} s, shrunk {:>5.1} s, \
-         drawn {:.1} s",
+         rendered {:.1} s",
         row.mutant,
         before.faults,
         after.faults,
@@ -285,7 +286,7 @@ fn check(exam: &Exam, table: &Table, simulate: Simulate, mutant: &Mutant) -> Res
     }
     let Some(committed) = table.cheapest(mutant.id) else {
         let why = format!(
-            "{TABLE}: no row in which {} is found; run `cargo sim mutants --only {0} --update`",
+            "{TABLE}: no detection of {} is recorded; run `cargo sim mutants --only {0} --update`",
             mutant.id
         );
         return Err(Failure { code: 1, message: why });

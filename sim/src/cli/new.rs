@@ -1,4 +1,4 @@
-//! `new`: a first scenario of one's own.
+//! The `new` command, which creates a scenario file from a template.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
@@ -10,49 +10,49 @@ use super::Failure;
 use crate::artifact::shell_word;
 use crate::scenario::{schema, with_ending};
 
-/// The schema by which editors complete and check scenarios. It is written beside each new one.
+/// The JSON schema for editors, which is written next to each new scenario.
 const SCHEMA_FILE: &str = "eraft-scenario.schema.json";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  cargo sim new leader-cut-off\n  cargo sim run leader-cut-off.toml")]
 pub(super) struct Arguments {
-    /// The scenario's name; the file is NAME.toml in this folder, or where the path says.
+    /// The scenario's name, optionally with a directory. The file is written to NAME.toml.
     #[arg(value_name = "NAME")]
     name: PathBuf,
 }
 
 /// The new file's text after the line with its name.
 const TEXT: &str = r#"
-# A seed draws what is not said here. Leave out what you do not need: every key has a default.
+# Every key has a default, so omit those that you do not need. The seed determines all random choices.
 [cluster]
 nodes = 3                    # a number, a range [3, 5], or { choices = [3, 5] }
 
 [workload]
-clients = 3                  # they put, append, get, delete and compare-and-set, all at the same time
-operations = 500             # of each client, at most
+clients = 3                  # concurrent clients that put, append, get, delete and compare-and-set
+operations = 500             # maximum per client
 
 [phases]
-safety_ms = 10000            # so long clients work while faults happen; then the faults end, and everybody must get on
+safety_ms = 10000            # duration of the fault phase; afterwards the cluster must make progress
 
-# At two seconds the leader is cut off from the others for three. `cargo sim list` names all faults.
+# At 2 s, partition the leader from the other nodes for 3 s. `cargo sim list` shows all faults.
 [[faults]]
 at_ms = 2000
 action = "net.partition"
 target = "leader"
 duration_ms = 3000
 
-# And one when something happens: a node loses its power right after it has voted.
+# A fault can also be triggered by an event: here a node loses power right after it votes.
 [[faults]]
 after = "vote"
 action = "node.crash"
 target = "there"
 duration_ms = 1000
 
-# Over 100 seeds every oracle has to judge something, but these runs are too short for a snapshot.
+# A campaign of 100 seeds fails if an oracle is never exercised, and these runs are too short for a snapshot.
 [checks]
 skip = ["raft.snapshot"]
 
-# Instead of these, or beside them, faults at random moments: another schedule for each seed.
+# Random faults give each seed a different schedule. They can replace or accompany the faults above.
 # [random_faults]
 # kinds = ["net.*", "node.*"]
 # mean_interval_ms = 2000
@@ -62,7 +62,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     let asked = arguments.name.display();
     if arguments.name.file_name().is_none() || asked.to_string().ends_with('/') {
         return Err(Failure::usage(format!(
-            "{asked}: a folder, and no name: as in {}",
+            "{asked}: expected a scenario name, not a directory; try {}",
             arguments.name.join("first").display()
         )));
     }
@@ -71,7 +71,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     let stem = path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
     let failed = |error: std::io::Error| match error.kind() {
         ErrorKind::AlreadyExists => {
-            Failure::usage(format!("{}: there already: take another name", path.display()))
+            Failure::usage(format!("{}: the file already exists; choose another name", path.display()))
         }
         _ => Failure::usage(format!("{}: {error}", path.display())),
     };
@@ -81,18 +81,18 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     }
     let mut file = OpenOptions::new().write(true).create_new(true).open(&path).map_err(failed)?;
     let name = toml::Value::from(stem);
-    let head = format!("#:schema ./{SCHEMA_FILE}\nname = {name}\nabout = \"What this shows, in a sentence\"");
+    let head = format!("#:schema ./{SCHEMA_FILE}\nname = {name}\nabout = \"What this scenario tests\"");
     write!(file, "{head}\n{TEXT}").map_err(failed)?;
     let schema_path = path.with_file_name(SCHEMA_FILE);
     std::fs::write(&schema_path, format!("{:#}\n", schema()))
         .map_err(|error| Failure::usage(format!("{}: {error}", schema_path.display())))?;
     let path = path.display().to_string();
     let word = shell_word(&path);
-    writeln!(out, "{path} is there; run it: cargo sim run {word}")?;
-    writeln!(out, "and many seeds of it:    cargo sim fuzz {word} --seeds 0..100")?;
+    writeln!(out, "created {path}\nrun it once:    cargo sim run {word}")?;
+    writeln!(out, "run many seeds: cargo sim fuzz {word} --seeds 0..100")?;
     writeln!(
         out,
-        "{SCHEMA_FILE} beside it lets editors with Taplo (Even Better TOML) complete and check it"
+        "{SCHEMA_FILE} in the same directory enables completion and validation in editors with Taplo (Even Better TOML)"
     )?;
     Ok(0)
 }
@@ -119,7 +119,7 @@ mod tests {
         );
         let refused = execute(&arguments, &mut said).unwrap_err();
         assert!(
-            refused.code == 2 && refused.message.ends_with("there already: take another name"),
+            refused.code == 2 && refused.message.ends_with("the file already exists; choose another name"),
             "{refused:?}"
         );
         let with_random = text.replace("# [random_faults]\n# kinds", "[random_faults]\nkinds");
@@ -135,7 +135,7 @@ mod tests {
         assert!(directory.path().join("mine/first.toml").exists());
         for name in ["mine/", "mine/.."] {
             let refused = new(name).unwrap_err().message;
-            assert!(refused.contains("a folder, and no name"), "{refused}");
+            assert!(refused.contains("expected a scenario name, not a directory"), "{refused}");
         }
     }
 }

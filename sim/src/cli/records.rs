@@ -1,4 +1,4 @@
-//! What a run leaves behind when asked: its events, and what its clients saw.
+//! The optional output files of a run: its event trace and its client history.
 
 use std::path::{Path, PathBuf};
 
@@ -7,8 +7,8 @@ use clap::Args;
 use super::Failure;
 use crate::outcome::Outcome;
 
-/// Refuses a file that cannot be written, before work that may take long. What is there stays until the work writes it,
-/// and what is not there does not appear before.
+/// Checks that a file is writable before long work starts. It neither changes an existing file nor leaves a new one
+/// behind.
 pub(super) fn check_writable(path: &Path) -> Result<(), Failure> {
     let is_new = !path.exists();
     let opened = std::fs::OpenOptions::new().create(true).append(true).open(path);
@@ -21,16 +21,16 @@ pub(super) fn check_writable(path: &Path) -> Result<(), Failure> {
 
 #[derive(Debug, Args)]
 pub(super) struct Records {
-    /// Write every event to this file.
+    /// Write a trace of every event to this file.
     #[arg(long, value_name = "FILE", env = "ERAFT_TRACE")]
     pub(super) trace: Option<PathBuf>,
-    /// Write what the clients asked and were told to this file, for eraft-check.
+    /// Write the client history to this file, for eraft-check.
     #[arg(long, value_name = "FILE", env = "ERAFT_HISTORY")]
     history: Option<PathBuf>,
 }
 
 impl Records {
-    /// Refuses files that cannot be written, before a run that may take long.
+    /// Checks that the output files are writable before the run starts.
     pub(super) fn check(&self) -> Result<(), Failure> {
         [&self.trace, &self.history].into_iter().flatten().try_for_each(|path| check_writable(path))
     }

@@ -1,4 +1,4 @@
-//! `replay`: an artifact again.
+//! The `replay` command, which reruns an artifact and compares the result with the recorded run.
 
 use std::fs::File;
 use std::io::{BufReader, Write};
@@ -19,19 +19,20 @@ use crate::trace::{Reader, TRACE_VERSION};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits 0 if digest and violation are those of the artifact, with --until if the events up to then are, and 1 if not.\n\nExamples:\n  \
+    after_help = "Exits with 0 if the digest and the violation match the artifact, and with 1 otherwise. With \
+                  --until, only the events up to that time are compared.\n\nExamples:\n  \
                         cargo sim replay artifacts/kv-17-raft-election-safety.json\n  \
                         cargo sim replay FILE --until 12.5s --trace run.trace"
 )]
 pub(super) struct Arguments {
-    /// The artifact's file.
+    /// The artifact: the JSON file that a failing run wrote.
     artifact: PathBuf,
-    /// Stop at this simulated time: 12.5s, 1500ms.
+    /// Stop at this simulated time, such as 12.5s or 1500ms.
     #[arg(long, value_name = "TIME", value_parser = parse_time, env = "ERAFT_UNTIL")]
     until: Option<u64>,
     #[command(flatten)]
     records: Records,
-    /// How to print the result.
+    /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -39,7 +40,7 @@ pub(super) struct Arguments {
 /// What a replay found.
 #[derive(Debug, Serialize)]
 struct Report {
-    /// Where `--until` cut the run off. It has no verdict then, and the digest is that of the events so far.
+    /// Where `--until` stopped the run. The run has no verdict then, and the digest is that of the events so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped_at_seconds: Option<f64>,
     digest_same: bool,
@@ -62,7 +63,7 @@ struct Report {
 /// Reads a time such as `12.5s`, `1500ms` or `12.5`, as reports have it in seconds, which `humantime` refuses; returns
 /// milliseconds.
 fn parse_time(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is no time; expected 12.5s or 1500ms");
+    let wrong = || format!("`{text}` is not a valid time; expected a value such as 12.5s or 1500ms");
     let (number, factor) = match text.strip_suffix("ms") {
         Some(number) => (number, 1.0),
         None => (text.strip_suffix('s').unwrap_or(text), 1000.0),
@@ -162,7 +163,7 @@ fn event(
 fn said(event: Told) -> Option<String> {
     match event {
         Told::Event(record) => Some(record.to_string()),
-        Told::Over => Some("(the run was over)".to_owned()),
+        Told::Over => Some("(the run had ended)".to_owned()),
         Told::Unknown => None,
     }
 }
@@ -186,29 +187,26 @@ fn traces(artifact: &Path, then: &Versions) -> Vec<String> {
 }
 
 fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
-    let word = |same: bool| if same { "the same as in the artifact" } else { "NOT that of the artifact" };
+    let word = |same: bool| if same { "same as in the artifact" } else { "DIFFERENT from the artifact" };
     let mut facts = Vec::new();
     match (report.stopped_at_seconds, report.violation_same) {
         (Some(seconds), _) => {
-            facts.push((
-                "stopped at",
-                format!("{seconds:.3} s, as asked for: nothing that needs the end was judged"),
-            ));
+            facts.push(("stopped at", format!("{seconds:.3} s (--until); end-of-run checks were skipped")));
             facts.push(("operations", report.run.operations.to_string()));
             facts.push(("faults", output::counts(&report.run.faults)));
-            facts.push(("so far it is", word(report.digest_same).to_owned()));
+            facts.push(("events so far", word(report.digest_same).to_owned()));
         }
         (None, violation_same) => {
             super::run::print(out, &report.run)?;
-            facts.push(("digest is", word(report.digest_same).to_owned()));
-            facts.push(("violation is", word(violation_same == Some(true)).to_owned()));
+            facts.push(("digest check", word(report.digest_same).to_owned()));
+            facts.push(("violation check", word(violation_same == Some(true)).to_owned()));
         }
     }
     if let (Some(same), Some(differs_by)) = (report.same_until_event, report.differs_by_event) {
         let first = if differs_by == same + 1 {
             format!("event {differs_by} is the first that differs")
         } else {
-            format!("the first event that differs is one of {} to {differs_by}", same + 1)
+            format!("the first event that differs is between {} and {differs_by}", same + 1)
         };
         facts.push(("difference", first));
     }
@@ -216,7 +214,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
         facts.extend(event.clone().map(|event| (name, event)));
     }
     if !report.digest_same && report.built_otherwise.is_empty() {
-        let note = "the same build wrote the artifact: if two traces differ, something gets in that the seed does not decide";
+        let note = "this build wrote the artifact; if two traces differ, the simulation has a source of nondeterminism";
         facts.push(("note", note.to_owned()));
     }
     facts.extend(report.traces.iter().map(|command| ("to see both", command.clone())));
@@ -225,8 +223,8 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
         facts.extend(report.built_otherwise.iter().map(|difference| ("built with", difference.clone())));
         facts.push((
             "note",
-            "another build wrote the artifact: check its commit out for the same digest; here its schedule was \
-             applied again"
+            "another build wrote the artifact, and its plan was rerun on this one; check out the original commit to \
+             get the same digest"
                 .to_owned(),
         ));
     }

@@ -1,4 +1,4 @@
-//! `run`: a scenario once.
+//! The `run` command, which runs a scenario with one seed.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -20,20 +20,20 @@ use crate::words;
 #[command(after_help = "Examples:\n  cargo sim run scenarios/standard.toml --seed 7\n  \
                         cargo sim run scenarios/swarm/kv.toml --seed 7 --trace run.trace -o json")]
 pub(super) struct Arguments {
-    /// The scenario's file.
+    /// The scenario file.
     scenario: PathBuf,
-    /// The seed: the same one gives the same run.
+    /// The random seed. The same seed reproduces the same run.
     #[arg(long, default_value_t = 0, env = "ERAFT_SEED")]
     seed: u64,
-    /// Switch a planted bug on.
+    /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
     #[command(flatten)]
     records: Records,
-    /// Where the artifact of a failure goes.
+    /// Directory for the artifact if the run fails.
     #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
     out: PathBuf,
-    /// How to print the result.
+    /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -59,7 +59,7 @@ pub(super) fn execute(
             if outcome.is_complete && !silent.is_empty() {
                 output::facts(
                     out,
-                    &[("not judged", format!("{}: nothing of it happened", silent.join(", ")))],
+                    &[("not checked", format!("{}: no relevant events occurred", silent.join(", ")))],
                 )?;
             }
         }
@@ -67,8 +67,8 @@ pub(super) fn execute(
     Ok(line.verdict.exit_code())
 }
 
-/// Makes a vacuous run a pass, and returns what it did not show. Only campaigns have to show everything; a single run only
-/// tells whether the store holds.
+/// Turns a vacuous run into a pass and describes what it did not exercise. Only a campaign must exercise every fault
+/// and oracle.
 fn forgive(request: &RunRequest, outcome: &mut Outcome) -> Option<String> {
     if outcome.verdict != Verdict::Vacuous {
         return None;
@@ -100,10 +100,10 @@ pub(super) fn facts(line: &Line) -> Vec<(&'static str, String)> {
         ("verdict", line.verdict.word().to_owned()),
     ];
     if !line.buggify.is_empty() {
-        facts.insert(facts.len() - 1, ("forced", output::counts(&line.buggify)));
+        facts.insert(facts.len() - 1, ("buggify", output::counts(&line.buggify)));
     }
     if let Some(not_shown) = &line.not_shown {
-        facts.push(("not shown", not_shown.clone()));
+        facts.push(("not exercised", not_shown.clone()));
     }
     if let Some(violation) = &line.violation {
         facts.push(("oracle", violation.oracle.clone()));
@@ -116,9 +116,9 @@ pub(super) fn facts(line: &Line) -> Vec<(&'static str, String)> {
     if let Some(error) = &line.artifact_error {
         facts.push(("no artifact", error.clone()));
     }
-    facts.extend(line.commands().into_iter().map(|command| ("again", command)));
-    // What is undecided cannot be shrunk.
+    facts.extend(line.commands().into_iter().map(|command| ("reproduce", command)));
+    // An undecided run cannot be shrunk.
     let artifact = line.artifact.as_ref().filter(|_| line.verdict == Verdict::Fail);
-    facts.extend(artifact.map(|path| ("smaller", shrink_command(path))));
+    facts.extend(artifact.map(|path| ("shrink", shrink_command(path))));
     facts
 }

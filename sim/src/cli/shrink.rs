@@ -1,4 +1,4 @@
-//! `shrink`: the smallest schedule with the same violation.
+//! The `shrink` command, which reduces an artifact to a minimal plan with the same violation.
 
 use std::io::{IsTerminal, Write};
 use std::ops::ControlFlow;
@@ -21,32 +21,33 @@ use crate::runner::Simulate;
 use crate::shrink::{Effort, RUNS_MAX, SECONDS_MAX, ShrinkError, Size, operations_of, shrink};
 use crate::words;
 
-/// How often the progress bar moves, to show that the search goes on.
+/// The refresh interval of the progress spinner.
 const TICK: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits 0 with the smaller artifact, 1 if the artifact's run does not fail any more as it did, 5 if it was \
-                  undecided. Ctrl-C ends the search and keeps the smallest plan so far, as the end of --seconds does.\n\n\
+    after_help = "Exits with 0 after writing the shrunk artifact, 1 if the original violation no longer reproduces, \
+                  and 5 if the run was undecided. On Ctrl-C or when --seconds elapses, the smallest plan found so far \
+                  is written.\n\n\
                   Examples:\n  cargo sim shrink artifacts/kv-17-raft-election-safety.json\n  \
                   cargo sim shrink FILE -o small.json && cargo sim replay small.json"
 )]
 pub(super) struct Arguments {
-    /// The artifact's file.
+    /// The artifact: the JSON file that a failing run wrote.
     artifact: PathBuf,
-    /// Where the smaller artifact goes; beside the first one if not said.
+    /// The file for the shrunk artifact [default: NAME.min.json next to the original].
     #[arg(short, long, value_name = "FILE", env = "ERAFT_SHRUNK")]
     out: Option<PathBuf>,
-    /// Runs at once; as many as there are processors if not said.
+    /// Number of parallel runs [default: the number of CPUs].
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
-    /// Search for so many seconds at most. The result is the same on every machine if the search is over before.
+    /// Time limit in seconds. A search that finishes within the limit gives the same result on every machine.
     #[arg(long, value_name = "S", default_value_t = SECONDS_MAX, env = "ERAFT_SECONDS")]
     seconds: u64,
-    /// Try at most so many smaller plans.
+    /// Maximum number of candidate plans to try.
     #[arg(long, value_name = "N", default_value_t = RUNS_MAX, env = "ERAFT_RUNS_MAX")]
     runs_max: u64,
-    /// How to print the result.
+    /// Output format.
     #[arg(long = "format", value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
 }
@@ -58,7 +59,7 @@ struct Report {
     oracle: String,
     fingerprint: String,
     message: String,
-    /// The seed that the smaller run takes its draws from.
+    /// The seed of the shrunk run's random choices.
     seed: u64,
     /// The seed that found the violation.
     original_seed: u64,
@@ -66,7 +67,7 @@ struct Report {
     after: Size,
     runs: u64,
     out_of_runs: bool,
-    /// The time of `--seconds` was over, or the user pressed Ctrl-C.
+    /// Whether `--seconds` elapsed, or the user pressed Ctrl-C.
     ended_early: bool,
     wall_seconds: f64,
     schedule: Vec<String>,
@@ -77,7 +78,7 @@ fn beside(path: &Path) -> PathBuf {
     path.with_extension("min.json")
 }
 
-/// The command that draws an artifact, as a shell takes it.
+/// Returns the shell command that renders an artifact's timeline.
 fn draw_command(artifact: &Path) -> String {
     let word = |path: &Path| shell_word(&path.to_string_lossy()).into_owned();
     format!("cargo sim explain {} --html {}", word(artifact), word(&artifact.with_extension("html")))
@@ -91,11 +92,12 @@ pub(super) fn execute(
     let (artifact, request) = super::read_artifact(&arguments.artifact)?;
     let file = arguments.artifact.display();
     let Some(violation) = &artifact.violation else {
-        return Err(Failure::usage(format!("{file}: its run passed: nothing to shrink")));
+        return Err(Failure::usage(format!("{file}: its run passed, so there is nothing to shrink")));
     };
     if artifact.verdict == Verdict::Undecided {
         let message = format!(
-            "{file}: its run is undecided, so nobody knows what a smaller one has to keep; decide it first: {} --history \
+            "{file}: its run is undecided, so there is no known violation to preserve; give the checker more time \
+             first: {} --history \
              run.jsonl; eraft-check run.jsonl --timeout 10m",
             replay_command(&arguments.artifact)
         );
@@ -155,7 +157,7 @@ fn progress() -> ProgressBar {
     let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}");
     let bar =
         ProgressBar::new_spinner().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
-    bar.set_message("the run as it was");
+    bar.set_message("reproducing the original run");
     bar.enable_steady_tick(TICK);
     bar
 }
@@ -166,13 +168,13 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
     let seed = match report.original_seed {
         original if original == report.seed => original.to_string(),
         original => format!(
-            "{original}; what is left fails with the draws of seed {}: replay the artifact, not a seed",
+            "{original}; the shrunk plan uses seed {}; replay the artifact to reproduce it",
             report.seed
         ),
     };
     let budget = match (report.ended_early, report.out_of_runs) {
-        (true, _) => "; the search was ended early: shrink the result to go on",
-        (false, true) => "; --runs-max ended the search",
+        (true, _) => "; stopped early; shrink the result again to continue",
+        (false, true) => "; stopped at --runs-max",
         (false, false) => "",
     };
     output::facts(
@@ -188,8 +190,8 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             ("simulated", format!("{:.3} s -> {:.3} s", before.sim_seconds, after.sim_seconds)),
             ("tried", format!("{} plans in {:.1} s{budget}", report.runs, report.wall_seconds)),
             ("artifact", report.artifact.display().to_string()),
-            ("again", replay_command(&report.artifact)),
-            ("draw it", draw_command(&report.artifact)),
+            ("reproduce", replay_command(&report.artifact)),
+            ("timeline", draw_command(&report.artifact)),
         ],
     )?;
     writeln!(out)?;
@@ -208,7 +210,7 @@ mod tests {
     use crate::runner::{RunError, RunOptions};
     use crate::shrink::tests::{fake, request};
 
-    /// Fails with fewer faults under the draws of other seeds than under those of the first seed.
+    /// A fake simulation that needs fewer faults to fail with any seed other than the original one.
     fn lucky(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
         let outcome = fake(request, options)?;
         if request.seed == 7 && request.plan.faults.len() < 5 {
@@ -259,7 +261,7 @@ mod tests {
             let small = Artifact::read(&path).unwrap();
             assert!(small.seed != 7 && small.original_seed == Some(7), "{:?}", small.original_seed);
             let said = String::from_utf8(out).unwrap();
-            let draws = format!("7; what is left fails with the draws of seed {}", small.seed);
+            let draws = format!("7; the shrunk plan uses seed {}", small.seed);
             assert!(said.contains(&draws) && said.contains("raft.monotonic: it went back"), "{said}");
             assert!(
                 said.contains("cargo sim explain ") && said.contains(&name.replace("json", "html")),

@@ -257,7 +257,7 @@ fn a_merge_of_a_campaign_that_was_not_through_is_no_pass() {
     std::fs::write(&results, &text[..third]).unwrap();
     let mut out = Vec::new();
     let failure = place.run(merge, fake, &mut out).unwrap_err();
-    let said = "shard 2/2 is not through: 4 of its 6 runs never ran, from seed 5 on";
+    let said = "shard 2/2 is incomplete: 4 of its 6 runs never ran, starting at seed 5";
     assert_eq!((failure.code, failure.message.as_str()), (5, said));
     assert!(String::from_utf8(out).unwrap().contains("8 of 12 (8 pass)"));
     assert!(junit().contains("errors=\"1\"") && junit().contains("8 of 12 runs were made"), "{}", junit());
@@ -289,7 +289,7 @@ fn a_campaign_takes_no_two_scenarios_of_one_name() {
         |files: &str| place.run(&format!("fuzz {files} --seeds 0..2 --out @out"), fake, &mut Vec::new());
     let refused = fuzz("@fake.toml @copy.toml").unwrap_err();
     let [one, other] = ["fake.toml", "copy.toml"].map(|name| place.path(name).display().to_string());
-    let said = format!("{one} and {other} are both named `fake`: leave one out, or give it another `name`");
+    let said = format!("{one} and {other} are both named `fake`; omit one, or change its `name`");
     assert_eq!((refused.code, refused.message), (2, said));
     std::fs::write(place.path("copy.toml"), TEXT).unwrap();
     assert_eq!(fuzz("@fake.toml @copy.toml").unwrap(), 0);
@@ -355,7 +355,7 @@ fn an_artifact_of_a_planted_bug_that_is_gone_is_refused_by_its_name() {
     for command in ["replay", "shrink", "corpus --dir @out run"] {
         let file = if command.starts_with("corpus") { "" } else { " @out/fake-13-sim-panic.json" };
         let refused = place.run(&format!("{command}{file}"), fake, &mut Vec::new()).unwrap_err();
-        let said = format!("{}: this build has no planted bug `kv.gone`", path.display());
+        let said = format!("{}: this build has no mutant `kv.gone`", path.display());
         assert!(refused.code == 2 && refused.message.starts_with(&said), "{refused:?}");
     }
 }
@@ -395,7 +395,7 @@ fn a_fault_that_did_not_come_about_fails_a_campaign_and_not_a_run() {
         (code, String::from_utf8(out).unwrap())
     };
     let (code, said) = run("run @first.toml");
-    assert!(code == 0 && said.contains("pass") && said.contains("not shown"), "{said}");
+    assert!(code == 0 && said.contains("pass") && said.contains("not exercised"), "{said}");
     assert!(
         said.contains("node.crash (0 of 1). After the first snapshot from 0.000 s on (not reached)"),
         "{said}"
@@ -450,7 +450,7 @@ fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
     let (code, said) = run(false).unwrap();
     assert!(code == 1 && said.matches("it panicked").count() == 1, "{said}");
     assert!(said.contains("--forever --resume --out") && place.path("out/index.html").exists(), "{said}");
-    assert!(run(false).unwrap_err().message.contains("go on with it by --resume"));
+    assert!(run(false).unwrap_err().message.contains("continue it with --resume"));
     let claim = crate::fuzz::claim(&place.path("out")).unwrap();
     assert!(run(true).unwrap_err().message.contains("another campaign is writing here"));
     drop(claim);

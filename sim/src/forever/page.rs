@@ -48,7 +48,7 @@ pub fn page(state: &State, again: &str, is_running: bool) -> String {
         "heading" => findings.clone(),
         "mood" => if state.findings.is_empty() { "ok" } else { "bad" }.to_owned(),
         "scenarios" => escape(&state.scenarios().collect::<Vec<_>>().join(", ")),
-        "standing" if is_running => format!("runs since {time}"),
+        "standing" if is_running => format!("running for {time}"),
         "standing" => format!("ended after {time}"),
         "facts" => facts(state),
         "findings" => all_findings(state),
@@ -66,10 +66,10 @@ fn facts(state: &State) -> String {
     let facts = [
         ("Runs", summary.runs.to_string()),
         ("Verdicts", verdicts.collect::<Vec<_>>().join(", ")),
-        ("Runs a second", format!("{per_second:.1}")),
+        ("Runs per second", format!("{per_second:.1}")),
         ("Simulated", duration(summary.sim_seconds)),
         ("States reached", format!("{} of {}", report.states, report.states_all)),
-        ("Pairs of states", report.pairs.to_string()),
+        ("State transitions", report.pairs.to_string()),
         ("Nothing new for", duration(state.seconds - state.news_seconds)),
         ("Seeds kept", state.kept.len().to_string()),
     ];
@@ -87,8 +87,10 @@ fn all_findings(state: &State) -> String {
     items = format!("<ol>\n{items}</ol>");
     if state.further > 0 {
         let further = count(state.further, "run");
-        items +=
-            &format!("<p>{further} failed in further ways, which are not kept: look into these first.</p>");
+        items += &format!(
+            "<p>{further} failed in further ways that were not saved, because the list is full. Investigate \
+                      the findings above first.</p>"
+        );
     }
     items
 }
@@ -106,7 +108,7 @@ fn finding(finding: &Finding) -> String {
     let seed = escape(&format!("{}, {}", line.scenario, finding.seed_in_words()));
     let seed = picture
         .as_ref()
-        .map_or(seed.clone(), |file| format!("<a href=\"{}\">{seed}: the picture</a>", escape(file)));
+        .map_or(seed.clone(), |file| format!("<a href=\"{}\">{seed}: timeline</a>", escape(file)));
     let seen = match times {
         1 => format!("once, after {}", duration(*first)),
         times => format!("{times} times, first after {}, last after {}", duration(*first), duration(*last)),
@@ -130,16 +132,17 @@ fn never(state: &State) -> String {
         |items: &[String]| items.iter().map(|item| format!("<li>{}</li>", escape(item))).collect::<String>();
     let mut parts = String::new();
     if !summary.vacuous.is_empty() {
-        let what = "Faults that never had an effect, and oracles and points that were never met:";
+        let what =
+            "Faults that never had an effect, and oracles and buggify points that were never exercised:";
         parts += &format!("<p>{what}</p><ul>{}</ul>", list(&summary.vacuous));
     }
     let states = summary.coverage.never();
     if !states.is_empty() {
         let what = count(states.len() as u64, "state");
         parts += &format!(
-            "<details><summary>{what} of the protocol</summary><ul>{}</ul></details>",
+            "<details><summary>{what} of the protocol never reached</summary><ul>{}</ul></details>",
             list(&states)
         );
     }
-    if parts.is_empty() { "<p class=\"soft\">Nothing is missing.</p>".to_owned() } else { parts }
+    if parts.is_empty() { "<p class=\"soft\">No gaps.</p>".to_owned() } else { parts }
 }

@@ -53,7 +53,7 @@ impl Finding {
         if plan == seed {
             format!("seed {seed}")
         } else {
-            format!("seed {plan} with the draws of seed {seed}")
+            format!("the plan of seed {plan}, run with seed {seed}")
         }
     }
 }
@@ -116,13 +116,18 @@ impl State {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             text => text.map_err(|error| wrong(error.to_string()))?,
         };
-        let state: Self = serde_json::from_str(&text)
-            .map_err(|error| wrong(format!("not the state of a campaign of this eraft-sim: {error}")))?;
+        let state: Self = serde_json::from_str(&text).map_err(|error| {
+            wrong(format!("not a campaign state file that this eraft-sim can read: {error}"))
+        })?;
         if state.forever_format != FORMAT {
-            return Err(wrong(format!("format {}, this eraft-sim reads {FORMAT}", state.forever_format)));
+            return Err(wrong(format!(
+                "the file has format {}, but this eraft-sim reads format \
+                                      {FORMAT}",
+                state.forever_format
+            )));
         }
         if let Some(why) = head.difference(&state.head) {
-            return Err(wrong(format!("of another campaign: {why}; take another --out")));
+            return Err(wrong(format!("state of another campaign: {why}; choose another --out")));
         }
         Ok(Some(state))
     }

@@ -16,7 +16,7 @@ pub(crate) fn claim(folder: &Path) -> Result<File, String> {
     if try_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(named)? {
         Ok(file)
     } else {
-        let why = "another campaign is writing here: wait for it, or take another --out";
+        let why = "another campaign is writing here; wait for it to finish, or choose another --out";
         Err(format!("{}: {why}", folder.display()))
     }
 }

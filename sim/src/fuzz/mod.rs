@@ -20,7 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub use line::{Line, replay_command, shrink_command};
 #[cfg_attr(
     not(madsim),
-    allow(unused_imports, reason = "the commands, which only the simulated world has, use them")
+    allow(unused_imports, reason = "used only by the commands of the simulation build")
 )]
 pub(crate) use lock::{claim, is_written};
 pub use results::{Head, ResultsError, Run, Writer, merge};

@@ -70,13 +70,13 @@ impl Head {
         let parts: [fn(&Self) -> String; 3] = [files, seeds, mutant];
         let said = parts.map(|of| (of(self), of(other)));
         if let Some((_, other)) = said.into_iter().find(|(own, other)| own != other) {
-            return Some(format!("it had {other}"));
+            return Some(format!("it was run with {other}"));
         }
         let mut both = self.scenarios.iter().zip(&other.scenarios);
         if let Some(((file, _), _)) = both.find(|(own, other)| own != other) {
             return Some(format!("{file} has changed since"));
         }
-        (self != other).then(|| "it had another --shard, or was of another eraft-sim".to_owned())
+        (self != other).then(|| "it was run with a different --shard or eraft-sim version".to_owned())
     }
 
     fn whole(&self) -> Self {
@@ -93,13 +93,13 @@ impl Head {
     /// Describes the runs that are missing from a shard that ended suddenly after `runs` runs, if any are.
     fn never_run(&self, runs: u64) -> Option<String> {
         let (part, parts) = self.shard;
-        let name = format!("shard {}/{parts} is not through", part + 1);
+        let name = format!("shard {}/{parts} is incomplete", part + 1);
         let Some(planned) = self.planned() else {
             return Some(format!("{name}: it ended after {runs} runs"));
         };
         let left = planned.checked_sub(runs).filter(|left| *left > 0)?;
         let seed = self.first_seed + part + runs / self.scenarios.len() as u64 * parts;
-        Some(format!("{name}: {left} of its {planned} runs never ran, from seed {seed} on"))
+        Some(format!("{name}: {left} of its {planned} runs never ran, starting at seed {seed}"))
     }
 }
 
@@ -180,7 +180,7 @@ pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
     }
     let first = lines.first().ok_or_else(|| wrong(1, "empty".to_owned()))?;
     let head: Head = serde_json::from_str(first)
-        .map_err(|error| wrong(1, format!("no results of a campaign: {error}")))?;
+        .map_err(|error| wrong(1, format!("not a campaign results file: {error}")))?;
     let mut runs = Vec::new();
     for (number, line) in (2..).zip(&lines[1..]).filter(|(_, line)| *line != OVER) {
         match serde_json::from_str(line) {
@@ -231,7 +231,7 @@ pub fn merge(directories: &[PathBuf]) -> Result<(Head, Vec<Run>, Vec<String>), R
             let whole = all.get_or_insert_with(|| head.whole());
             if *whole != head.whole() {
                 return Err(ResultsError(format!(
-                    "{}: of another campaign than the files before it",
+                    "{}: belongs to another campaign than the preceding files",
                     path.display()
                 )));
             }
@@ -239,7 +239,7 @@ pub fn merge(directories: &[PathBuf]) -> Result<(Head, Vec<Run>, Vec<String>), R
             // Either of the two may have found something that the other has not.
             if let Some((other, others)) = parts.get(&head.shard) {
                 return Err(ResultsError(format!(
-                    "{} ({} runs) and {} ({} runs) are both shard {}/{}: leave one out, best that with fewer runs",
+                    "{} ({} runs) and {} ({} runs) are both shard {}/{}: omit one, preferably the one with fewer runs",
                     other.display(),
                     others.len(),
                     path.display(),
@@ -253,12 +253,15 @@ pub fn merge(directories: &[PathBuf]) -> Result<(Head, Vec<Run>, Vec<String>), R
     }
     let Some(head) = all else {
         let names: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
-        return Err(ResultsError(format!("{}: there are no results*.jsonl", names.join(", "))));
+        return Err(ResultsError(format!("{}: no results*.jsonl files found", names.join(", "))));
     };
     let shards: Vec<u64> = parts.keys().map(|(_, parts)| *parts).collect();
     let of = shards[0];
     if shards.iter().any(|parts| *parts != of) {
-        return Err(ResultsError(format!("shards of {of} and of another number of parts: they overlap")));
+        return Err(ResultsError(format!(
+            "cannot merge shards of a {of}-way split with shards of a different split, \
+                                         because their seeds overlap"
+        )));
     }
     let mut lacking: Vec<String> = never_run.into_values().flatten().collect();
     let missing = (0..of).filter(|part| !parts.contains_key(&(*part, of)));

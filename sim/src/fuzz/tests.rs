@@ -208,7 +208,11 @@ fn an_artifact_says_what_of_its_plan_no_longer_comes_about() {
     let now = fired(vec![hit("net.loss#1", "n1"), hit("net.loss#3", "n2")]);
     assert_eq!(
         artifact.unmatched(&now)[2..],
-        ["net.loss#2 fired then (n1 at 7 ms), and not now", "net.loss#3 hit n3 at 7 ms, now n2 at 7 ms"]
+        [
+            "net.loss#2 fired in the recorded run (n1 at 7 ms), but not in this one",
+            "net.loss#3 hit n3 at 7 ms, now n2 \
+          at 7 ms"
+        ]
     );
 }
 
@@ -257,8 +261,8 @@ fn a_merge_says_what_a_part_that_ended_suddenly_left_out() {
         let (head, runs, lacking) = merge(&[out.path().to_owned()]).unwrap();
         (summarise(&head, &runs).runs_of_planned(), lacking[..lacking.len() - 1].to_vec())
     };
-    let said = |words: &str| vec![format!("shard 2/2 is not through{words}")];
-    let left = said(": 7 of its 10 runs never ran, from seed 103 on");
+    let said = |words: &str| vec![format!("shard 2/2 is incomplete{words}")];
+    let left = said(": 7 of its 10 runs never ran, starting at seed 103");
     assert_eq!(lacking(&campaign, 3, false), ("3 of 20".to_owned(), left));
     // The campaign was ended by its time or a failure, or was complete except for the last line.
     assert_eq!(lacking(&campaign, 3, true), ("3 of 20".to_owned(), Vec::new()));
@@ -329,9 +333,9 @@ fn what_another_campaign_was_asked_for_is_said() {
     let asked = Head::of(&campaign(3, 1, out));
     let said = |other: &Campaign| asked.difference(&Head::of(other)).unwrap_or_default();
     assert_eq!(said(&campaign(3, 2, out)), "");
-    assert_eq!(said(&campaign(9, 1, out)), "it had --seeds 0..9");
+    assert_eq!(said(&campaign(9, 1, out)), "it was run with --seeds 0..9");
     let mutant = Some("kv.no_dedup".to_owned());
-    assert_eq!(said(&Campaign { mutant, ..campaign(3, 1, out) }), "it had --mutant kv.no_dedup");
+    assert_eq!(said(&Campaign { mutant, ..campaign(3, 1, out) }), "it was run with --mutant kv.no_dedup");
     let mut changed = campaign(3, 1, out);
     changed.sources[0].text += "\n";
     assert_eq!(said(&changed), "fake.toml has changed since");

@@ -1,6 +1,6 @@
-//! What a follower acknowledges is durable before the acknowledgement may leave (Raft, section 5.3), and what a leader
-//! commits by counting is durable at a quorum at that moment, the leader itself included (dissertation, section
-//! 10.2.1). A node applies only entries that are durable on its own disk.
+//! A follower persists entries before it acknowledges them (Raft, section 5.3). When a leader commits an entry by
+//! counting replicas, the entry is durable on a quorum; the leader counts itself only once its own write is durable
+//! (dissertation, section 10.2.1). A node applies only entries that are durable on its own disk.
 
 use eraft::raft::{Body, Effect};
 

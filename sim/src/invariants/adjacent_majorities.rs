@@ -1,5 +1,5 @@
-//! No two majorities decide without each other while the members change (dissertation, section 4.3). A leader names new
-//! members only when those before them are committed, and any two majorities of both share a node.
+//! Quorums overlap during membership changes (dissertation, section 4.3). A leader proposes a new membership only after
+//! the previous one is committed, and every quorum of the old membership intersects every quorum of the new one.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ pub fn judge(raft: &Raft) -> Result<(), (&'static str, String)> {
     }
 }
 
-/// The voters in words: `n1, n2`, or `n1, n2 with n3` while a change is under way.
+/// Formats the voters: `n1, n2`, or `n1, n2 with n3` during joint consensus.
 fn voters(membership: &Membership) -> String {
     let list = |nodes: &BTreeSet<NodeId>| {
         let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();

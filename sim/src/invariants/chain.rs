@@ -1,5 +1,5 @@
-//! Logs as hash chains: two logs with the same prefix hash at an index are the same up to there, so every
-//! comparison of logs costs one comparison of numbers.
+//! Logs as hash chains. Two logs with the same prefix hash at an index are identical up to that index, so comparing
+//! logs takes constant time.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! A leader that hears no quorum between two of its election timeouts stops leading (dissertation, section 6.2). Such a
-//! leader cannot commit anything, and keeps its clients from a leader that can.
+//! CheckQuorum: a leader steps down if it does not hear from a quorum within an election timeout (dissertation, section
+//! 6.2). Such a leader cannot commit, and would keep its clients from finding a leader that can.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,10 @@
-//! A leader commits by counting only entries of its own term (Raft, section 5.4.2 and figure 8).
+//! A leader commits by counting replicas only for entries of its own term (Raft, section 5.4.2 and figure 8).
 
 use super::{Invariant, Kind, Step, Violation};
 
 const ID: &str = "raft.commit_current_term";
 
-/// Judges each step in which a leader's commit index moves, including the step that elects the leader.
+/// Checks each step in which a leader's commit index moves, including the step that elects the leader.
 #[derive(Default)]
 pub struct CommitCurrentTerm {
     judged: u64,

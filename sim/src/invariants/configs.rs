@@ -1,6 +1,6 @@
-//! Records the configs that the controllers make, and judges their invariants.
+//! Records the configs that the controllers create, and checks their invariants.
 //!
-//! The invariants are written from the rules and share no code with what they judge.
+//! The invariants are derived from the specification and share no code with the controllers.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ pub enum Asked {
 pub enum Told {
     /// The number of the config that the command made.
     Made(ConfigNum),
-    /// The command was turned down for good.
+    /// The command was definitively rejected.
     Refused,
     /// The config that was asked for, if it is kept, with the numbers of the oldest and the latest one.
     Config(Option<Config>, ConfigNum, ConfigNum),
@@ -69,7 +69,7 @@ pub struct Configs {
     linearizable: Linearizable,
 }
 
-/// An operator's command under way.
+/// An operator's in-flight command.
 #[derive(Clone, Debug)]
 pub struct Open {
     asked: Asked,
@@ -79,7 +79,7 @@ pub struct Open {
 }
 
 impl Configs {
-    /// `node` has applied `entry`, which wrote `batch`; `checks` says which invariants judge.
+    /// `node` has applied `entry`, which wrote `batch`; `checks` selects the invariants to check.
     pub fn applied(
         &mut self,
         node: NodeId,
@@ -134,12 +134,12 @@ impl Configs {
         judge("ctrler.minimal", checks, self.minimal.made(&made))
     }
 
-    /// Notes that an operator makes a request; returns what is needed to judge the answer.
+    /// Notes that an operator makes a request; returns what is needed to check the response.
     pub fn asked(&self, asked: Asked) -> Open {
         Open { asked, floor: self.linearizable.told(), oldest: self.oldest }
     }
 
-    /// Judges the answer to an operator's request.
+    /// Checks the answer to an operator's request.
     pub fn told(&mut self, open: &Open, told: &Told, checks: &dyn Fn(&str) -> bool) -> Result<(), Violation> {
         judge("ctrler.deterministic", checks, self.deterministic.told(&open.asked, told, &self.kept))?;
         if let (Asked::Change(change), Told::Refused) = (&open.asked, told) {

@@ -1,4 +1,4 @@
-//! ctrler.balanced: every shard is at a joined group, and shares are as level as pins allow.
+//! ctrler.balanced: every shard is assigned to a joined group, as evenly as pins allow.
 //!
 //! Source: MIT 6.824 lab 4A ("divide the shards as evenly as possible"), with pins as `eraft::machine::ctrler` says. eRaft gave
 //! shards to groups that do not exist (B10).

@@ -1,7 +1,7 @@
-//! ctrler.deterministic: all controllers make the same configs, and answer with them.
+//! ctrler.deterministic: all controllers compute and return the same configs.
 //!
-//! Source: state machine replication (Schneider 1990); eRaft's controllers answered one question with several configs
-//! after a restart (B2), and dealt shards in the order of a hash map (B32).
+//! Source: state machine replication (Schneider 1990). eRaft's controllers returned different configs for the same
+//! query after a restart (B2), and assigned shards in hash map order (B32).
 
 use eraft::machine::ctrler::{Config, SHARDS_DEFAULT};
 use eraft::types::NodeId;
@@ -15,7 +15,7 @@ pub struct Deterministic {
 }
 
 impl Deterministic {
-    /// Judges a config that `node` made: it has to be the same as the other controllers'.
+    /// Checks a config that `node` made: it has to be the same as the other controllers'.
     pub(super) fn made(&mut self, node: NodeId, config: &Config, kept: &Kept) -> Result<(), String> {
         let Some(known) = kept.get(&config.num) else { return Ok(()) };
         self.judged += 1;
@@ -29,7 +29,7 @@ impl Deterministic {
         ))
     }
 
-    /// Judges the config in an answer to an operator.
+    /// Checks the config in an answer to an operator.
     pub(super) fn told(&mut self, asked: &Asked, told: &Told, kept: &Kept) -> Result<(), String> {
         let (Asked::Query(number), Told::Config(Some(config), ..)) = (asked, told) else { return Ok(()) };
         self.judged += 1;

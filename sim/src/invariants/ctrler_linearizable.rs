@@ -1,9 +1,9 @@
-//! ctrler.linearizable: what operators are told fits one order of all configs.
+//! ctrler.linearizable: the controllers' responses are consistent with a single order of configs.
 //!
-//! Configs are numbered in the order in which they were made, and every answer names a number. So the order is known,
-//! and only times have to be compared: an answer is never older than one that was given before the question, and an
-//! accepted command makes a config of its own, which is later than all that were known when the command was given.
-//! Together with ctrler.refused and ctrler.deterministic this is linearizability (Herlihy and Wing, 1990).
+//! Configs are numbered in creation order and every response contains a number, so only real-time order needs checking.
+//! A response is never older than one that was returned before the request started. An accepted command creates its own
+//! config, which is newer than all configs known when the command was sent. Together with ctrler.refused and
+//! ctrler.deterministic, this implies linearizability (Herlihy and Wing, 1990).
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ impl Linearizable {
         self.told
     }
 
-    /// Judges an answer. `floor` is the value of [`Linearizable::told`] when the request was made.
+    /// Checks an answer. `floor` is the value of [`Linearizable::told`] when the request was made.
     pub(super) fn fits(&mut self, asked: &Asked, floor: ConfigNum, told: &Told) -> Result<(), String> {
         self.judged += 1;
         match (asked, told) {

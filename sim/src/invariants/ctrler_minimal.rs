@@ -1,7 +1,7 @@
-//! ctrler.minimal: no more shards move than the shares demand.
+//! ctrler.minimal: rebalancing moves as few shards as possible.
 //!
-//! Source: MIT 6.824 lab 4A ("move as few shards as possible"). eRaft's own test of it looks at groups that do not
-//! exist, and so at nothing.
+//! Source: MIT 6.824 lab 4A ("move as few shards as possible"). eRaft's own test for this inspects nonexistent groups,
+//! so it checks nothing.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! ctrler.refused: a config is what its command says, and a command that asks for nonsense makes none.
+//! ctrler.refused: each config reflects its command, and an invalid command creates no config.
 //!
-//! Source: MIT 6.824 lab 4A; eRaft took a second join of a group for one (B18), moves of shards that do not exist and
-//! to groups that do not (B9, B10).
+//! Source: MIT 6.824 lab 4A. eRaft accepted a second join of the same group (B18), and moves of nonexistent shards or
+//! to nonexistent groups (B9, B10).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// Judges a config that was made: its command must make sense, and the config must be its result.
+    /// Checks a new config: its command must be valid, and the config must be its result.
     pub(super) fn made(&mut self, made: &Made<'_>, kept: &Kept) -> Result<(), String> {
         self.judged += 1;
         let Made { change, before, config } = made;
@@ -33,7 +33,7 @@ impl Refused {
         }
     }
 
-    /// Judges the refusal of a command: the command must make no sense in one of the configs `within`, which were the
+    /// Checks the rejection of a command: the command must be invalid in one of the configs `within`, which were the
     /// latest at some time since it was given.
     pub(super) fn told<'a>(
         &mut self,

@@ -1,4 +1,4 @@
-//! At most one leader per term (Raft, figure 3), whatever members each node goes by.
+//! Election Safety: at most one leader per term (Raft, figure 3), regardless of which membership each node uses.
 
 use std::collections::BTreeMap;
 

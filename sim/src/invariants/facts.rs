@@ -1,7 +1,7 @@
-//! The facts that the invariants share: each node's log in memory and on its disk, and the committed entries.
+//! State shared by the invariants: each node's log in memory and on disk, and the committed entries.
 //!
-//! Everything is derived from the events: a node's log in memory is the sum of the writes it asked for (effects
-//! carry their data), its disk the sum of those that completed. One step costs its own effects and nothing more.
+//! All of it is derived from events. A node's in-memory log is the result of the writes that it requested, and its disk
+//! is the result of those that completed. The cost of a step depends only on its own effects.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -50,7 +50,7 @@ impl CoreView {
     }
 }
 
-/// A write on its way to a disk.
+/// An in-flight disk write.
 #[derive(Clone, Debug)]
 pub struct Pending {
     /// Its id.
@@ -65,9 +65,9 @@ pub struct Pending {
 /// How the state after a restart compares with what was on disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Reopened {
-    /// The hard state is one that was on disk or in a write under way.
+    /// The hard state is one that was on disk or in an in-flight write.
     pub hard_kept: bool,
-    /// The log is one that was on disk or in a write under way, or was rightly replaced by the state's position.
+    /// The log is one that was on disk or in an in-flight write, or was rightly replaced by the state's position.
     pub log_kept: bool,
     /// The hard state that was certainly on disk.
     pub hard_durable: HardState,
@@ -86,7 +86,7 @@ pub struct NodeFacts {
     pub durable: Chain,
     /// The hard state that is certainly on disk.
     pub durable_hard: HardState,
-    /// Writes that are under way.
+    /// In-flight writes.
     pub pending: VecDeque<Pending>,
     /// The last entry that the durable state machine certainly covers.
     pub state: Index,
@@ -100,7 +100,7 @@ pub struct NodeFacts {
     pub state_is_bad: bool,
     /// Set only in the step in which the node was opened again.
     pub reopened: Option<Reopened>,
-    /// The node before its disk was replaced: an acknowledgement from the old disk may still be under way.
+    /// The node before its disk was replaced: an acknowledgement from the old disk may still be in flight.
     pub former: Option<Box<NodeFacts>>,
 }
 
@@ -112,7 +112,7 @@ impl NodeFacts {
             || self.former.as_ref().is_some_and(|former| former.holds(index, prefix))
     }
 
-    /// The write `id`, if it is under way.
+    /// The write `id`, if it is in flight.
     pub fn write(&self, id: WriteId) -> Option<&Pending> {
         self.pending.iter().find(|write| write.id == id)
     }
@@ -343,7 +343,7 @@ impl NodeFacts {
     }
 }
 
-/// Nodes in a sentence: `only n1, n3`, or `nobody`.
+/// Formats nodes for a message: `only n1, n3`, or `nobody`.
 pub fn names(nodes: &BTreeSet<NodeId>) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     if names.is_empty() { "nobody".to_owned() } else { format!("only {}", names.join(", ")) }

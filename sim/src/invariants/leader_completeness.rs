@@ -1,4 +1,5 @@
-//! What was committed in a term is in the log of the leader of every later term (Raft, figure 3).
+//! Leader Completeness: an entry committed in one term is in the log of the leader of every later term (Raft, figure
+//! 3).
 
 use eraft::types::{Index, NodeId};
 
@@ -7,7 +8,7 @@ use super::{Invariant, Kind, Step, Violation};
 
 const ID: &str = "raft.leader_completeness";
 
-/// Judges each leader when it is elected, and each entry that is committed while a leader of a later term exists.
+/// Checks each leader when it is elected, and each entry that is committed while a leader of a later term exists.
 #[derive(Default)]
 pub struct LeaderCompleteness {
     judged: u64,

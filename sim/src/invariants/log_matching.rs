@@ -1,4 +1,5 @@
-//! Two logs with an entry of the same index and term are the same up to there (Raft, figure 3).
+//! Log Matching: two logs that contain an entry with the same index and term are identical up to that entry (Raft,
+//! figure 3).
 
 use eraft::types::Term;
 

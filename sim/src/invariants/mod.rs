@@ -1,7 +1,7 @@
 //! The invariants of Raft, checked after every step of every node; those of the controllers are in [`configs`], those
 //! of groups that serve shards in [`shards`]. [`ORACLES`](crate::scenario::oracles::ORACLES) says what each demands, and why.
 //!
-//! The same suite sees the core alone (the random scheduler) and whole nodes (the simulation): both hand over the
+//! The same suite checks the core alone (the random scheduler) and whole nodes (the simulation). Both supply the
 //! events of [`eraft::env::observe`]. Facts that several invariants need are kept once, in [`facts::Facts`]; logs are
 //! hash chains, so one step costs a bounded number of comparisons however long the logs are.
 
@@ -41,7 +41,7 @@ use eraft::types::NodeId;
 pub use crate::outcome::Violation;
 use facts::{Facts, NodeFacts};
 
-/// The events that invariants judge, a part of [`Event`].
+/// The events that invariants check, a subset of [`Event`].
 #[derive(Clone, Copy, Debug)]
 pub enum Kind<'a> {
     /// The node was opened, for the first time or again.
@@ -84,7 +84,7 @@ pub enum Kind<'a> {
 }
 
 impl<'a> Kind<'a> {
-    /// The part of `event` that invariants judge, if any.
+    /// The part of `event` that invariants check, if any.
     pub fn of(event: &Event<'a>) -> Option<Self> {
         Some(match *event {
             Event::Opened { raft, applied, replica_hash } => Self::Opened { raft, applied, replica_hash },
@@ -139,7 +139,7 @@ pub trait Invariant {
     /// Its stable name.
     fn id(&self) -> &'static str;
 
-    /// Judges one step.
+    /// Checks one step.
     fn step(&mut self, step: &Step<'_>) -> Result<(), Violation>;
 
     /// How often the invariant has compared something.
@@ -202,12 +202,12 @@ impl Suite {
         self.invariants.iter_mut().for_each(|invariant| invariant.forget(node));
     }
 
-    /// Judges an event of a whole node; `at` is in simulated nanoseconds.
+    /// Checks an event of a whole node; `at` is in simulated nanoseconds.
     pub fn observe(&mut self, node: NodeId, at: u64, event: &Event<'_>) -> Result<(), Violation> {
         Kind::of(event).map_or(Ok(()), |kind| self.judge(node, at, kind, true))
     }
 
-    /// Judges one step of a core; `at` is its number.
+    /// Checks one step of a core; `at` is its number.
     pub fn step(&mut self, node: NodeId, at: u64, kind: Kind<'_>) -> Result<(), Violation> {
         self.judge(node, at, kind, false)
     }

@@ -1,5 +1,5 @@
-//! Term, commit index and applied index never go back within an incarnation; the term and the durable state not
-//! even over a restart (Raft, figure 2).
+//! The term, commit index and applied index never decrease while a process runs. The term and the durable state do not
+//! regress across restarts either (Raft, figure 2).
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! A node raises its term by itself only after a quorum has said that it would vote for it (dissertation, section 9.6),
-//! or because the leader of its term tells it to take over (3.10). Without this rule a node that was cut off comes back
-//! with a term that deposes a working leader.
+//! A node increments its own term only after winning a pre-vote (dissertation, section 9.6), or when its leader
+//! transfers leadership to it (3.10). Without this rule, a partitioned node would rejoin with a higher term and depose
+//! a healthy leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Only voters decide. A leader was elected by a quorum of the members in its log, by votes of its own term (Raft,
-//! section 5.2), and no entry is committed because a node without a vote has it (dissertation, section 4.2.1). While
-//! the members change, a quorum is a majority of the old voters and one of the new ones (section 4.3). That committed
-//! entries are durable at a quorum is judged in `ack_durable.rs`.
+//! Only voters count toward a quorum. A leader is elected by a quorum of the members in its log, with votes from its
+//! own term (Raft, section 5.2), and a non-voter's acknowledgement never commits an entry (dissertation, section
+//! 4.2.1). During joint consensus, a quorum needs a majority of both the old and the new voters (section 4.3).
+//! `ack_durable.rs` checks that committed entries are durable on a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A linearizable read returns nothing older than what was committed, anywhere, when it came (dissertation,
+//! A linearizable read reflects every entry that was committed on any node before the read arrived (dissertation,
 //! section 6.4).
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! shard.config_order: configs are adopted one by one, in order, as the controllers made them.
+//! shard.config_order: configs are adopted one at a time, in the order in which the controllers created them.
 //!
 //! Source: MIT 6.824 lab 4B ("process re-configurations one at a time, in order"), TestMissChange. A group may skip
 //! configs that gave it nothing, if it holds nothing.

@@ -1,7 +1,9 @@
-//! shard.no_loss: a shard's data exists at the old owner until the new owner's commit, and arrives as it was.
+//! shard.no_loss: the old owner keeps a shard's data until the new owner has committed it, and the data arrives
+//! unchanged.
 //!
-//! Source: MIT 6.824 lab 4B, challenge 1 (deletion) and the hand-off that it asks for; classes of loss: data deleted
-//! before it arrived, data of a later time or without its sessions given out, data of a shard that came back deleted.
+//! Source: MIT 6.824 lab 4B, challenge 1 (deletion) and the handoff that it requires. Data is lost if it is deleted
+//! before it arrives, if the source hands over later data or omits the sessions, or if a shard is deleted after it has
+//! moved back.
 
 use eraft::machine::ctrler::Source;
 use eraft::proto::shardkv as pb;
@@ -48,7 +50,7 @@ impl NoLoss {
         }
     }
 
-    /// Judges a tenure that begins empty: the shard must have no earlier owner.
+    /// Checks a tenure that begins empty: the shard must have no earlier owner.
     fn begins(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
         let given = step.kept.get(&ConfigNum(now.epoch)).and_then(|config| config.placement(shard));
         let source = given.and_then(|given| given.source);
@@ -69,7 +71,7 @@ impl NoLoss {
         ))
     }
 
-    /// Judges an arrival: the data must be the same as at the source, and the source must still have it.
+    /// Checks an arrival: the data must be the same as at the source, and the source must still have it.
     fn arrives(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
         let Some(source) = &now.source else { return Ok(()) };
         self.judged += 1;
@@ -97,7 +99,7 @@ impl NoLoss {
         Ok(())
     }
 
-    /// Judges the start of a deletion: the new owner must have committed that it has all data.
+    /// Checks the start of a deletion: the new owner must have committed that it has all data.
     fn is_let_go(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
         self.judged += 1;
         let what = format!("g{} begins to delete shard {shard} of epoch {}", step.group, now.epoch);
@@ -110,7 +112,7 @@ impl NoLoss {
         }
     }
 
-    /// Judges a deletion: it may remove only the data that it names, and only after the new owner has it.
+    /// Checks a deletion: it may remove only the data that it names, and only after the new owner has it.
     fn deletes(&mut self, step: &Step<'_>, delete: &pb::Delete) -> Result<(), String> {
         let shard = ShardId(delete.shard);
         let removed = step.batch.writes.iter().filter(|(_, value)| value.is_none());

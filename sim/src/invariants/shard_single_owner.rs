@@ -1,8 +1,8 @@
 //! shard.single_owner: at most one group serves a shard at any (shard, epoch), and no write is accepted by two.
 //!
 //! Source: MIT 6.824 lab 4B ("at most one replica group is serving requests for each shard at any one time"). A write
-//! counts when its entry is applied for the first time; once a later tenure has all of the data, no earlier one may
-//! accept writes, and none may still be about to.
+//! counts when its entry is applied for the first time; once the owner in a later tenure (ownership period) has all of
+//! the data, no earlier owner may accept writes or be about to start accepting them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Records what the groups of a sharded store know of their shards, and judges the invariants of migration.
+//! Tracks each group's shard states in a sharded store, and checks the migration invariants.
 //!
 //! Everything is read from the entries and from what they write. Only the first application of an entry counts: other
 //! replicas do the same, which `kv.replicas_equal` checks.
@@ -188,7 +188,7 @@ pub struct Shards {
 }
 
 impl Shards {
-    /// Judges an entry that a replica of `group` has applied; `batch` is what it wrote.
+    /// Checks an entry that a replica of `group` has applied; `batch` is what it wrote.
     pub fn applied(
         &mut self,
         group: GroupId,

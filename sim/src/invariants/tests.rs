@@ -1,5 +1,4 @@
-//! Shows each invariant something that violates it, because a check that cannot fail checks nothing. The nodes are real
-//! cores that get false inputs, or whose effects are falsified.
+//! Tests that each invariant detects a violation. The nodes are real Raft cores with falsified inputs or effects.
 
 use bytes::Bytes;
 use eraft::mutants::{MutantId, Mutants};

@@ -1,6 +1,6 @@
-//! A member is told to take over only if it holds everything that its leader holds, and the leader takes no proposals
-//! meanwhile (dissertation, section 3.10). Otherwise the member loses its election, and the group is without a leader.
-//! A member that has lost its state must not lead either: it would win its election, and never apply anything.
+//! A leader transfers leadership only to a member that has its whole log, and accepts no proposals meanwhile
+//! (dissertation, section 3.10). Otherwise the member would lose its election and leave the group without a leader. A
+//! member that has lost its state must not become leader either, because it could never apply an entry.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! One vote per term, and durable before it is answered (Raft, section 5.2 and figure 2). A candidate's request is
-//! its vote for itself.
+//! A node votes at most once per term, and persists the vote before it responds (Raft, section 5.2 and figure 2). A
+//! candidate's RequestVote counts as its vote for itself.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ const ID: &str = "raft.vote_once";
 #[derive(Default)]
 pub struct VoteOnce {
     votes: BTreeMap<NodeId, (Term, NodeId)>,
-    /// Votes with a write under way; a crash may undo them.
+    /// Votes whose write is in flight; a crash may undo them.
     waiting: BTreeMap<NodeId, VecDeque<(WriteId, Term, NodeId)>>,
     judged: u64,
 }

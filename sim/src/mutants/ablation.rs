@@ -1,4 +1,4 @@
-//! Measures what each ingredient of the simulation is worth, by the same exam without it.
+//! Ablation: measures the value of each simulation feature by repeating the mutation tests without it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
-//! The exam of the testbed: how soon each planted bug is found, and by which oracle.
+//! Mutation testing: measures how quickly each mutant is detected, and by which oracle.
 //!
-//! A mutant is examined at a layer over disjoint ranges of seeds; each range is searched by one thread until the first
-//! seed that fails. From that come the seeds and the core-seconds to detection, as median and 90th percentile.
+//! A mutant is tested at one layer over disjoint seed ranges. One thread searches each range up to the first failing
+//! seed. The results are the median and 90th percentile of the seeds and core-seconds to detection.
 
 mod ablation;
 mod shrinking;
@@ -36,8 +36,7 @@ const SIMULATION_SEEDS_MAX: u64 = 500;
 pub(crate) const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
 /// Mutants of these groups are found sooner in the swarm that puts elections and replication under pressure.
 const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
-/// Mutants that show in one situation only. Each has a swarm that makes the situation often: id, and name of the
-/// scenario.
+/// Mutants that need a specific situation, each with the name of a swarm scenario that creates it often.
 const SITUATIONS: [(&str, &str); 14] = [
     ("election.timer_not_randomised", "lockstep"),
     ("kv.reply_of_another", "deposed"),
@@ -113,14 +112,14 @@ impl Stage {
     }
 }
 
-/// How a mutant is examined.
+/// The settings of a mutation test.
 #[derive(Clone, Debug)]
 pub struct Exam {
     /// Disjoint ranges of seeds.
     pub ranges: usize,
     /// Seeds of a range; `None` is the stage's own number.
     pub seeds_max: Option<u64>,
-    /// Core time that a range takes at most.
+    /// The CPU time limit for one range.
     pub time_max: Duration,
     /// Threads.
     pub jobs: usize,
@@ -141,7 +140,7 @@ pub struct Search {
     pub core_seconds: f64,
 }
 
-/// Why an exam cannot be held.
+/// Why a mutation test cannot run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExamError {
     /// A scenario is missing or malformed.

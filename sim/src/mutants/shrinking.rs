@@ -1,5 +1,5 @@
-//! Shrinks and draws the first failing run of a mutant. This measures shrinking, and the way from a campaign to an
-//! opened report.
+//! Shrinks and renders the first failing run of a mutant, to measure shrinking and the total time from the start of a
+//! campaign to a timeline.
 
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -134,8 +134,8 @@ pub fn summary(rows: &[Shrinking]) -> String {
 /// The rows as a section in Markdown.
 pub(super) fn markdown(rows: &[Shrinking]) -> String {
     let mut text = format!(
-        "\n## Shrinking\n\nWhat `cargo sim mutants --shrink` made of mutants' first failing runs. {}\n\n\
-         | mutant | faults | operations | nodes | simulated time | plans tried | seconds to find, shrink, draw |\n\
+        "\n## Shrinking\n\n`cargo sim mutants --shrink` shrinks each mutant's first failing run. {}\n\n\
+         | mutant | faults | operations | nodes | simulated time | plans tried | seconds to find, shrink, render |\n\
          |---|---|---|---|---|---|---|\n",
         summary(rows)
     );

@@ -1,4 +1,5 @@
-//! The committed table of the exam: the data in `sim/mutants.toml`, and a page of it in `docs/MUTANTS.md`.
+//! The committed mutation test results: the data in `sim/mutants.toml`, and the page `docs/MUTANTS.md` generated from
+//! it.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::shrinking::{self, Shrinking};
 use super::{Ingredient, Stage};
 
-/// How the exam is held and read. Its links are those of the page in `docs/`.
+/// The page's description of the method. Its links are relative to `docs/`.
 const HOW: &str = include_str!("page.md");
 
 /// One mutant at one stage.
@@ -119,7 +120,7 @@ impl Table {
     pub fn write(&self, path: &Path) -> Result<(), TableError> {
         let named = |error: String| TableError(format!("{}: {error}", path.display()));
         let mut text = format!(
-            "# Written by `cargo sim mutants --update`: the exam of the testbed. Only `reason` is by hand.\n\
+            "# Written by `cargo sim mutants --update`: mutation test results. Edit only `reason`.\n\
              date = {:?}\ncommit = {:?}\n",
             self.date, self.commit
         );
@@ -174,7 +175,7 @@ impl Table {
     /// The table as a page in Markdown.
     pub fn markdown(&self) -> String {
         let mut text = format!(
-            "# Planted bugs\n\nWritten by `cargo sim mutants --update` on {} at commit {}.\n\n",
+            "# Mutants\n\nWritten by `cargo sim mutants --update` on {} at commit {}.\n\n",
             self.date, self.commit
         );
         let full: Vec<&Row> = self.rows.iter().filter(|row| row.without.is_empty()).collect();
@@ -221,7 +222,7 @@ impl Table {
         self.rows_of(&row.mutant).find(|other| other.stage == row.stage)
     }
 
-    /// Describes what the ingredient that these rows lack is worth.
+    /// Summarizes how detection changes without the feature that these rows disable.
     fn worth(&self, rows: &[&Row]) -> String {
         let never = rows.iter().filter(|row| !row.is_killed()).count();
         let ratio = |row: &&Row| {
@@ -231,8 +232,8 @@ impl Table {
         let logarithms: Vec<f64> = rows.iter().filter_map(ratio).collect();
         let mean = (logarithms.iter().sum::<f64>() / logarithms.len().max(1) as f64).exp();
         format!(
-            "Of {} mutants {never} are never found. Of {} with a median both ways it takes {mean:.1} times as many seeds \
-             (geometric mean).",
+            "Undetected without this feature: {never} of {} mutants. The {} that are detected both with and without \
+             it need {mean:.1} times as many seeds (geometric mean).",
             rows.len(),
             logarithms.len(),
         )
@@ -247,8 +248,8 @@ impl Table {
         let is_killed = |mutant: &&Mutant| self.rows_of(mutant.id).any(Row::is_killed);
         let killed = CATALOGUE.iter().filter(is_killed).count();
         format!(
-            "{killed} of {} mutants are killed, {} of them by seeds: a median of {} at their best layer, {within} \
-             within 500.",
+            "{killed} of {} mutants are killed, {} of them by a seeded search. At each mutant's best layer, the \
+             median number of seeds needed is {}, and {within} are killed within 500 seeds.",
             CATALOGUE.len(),
             seeds.len(),
             super::percentile(&seeds, 50).unwrap_or(0),
@@ -265,7 +266,7 @@ impl Table {
             let is_unit = mutant.layers == [eraft::mutants::Layer::Unit];
             let reason = match (reason, is_unit) {
                 (Some(reason), _) => reason,
-                (None, true) => "killed by unit tests, where alone it can be seen".to_owned(),
+                (None, true) => "killed by unit tests, the only layer that can detect it".to_owned(),
                 (None, false) => "no reason written yet".to_owned(),
             };
             let _ = writeln!(text, "- {}: {reason}", mutant.id);

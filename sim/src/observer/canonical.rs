@@ -1,7 +1,7 @@
-//! The canonical bytes of a node's events, and what they say.
+//! The canonical encoding and the description of a node's events.
 //!
-//! A step is recorded by its most important numbers, and by hashes of its input and effects. That costs little, and
-//! still differs wherever two runs differ.
+//! A step is recorded as its key numbers plus hashes of its input and effects. This is cheap, and still differs
+//! wherever two runs differ.
 
 use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};
@@ -130,7 +130,7 @@ fn hash(value: &impl Hash, out: &mut Vec<u8>) {
     out.extend_from_slice(&hash.to_le_bytes());
 }
 
-/// Collects the bytes of a value, because hashing them at once is much cheaper than number by number.
+/// Collects the bytes of a value, because hashing one buffer is much cheaper than hashing each number.
 struct Collected<'a>(&'a mut Vec<u8>);
 
 impl Hasher for Collected<'_> {
@@ -147,7 +147,7 @@ impl Hasher for Collected<'_> {
 /// The log is left out; it would be most of every step.
 pub(super) fn words(place: Place, event: &Event<'_>, payload: &[u8]) -> String {
     let mut raw = Clipped(String::new(), RAW_BYTES_MAX);
-    // Formatting fails when there is no more room; the words up to there are used.
+    // Formatting fails when the buffer is full; the truncated text is used.
     let _ = match event {
         Event::Stepped { input: Some(input), effects, .. } => write!(raw, "; {input:?} -> {effects:?}"),
         Event::Stepped { input: None, effects, .. } => write!(raw, " -> {effects:?}"),

@@ -1,4 +1,4 @@
-//! What is known of one Raft group.
+//! The observed state of one Raft group.
 
 use super::kv::{ExactlyOnce, Replicas};
 use crate::coverage::Map;

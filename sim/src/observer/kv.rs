@@ -1,5 +1,4 @@
-//! The invariants of the key-value group that need the applied entries: replicas that are equal, and requests that
-//! take effect once.
+//! The key-value invariants that need the applied entries: replica equality and exactly-once execution.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +52,7 @@ impl Replicas {
     }
 }
 
-/// Whether the write was asked for by a client. Controllers also delete old configs by themselves.
+/// Whether the write was asked for by a client. Controllers also delete old configs automatically.
 fn is_effect(key: &[u8], is_put: bool) -> bool {
     key.starts_with(EFFECT_PREFIXES[0]) || (is_put && key.starts_with(EFFECT_PREFIXES[1]))
 }
@@ -70,7 +69,7 @@ pub(super) struct ExactlyOnce {
 }
 
 impl ExactlyOnce {
-    /// Judges an entry that was applied and wrote `batch`.
+    /// Checks an entry that was applied and wrote `batch`.
     pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         if entry.index <= self.seen {
             return Ok(());

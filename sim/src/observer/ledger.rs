@@ -1,4 +1,4 @@
-//! Answers the questions of a script: where its commands are in the logs, and what was counted.
+//! Tracks the log positions of a script's commands, and the counters that its assertions use.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(super) struct Ledger {
     pub(super) calls: u64,
     /// Snapshots that nodes installed.
     pub(super) installed: u64,
-    /// Claims of the script that were judged.
+    /// The number of script assertions that were checked.
     pub(super) judged: u64,
 }
 

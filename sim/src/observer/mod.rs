@@ -66,7 +66,7 @@ struct State {
     /// Steps of nodes that ended without a panic, and processes that started.
     events: u64,
     opened: u64,
-    /// The picture of the run, if one was asked for.
+    /// The timeline data, if a timeline was requested.
     stage: Option<Stage>,
     /// The commands and counts that the steps ask about; only in a run with a script.
     ledger: Option<Ledger>,
@@ -77,8 +77,8 @@ struct State {
 }
 
 impl Watcher {
-    /// Makes the observer. Call it inside of the runtime, whose clock it reads. `checks` are the ids of the oracles that judge
-    /// the groups of `cluster`.
+    /// Makes the observer. Call it inside of the runtime, whose clock it reads. `checks` are the ids of the oracles
+    /// that check the groups of `cluster`.
     pub fn new(recorder: Recorder, cluster: &Cluster, checks: &[String], stage: Option<Stage>) -> Arc<Self> {
         let places = places::of(cluster);
         let time = TimeHandle::current();
@@ -175,7 +175,7 @@ impl Watcher {
         state.members.get_or_insert_default().insert(place, (Term(0), Membership::of([survivor])));
     }
 
-    /// Notes that the node's process has ended.
+    /// Notes that the node's process has exited.
     pub fn down(&self, node: NodeId) {
         self.lock().views.insert(node, NodeView::default());
     }
@@ -198,7 +198,7 @@ impl Watcher {
         Some(members.voters.union(&members.outgoing).copied().collect())
     }
 
-    /// Whether `oracle` judges this run.
+    /// Whether `oracle` is enabled for this run.
     pub fn checks(&self, oracle: &str) -> bool {
         self.lock().checks.contains(oracle)
     }
@@ -230,19 +230,19 @@ impl Watcher {
         self.lock().ledger.as_ref().map(|ledger| (ledger.calls, ledger.installed)).unwrap_or_default()
     }
 
-    /// Counts a judged claim of the script.
+    /// Counts a checked script assertion.
     pub fn claim(&self) {
         if let Some(ledger) = &mut self.lock().ledger {
             ledger.judged += 1;
         }
     }
 
-    /// Notes that an operator makes a request of the controllers; returns what is needed to judge the answer.
+    /// Notes that an operator makes a request of the controllers; returns what is needed to check the response.
     pub fn asked(&self, asked: Asked) -> Open {
         self.lock().configs.asked(asked)
     }
 
-    /// Judges the answer to an operator's request.
+    /// Checks the answer to an operator's request.
     pub fn told(&self, open: &Open, told: &Told) {
         let held = {
             let state = &mut *self.lock();

@@ -1,4 +1,4 @@
-//! Fills the scene of a run that is to be drawn, from the events of nodes, of the scenario and of clients.
+//! Builds the timeline data of a run from node, scenario and client events.
 
 use std::collections::BTreeSet;
 
@@ -146,7 +146,7 @@ fn effect(scene: &mut Scene, at: u64, lane: &str, effect: &Effect) {
             if let Some(base) = &write.base {
                 parts.push(format!("log starts after {}", base.position.index.0));
             }
-            // A log that begins anew is about the entries on both sides of its beginning.
+            // A write that resets the log concerns the entries on both sides of the new base.
             let mut indexes = write.base.as_ref().map_or((u64::MAX, 0), |base| around(base.position));
             if let Some(from) = write.truncate {
                 parts.push(format!("truncated from {}", from.0));

@@ -20,7 +20,7 @@ pub struct Seen {
     pub digest: crate::digest::Digest,
     /// The last events, with words.
     pub tail: Vec<Record>,
-    /// How often each oracle judged something.
+    /// The number of checks that each oracle made.
     pub judged: BTreeMap<String, u64>,
     /// States of the protocol that were reached.
     pub coverage: Coverage,
@@ -50,8 +50,8 @@ impl Watcher {
         if let Some(ledger) = &state.ledger {
             judged.insert("sim.script".to_owned(), ledger.judged);
         }
-        // `sim.panic` judges each step, because a node that panicked takes no more steps. `sim.exit` judges each start,
-        // because it looks for nodes that stopped by themselves.
+        // `sim.panic` checks each step, because a node that panicked takes no more steps. `sim.exit` checks each start,
+        // because it looks for nodes that exited unexpectedly.
         judged.insert("sim.panic".to_owned(), state.events);
         judged.insert("sim.exit".to_owned(), state.opened);
         judged.retain(|oracle, _| state.checks.contains(oracle) || !oracle.starts_with("sim."));

@@ -1,4 +1,4 @@
-//! Makes the words of a trace readable: what a command does, and which keys a batch writes.
+//! Readable descriptions of commands and write batches, for traces.
 
 use bytes::Bytes;
 use eraft::machine::view::Batch;

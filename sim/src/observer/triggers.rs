@@ -1,4 +1,4 @@
-//! Moments that faults may wait for: tells the waiting tasks that one has come, and on which node.
+//! Fault triggers: notifies waiting tasks that an event has occurred, and on which node.
 
 use eraft::raft::{Body, Effect, Input};
 use eraft::types::NodeId;

@@ -1,4 +1,4 @@
-//! `[buggify]`: which points of the product's code a run may force.
+//! The `[buggify]` section, which selects the buggify points (rare but legal code paths) that a run may force.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) const KEYS: &[&str] = &["points", "share", "chance"];
 
 pub(super) const SHARE: Parameter<f64> = Parameter {
     key: "share",
-    about: "A point is on in this share of the runs.",
+    about: "The fraction of runs in which a point is enabled.",
     bounds: 0.0..=1.0,
     default: Setting::Fixed(0.25),
 };
@@ -27,7 +27,7 @@ pub(super) const SHARE: Parameter<f64> = Parameter {
 pub(super) fn chance() -> Parameter<f64> {
     Parameter {
         key: "chance",
-        about: "A point that is on fires with this probability each time that its code is reached.",
+        about: "An enabled point fires with this probability each time that its code is reached.",
         default: Setting::Choices(vec![0.01, 0.05, 0.25]),
         ..SHARE
     }
@@ -40,7 +40,7 @@ pub struct Buggify {
     pub points: Vec<&'static str>,
     /// Each point is on in this share of the runs.
     pub share: Setting<f64>,
-    /// A point that is on fires with this probability each time its code is reached.
+    /// An enabled point fires with this probability each time its code is reached.
     pub chance: Setting<f64>,
 }
 

@@ -1,4 +1,4 @@
-//! The operations that a step has a client carry out, and what has to come of them.
+//! The client operations of a script step, and their expected results.
 
 use std::fmt;
 

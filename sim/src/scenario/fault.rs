@@ -6,8 +6,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Declares the faults, in the order of reports: place, id, name, numbers, keys in a scenario besides `target`, and what it
-/// does. Draws depend on the place, so a new fault gets the next one, wherever it stands.
+/// Declares the faults in report order, each with its number, id, name, parameters, scenario keys besides `target`, and
+/// description. The number seeds the fault's random choices, so a new fault takes the next unused one wherever it is
+/// listed.
 macro_rules! faults {
     ($(
         $place:literal: $id:literal $fault:ident $({ $( $(#[$attribute:meta])* $number:ident: $type:ty ),+ })?
@@ -59,75 +60,75 @@ macro_rules! faults {
 
 faults! {
     0: "net.loss" NetLoss { rate: f64 } takes ["duration_ms", "rate", "direction"],
-        "messages of the target's links are lost";
+        "drop messages on the target's links";
     1: "net.delay" NetDelay { delay_ms: u64 } takes ["duration_ms", "delay_ms", "direction"],
-        "messages of the target's links take longer";
+        "delay messages on the target's links";
     2: "net.reorder" NetReorder { rate: f64, delay_ms: u64 } takes ["duration_ms", "rate", "delay_ms", "direction"],
-        "messages of the target's links overtake each other";
+        "reorder messages on the target's links";
     3: "net.duplicate" NetDuplicate { rate: f64 } takes ["duration_ms", "rate", "direction"],
-        "messages of the target's links arrive twice";
+        "duplicate messages on the target's links";
     4: "net.partition" NetPartition { shape: Shape, clients: bool } takes ["duration_ms", "shape", "clients"],
-        "links are cut, in one direction or both";
+        "partition the network, in one direction or both";
     5: "net.slow" NetSlow { bytes_per_second: u64 } takes ["duration_ms", "bytes_per_second", "direction"],
-        "the target's links carry few bytes a second";
+        "limit the bandwidth of the target's links";
     6: "net.reset" NetReset takes [],
-        "the target's open streams break";
+        "reset the target's open connections";
     29: "net.forgotten" NetForgotten takes [],
-        "a firewall forgets the target's open streams: they carry nothing, and neither end is told";
+        "blackhole the target's open connections without notifying either end, as a firewall does";
     7: "node.kill" NodeKill takes ["duration_ms"],
-        "the process dies; completed writes stay";
+        "kill the process; completed writes survive";
     8: "node.restart" NodeRestart takes [],
-        "a node that is down comes back";
+        "restart a node that is down";
     9: "node.crash" NodeCrash takes ["duration_ms"],
-        "power loss: the write in flight is lost, and peers hear nothing";
+        "power loss: the in-flight write is lost, and peers get no connection reset";
     10: "node.crash_all" NodeCrashAll takes ["duration_ms"],
-        "power loss on all nodes at once";
+        "simultaneous power loss on all nodes";
     11: "node.pause" NodePause takes ["duration_ms"],
-        "the process stands still and goes on";
+        "pause the process, then resume it";
     12: "disk.torn" DiskTorn takes ["duration_ms"],
-        "power loss in the middle of a write: a part of it is on the disk";
+        "torn write: power loss leaves only part of a write on disk";
     13: "disk.slow" DiskSlow { factor: u64 } takes ["duration_ms", "factor"],
-        "each write takes longer";
+        "increase the latency of every disk write";
     14: "disk.stall" DiskStall takes ["duration_ms"],
-        "no write completes for a while";
+        "stall the disk so that no write completes";
     15: "disk.full" DiskFull { #[serde(default)] stores: Stores } takes ["duration_ms", "store"],
-        "writes fail: no space left";
+        "fail writes because the disk is full";
     16: "disk.io_error" DiskIoError { #[serde(default)] stores: Stores } takes ["duration_ms", "store"],
-        "a write fails";
+        "fail one write with an I/O error";
     17: "clock.skew" ClockSkew { speed: f64 } takes ["duration_ms", "speed"],
-        "the node's clock runs too fast or too slow";
+        "make the node's clock run fast or slow";
     18: "clock.jump" ClockJump { jump_ms: u64 } takes ["jump_ms"],
-        "the node's clock jumps forward";
+        "step the node's clock forward";
     31: "clock.set_back" ClockSetBack { jump_ms: u64 } takes ["duration_ms", "jump_ms"],
-        "the node's wall clock is set back; its timers go on";
+        "step the node's wall clock back; its timers are unaffected";
     19: "client.crash" ClientCrash takes ["duration_ms"],
-        "the client's process dies; what it had asked for stays unknown";
+        "crash the client; the outcome of its in-flight request is unknown";
     20: "client.pause" ClientPause takes ["duration_ms"],
-        "the client stands still and goes on";
+        "pause the client, then resume it";
     21: "disk.bitrot" DiskBitrot { store: RotStore } takes ["store"],
-        "a bit of the log or of the state turns, on a minority of the disks at most";
+        "flip a bit in the log or the state, on at most a minority of the disks";
     22: "disk.replaced" DiskReplaced takes ["duration_ms"],
-        "power loss, and the node comes back with an empty disk; a minority of the nodes at most";
+        "power loss, then restart with an empty disk, on at most a minority of the nodes";
     23: "ops.transfer" OpsTransfer takes [],
-        "an operator wants the target to lead; counts once it does";
+        "transfer leadership to the target; counted only if the transfer succeeds";
     30: "ops.members" OpsMembers takes [],
-        "an operator adds a spare machine to the group, or has a member leave, or both in one step";
+        "change membership: add a spare node, remove a member, or do both in one step";
     24: "ops.join" OpsJoin takes [],
-        "a group joins the sharded store";
+        "add a group to the sharded store";
     25: "ops.leave" OpsLeave takes [],
-        "a group leaves the sharded store";
+        "remove a group from the sharded store";
     26: "ops.move" OpsMove takes [],
-        "a shard is moved to another group, and pinned there";
+        "move a shard to another group and pin it there";
     27: "ops.unpin" OpsUnpin takes [],
-        "the pin of a shard ends";
+        "unpin a shard";
     28: "ops.rollback" OpsRollback takes [],
-        "the placement is that of an earlier config again";
+        "roll the shard placement back to an earlier config";
     32: "ops.other_list" OpsOtherList takes [],
-        "the node is started again with a list that is not its group's: a node too many, a wrong address or another order";
+        "restart the node with a wrong node list: an extra node, a wrong address or a different order";
     33: "ops.no_mount" OpsNoMount takes ["duration_ms"],
-        "the node is started without its disk, on an empty directory, and then again on its own";
+        "restart the node on an empty directory, as if its disk were not mounted, and later on its own data";
     34: "ops.other_group" OpsOtherGroup takes ["duration_ms"],
-        "the node's machine serves in another group of the same name, and its own group still lists it";
+        "reassign the node's machine to another group with the same name while its own group still lists it";
     35: "ops.recover" OpsRecover takes ["duration_ms"],
         "the target's group is recovered from one member, and its old members return later; once in a run at most";
     36: "ops.other_cluster" OpsOtherCluster takes ["duration_ms"],
@@ -159,7 +160,7 @@ impl FaultKind {
         matches!(self, FaultKind::OpsRecover | FaultKind::OpsOtherCluster)
     }
 
-    /// Whether the fault may be without a duration: what it stopped stays down, and what it worsened stays so.
+    /// Whether the fault may omit its duration, in which case its effect persists.
     pub fn may_last(self) -> bool {
         matches!(
             self,
@@ -200,15 +201,15 @@ impl fmt::Display for FaultKind {
     }
 }
 
-/// How a partition cuts.
+/// The shape of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
-    /// The target and the rest hear nothing of each other.
+    /// No traffic passes between the target and the rest.
     Symmetric,
-    /// The target hears nothing, but is heard.
+    /// The target can send but not receive.
     Inbound,
-    /// The target is not heard, but hears.
+    /// The target can receive but not send.
     Outbound,
     /// Two halves, and one node (the target) that both see.
     Bridge,
@@ -217,7 +218,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// The words for them in a scenario.
+    /// The names of the variants in a scenario file.
     pub const WORDS: [(&'static str, Shape); 5] = [
         ("symmetric", Shape::Symmetric),
         ("inbound", Shape::Inbound),
@@ -241,7 +242,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// The words for them in a scenario.
+    /// The names of the variants in a scenario file.
     pub const WORDS: [(&'static str, Direction); 3] =
         [("both", Direction::Both), ("to", Direction::To), ("from", Direction::From)];
 
@@ -275,23 +276,23 @@ pub enum Stores {
 }
 
 impl Stores {
-    /// The words for them in a scenario.
+    /// The names of the variants in a scenario file.
     pub const WORDS: [(&'static str, Stores); 3] =
         [("both", Stores::Both), ("log", Stores::Log), ("state", Stores::State)];
 }
 
-/// The store in which a value rots.
+/// The store in which a value is corrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RotStore {
-    /// The store of the log: its replica is gone for good.
+    /// The store of the log: its replica is permanently lost.
     Log,
-    /// The store of the state: it is given up, and a snapshot takes its place.
+    /// The store of the state: it is discarded and replaced by a snapshot.
     State,
 }
 
 impl RotStore {
-    /// The words for them in a scenario.
+    /// The names of the variants in a scenario file.
     pub const WORDS: [(&'static str, RotStore); 2] = [("log", RotStore::Log), ("state", RotStore::State)];
 }
 
@@ -322,7 +323,7 @@ pub enum Trigger {
 }
 
 impl Trigger {
-    /// The words for them in a scenario.
+    /// The names of the variants in a scenario file.
     pub const WORDS: [(&'static str, Trigger); 10] = [
         ("vote", Trigger::Vote),
         ("election", Trigger::Election),

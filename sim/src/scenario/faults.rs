@@ -1,4 +1,4 @@
-//! The faults of a scenario: `[[faults]]` at named moments, and `[random_faults]` at drawn ones.
+//! The faults of a scenario: `[[faults]]` at fixed times or triggers, and `[random_faults]` at random times.
 
 use eraft::types::NodeId;
 
@@ -21,7 +21,7 @@ use crate::scenario::places::{self, OPERATORS};
 pub struct Profile {
     /// The kind.
     pub kind: FaultKind,
-    /// What it may hit.
+    /// The possible targets.
     pub targets: Vec<Target>,
     /// The triggers that it may wait for; `None` is no trigger, only its time.
     pub after: Vec<Option<Trigger>>,
@@ -53,16 +53,16 @@ pub struct Profile {
     pub clients: Vec<bool>,
 }
 
-/// A fault at a named moment.
+/// A fault at a fixed time or after a trigger.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TimedFault {
-    /// When it fires, or from when on its trigger counts.
+    /// When the fault fires, or when it starts waiting for its trigger.
     pub at_ms: Setting<u64>,
     /// The fault.
     pub profile: Profile,
 }
 
-/// Faults of one kind at drawn moments.
+/// Faults of one kind at random times.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RandomFault {
     /// The mean time between two faults; drawn once per run.
@@ -71,7 +71,7 @@ pub struct RandomFault {
     pub profile: Profile,
 }
 
-/// Faults at drawn moments.
+/// Faults at random times.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RandomFaults {
     /// Whether each run has only a random half of the kinds.
@@ -135,7 +135,7 @@ impl Profile {
         })
     }
 
-    /// The action that the values of one draw make.
+    /// Builds the action from one set of sampled parameters.
     pub fn action(&self, numbers: Numbers) -> Action {
         let Numbers { rate, delay_ms, bytes_per_second, factor, speed, jump_ms, rot, stores, shape, clients } =
             numbers;
@@ -259,25 +259,26 @@ fn read_one_timed(
 ) -> Result<TimedFault, ScenarioError> {
     let kinds = FaultKind::ALL.map(|kind| (kind.id(), kind));
     let Some(kind) = section.word("action", &kinds)? else {
-        return Err(section.error("action", "missing: which fault is it? `cargo sim list` shows all"));
+        return Err(
+            section.error("action", "missing: expected a fault id; `cargo sim list` shows all faults")
+        );
     };
     let at_ms = AT_MS.said(section)?;
     let after = section.word("after", &Trigger::WORDS)?;
     if at_ms.is_none() && after.is_none() {
-        return Err(section.error("at_ms", "missing: when does it happen? (or `after`: after what?)"));
+        return Err(section.error("at_ms", "missing: a fault needs a time (`at_ms`) or a trigger (`after`)"));
     }
     let at_ms = at_ms.unwrap_or(AT_MS.default);
     if at_ms.high() >= phases.safety_ms.low() {
         let (at, end) = (at_ms.high(), phases.safety_ms.low());
-        let message =
-            format!("{at} ms is too late: faults end after {end} ms, which `phases.safety_ms` says");
+        let message = format!("{at} ms is too late: the fault phase ends at {end} ms (`phases.safety_ms`)");
         return Err(section.error("at_ms", message));
     }
     let mut profile = Profile::read(section, kind, None)?;
     profile.after = vec![after];
     check_after(section, &profile, known.cluster)?;
     if profile.duration_ms.is_none() && kind.parameters().contains(&"duration_ms") && !kind.may_last() {
-        return Err(section.error("duration_ms", format!("missing: how long does {kind} last?")));
+        return Err(section.error("duration_ms", format!("missing: {kind} needs a duration")));
     }
     profile.targets = vec![timed_target(section, &profile, known)?];
     Ok(TimedFault { at_ms, profile })
@@ -294,7 +295,11 @@ fn timed_target(
         [] if matches!(kind, FaultKind::NodeCrashAll | FaultKind::NodeRestart) => Target::All,
         [] if profile.shapes == [Shape::Ring] => Target::All,
         [] if kind.is_operation() => Target::Random,
-        [] => return Err(section.error("target", format!("missing: whom does {kind} hit? As in \"leader\""))),
+        [] => {
+            return Err(
+                section.error("target", format!("missing: {kind} needs a target, such as \"leader\""))
+            );
+        }
         [one] => one.clone(),
         several => {
             let joined = several.iter().map(ToString::to_string).collect::<Vec<_>>().join("+");
@@ -303,12 +308,12 @@ fn timed_target(
         }
     };
     if target == Target::There && profile.after == [None] {
-        return Err(section.error("target", "`there` means where the trigger happened: `after` is missing"));
+        return Err(section.error("target", "`there` is the node of the trigger, so it requires `after`"));
     }
     let (hit, other) = if target.is_client() { (Hits::Clients, "nodes") } else { (Hits::Nodes, "clients") };
     if kind.hits() != hit && kind.hits() != Hits::Parties {
         let found = if target.is_client() { "clients" } else { "nodes" };
-        return Err(section.error("target", format!("{kind} hits {other}, not {found}")));
+        return Err(section.error("target", format!("{kind} targets {other}, not {found}")));
     }
     check_target(section, &target, known)?;
     if let Err(why) = possible(kind, known.cluster) {
@@ -351,7 +356,7 @@ fn check_target(section: &Section<'_>, target: &Target, known: &Known<'_>) -> Re
 /// Refuses `within_ms` without a trigger, and triggers that cannot happen in the cluster.
 fn check_after(section: &Section<'_>, profile: &Profile, cluster: &Cluster) -> Result<(), ScenarioError> {
     if section.has("within_ms") && profile.after.iter().all(Option::is_none) {
-        return Err(section.error("within_ms", "is counted from what `after` names, and that names nothing"));
+        return Err(section.error("within_ms", "is the delay after a trigger, so it requires `after`"));
     }
     let mut triggers = profile.after.iter().flatten();
     match triggers.find(|trigger| trigger.is_of_shards() && cluster.groups == 0) {
@@ -482,10 +487,10 @@ fn possible(kind: FaultKind, cluster: &Cluster) -> Result<(), String> {
         return Err(format!("{kind} needs `spares` in [cluster]: machines that may become members"));
     }
     if (kind == FaultKind::OpsNoMount || kind.is_opt_in()) && cluster.spares > 0 {
-        return Err(format!("{kind} needs a group whose members stay: `spares` is not 0"));
+        return Err(format!("{kind} needs a fixed membership: `spares` must be 0"));
     }
     if kind == FaultKind::OpsOtherGroup && cluster.ctrlers > 0 {
-        return Err(format!("{kind} needs a group that stands alone: `ctrlers` is not 0"));
+        return Err(format!("{kind} needs a standalone group: `ctrlers` must be 0"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A scenario: a TOML file that says what a run is made of and what it is checked for.
+//! A scenario: a TOML file that defines a run's cluster, workload, faults and checks.
 //!
 //! ```toml
 //! name = "leader cut off"
@@ -35,12 +35,12 @@ mod who;
 pub use buggify::Buggify;
 pub use call::Call;
 pub use fault::{Action, Direction, FaultKind, RotStore, Shape, Stores, Trigger};
-/// [`TimedFault`] under the name that it had in earlier versions.
+/// An older name for [`TimedFault`].
 pub use faults::TimedFault as ScriptedFault;
 pub use faults::{Numbers, Profile, RandomFault, RandomFaults, TimedFault};
 #[cfg_attr(
     not(madsim),
-    allow(unused_imports, reason = "the commands, which only the simulated world has, use them")
+    allow(unused_imports, reason = "used only by the commands of the simulation build")
 )]
 pub(crate) use hint::suggestion;
 pub use names::Names;
@@ -53,7 +53,7 @@ pub use target::{Present, Target};
 pub use text::read as read_text;
 #[cfg_attr(
     not(madsim),
-    allow(unused_imports, reason = "the commands, which only the simulated world has, use them")
+    allow(unused_imports, reason = "used only by the commands of the simulation build")
 )]
 pub(crate) use text::{elsewhere, with_ending};
 pub use who::Who;
@@ -63,33 +63,33 @@ use reader::{Section, Source};
 use setting::section;
 
 section! {
-    /// The groups and their bounds.
+    /// The cluster's groups and limits.
     Cluster, ClusterSettings, "cluster" {
         /// Members of the group, or of each of the groups that serve shards.
         nodes: u64 = 3, 1 => 9;
-        /// Controllers; 0: one group stands alone.
+        /// Number of controllers. With 0, the cluster is a single standalone group.
         ctrlers: u64 = 0, 0 => 9;
-        /// Groups that serve shards; 0: the controllers are alone.
+        /// Number of groups that serve shards. With 0, only the controllers run.
         groups: u64 = 0, 0 => 8;
-        /// Groups that have joined when clients begin; no more than there are.
+        /// Number of groups that have joined when the clients start, capped at the number of groups.
         joined: u64 = 8, 0 => 8;
         /// Shards of the store.
         shards: u64 = 10, 1 => 4_096;
-        /// A follower waits between once and twice this for its leader.
+        /// The election timeout. A follower waits between one and two times this long for its leader.
         election_timeout_ms: u64 = 300, 20 => 60_000;
         /// The time between a leader's heartbeats.
         heartbeat_ms: u64 = 50, 5 => 10_000;
-        /// A silent peer's stream is opened anew after this.
+        /// Reconnect to a peer that has been silent for this long.
         peer_silence_ms: u64 = 1_000, 50 => 60_000;
         /// The log in memory is compacted once it holds this many bytes.
         log_bytes_max: u64 = 64 << 20, 256 => 1 << 32;
-        /// One chunk of a snapshot stream.
+        /// The size of one snapshot chunk.
         snapshot_chunk_bytes: u64 = 64 << 10, 64 => 2 << 20;
-        /// Entries in one append.
+        /// Maximum entries per AppendEntries request.
         append_entries_max: u64 = 1_024, 1 => 100_000;
-        /// Bytes in one append.
+        /// Maximum bytes per AppendEntries request.
         append_bytes_max: u64 = 1 << 20, 64 => 4 << 20;
-        /// Unanswered appends per follower.
+        /// Maximum in-flight AppendEntries requests per follower.
         appends_in_flight_max: u64 = 64, 1 => 10_000;
         /// Proposals are refused above this many uncommitted bytes.
         uncommitted_bytes_max: u64 = 64 << 20, 1_024 => 1 << 32;
@@ -99,31 +99,31 @@ section! {
         apply_flush_ms: u64 = 100, 1 => 60_000;
         /// Applied state is flushed once it holds this many bytes.
         apply_overlay_bytes_max: u64 = 8 << 20, 64 => 1 << 32;
-        /// Sessions that the group keeps.
+        /// Maximum client sessions per group.
         sessions_max: u64 = 10_000, 1 => 1_000_000;
-        /// A session is evicted only if it was idle for so long …
+        /// A session is evicted only if it was idle for at least this long.
         session_idle_ms: u64 = 3_600_000, 1 => 86_400_000;
-        /// … and while so many entries were committed.
+        /// A session is evicted only if it was also idle for this many committed entries.
         session_idle_entries: u64 = 10_000, 1 => 1_000_000;
-        /// Machines beside those of each group that belong to none at first; `ops.members` brings them in.
+        /// Spare nodes per group, which are not members until `ops.members` adds them.
         spares: u64 = 0, 0 => 6;
-        /// The group takes only deletes once its state has this many bytes; 0: no limit.
+        /// The state size in bytes at which the group rejects all writes except deletes. 0 means no limit.
         quota_bytes: u64 = 0, 0 => 1 << 40;
     }
 }
 
 section! {
-    /// What clients do.
+    /// The client workload.
     Workload, WorkloadSettings, "workload" {
-        /// How many clients.
+        /// Number of clients.
         clients: u64 = 3, 0 => 64;
-        /// Operations of each client while faults happen, at most.
+        /// Maximum operations per client during the fault phase.
         operations: u64 = 500, 0 => 100_000;
         /// Operations of each client after the faults.
         liveness_operations: u64 = 10, 1 => 10_000;
-        /// How many keys there are.
+        /// Number of keys.
         keys: u64 = 10, 1 => 100_000;
-        /// Keys of each client that no other one uses; 0: all share all keys.
+        /// Private keys per client. With 0, all clients share all keys.
         own_keys: u64 = 0, 0 => 1_000;
         /// The exponent of the keys' popularity; 0 is uniform.
         skew: f64 = 0.0, 0.0 => 4.0;
@@ -131,11 +131,11 @@ section! {
         value_bytes: u64 = 16, 1 => 1 << 20;
         /// The mean pause before an operation.
         think_ms: u64 = 20, 0 => 60_000;
-        /// Operations of one client at once.
+        /// Concurrent operations per client.
         pipeline: u64 = 1, 1 => 64;
-        /// How long an operation may take.
+        /// The deadline of an operation.
         deadline_ms: u64 = 3_000, 10 => 600_000;
-        /// Nodes whose addresses a client is given; it is referred to the others.
+        /// Number of node addresses that a client is given. It learns the others from redirects.
         addresses: u64 = 9, 1 => 9;
         /// Weight of reads.
         get: u64 = 40, 0 => 1_000;
@@ -153,17 +153,17 @@ section! {
 section! {
     /// The network without faults.
     Network, NetworkSettings, "network" {
-        /// Every message takes at least this long.
+        /// The minimum message latency.
         latency_ms: u64 = 1, 0 => 10_000;
-        /// And up to this much longer.
+        /// The maximum random latency added to the minimum.
         jitter_ms: u64 = 4, 0 => 10_000;
-        /// The fraction of peer messages that is lost all the time.
+        /// The fraction of peer messages that is lost, throughout the run.
         loss: f64 = 0.0, 0.0 => 0.9;
-        /// The fraction of peer messages that arrives twice all the time.
+        /// The fraction of peer messages that is duplicated, throughout the run.
         duplicate: f64 = 0.0, 0.0 => 0.9;
-        /// The fraction of peer messages that may be overtaken all the time.
+        /// The fraction of peer messages that may be reordered, throughout the run.
         reorder: f64 = 0.0, 0.0 => 0.9;
-        /// What a stream takes before its sender has to wait.
+        /// How much a stream buffers before its sender blocks.
         buffer_bytes: u64 = 1 << 20, 1_024 => 1 << 30;
     }
 }
@@ -171,9 +171,9 @@ section! {
 section! {
     /// The disks without faults.
     Disk, DiskSettings, "disk" {
-        /// Every synced write takes at least this long.
+        /// The minimum latency of a synced write.
         latency_ms: u64 = 1, 0 => 10_000;
-        /// And up to this much longer.
+        /// The maximum random latency added to the minimum.
         jitter_ms: u64 = 2, 0 => 10_000;
     }
 }
@@ -181,21 +181,21 @@ section! {
 section! {
     /// How long the phases last.
     Phases, PhasesSettings, "phases" {
-        /// Workload and faults together.
+        /// The duration of the fault phase, in which the workload runs under faults.
         safety_ms: u64 = 10_000, 0 => 36_000_000;
-        /// Workload after the faults have stopped.
+        /// The duration of the workload after the faults have stopped.
         liveness_ms: u64 = 3_000, 0 => 36_000_000;
-        /// A leader within this many election timeouts after the faults have stopped.
+        /// A leader must be elected within this many election timeouts after the faults have stopped.
         leader_timeouts: u64 = 20, 1 => 1_000;
-        /// Every shard is served where it belongs within this after the faults have stopped.
+        /// Every shard must be served by its owner within this time after the faults have stopped.
         settle_ms: u64 = 30_000, 100 => 3_600_000;
-        /// New operations are acknowledged within this after the faults have stopped.
+        /// New operations must be acknowledged within this time after the faults have stopped.
         acknowledge_ms: u64 = 30_000, 100 => 3_600_000;
     }
 }
 
 impl ClusterSettings {
-    /// The smallest of all clusters that may be drawn: what is named has to be in it.
+    /// The smallest cluster that a seed can generate. Every node that the scenario names must exist in it.
     fn smallest(&self) -> Cluster {
         Cluster {
             nodes: self.nodes.low(),
@@ -212,18 +212,18 @@ impl ClusterSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Heal {
-    /// A random majority; the others stay dead, cut or slow for good.
+    /// A random majority; the others stay down, partitioned or slow permanently.
     Majority,
     /// All.
     All,
 }
 
-/// A scenario, as its file says it.
+/// A parsed scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
     /// Its name.
     pub name: String,
-    /// What it shows, in a sentence.
+    /// A one-line description.
     pub about: String,
     /// The group.
     pub cluster: ClusterSettings,
@@ -235,19 +235,19 @@ pub struct Scenario {
     pub network: NetworkSettings,
     /// The disks without faults.
     pub disk: DiskSettings,
-    /// How long.
+    /// The durations of the phases.
     pub phases: PhasesSettings,
     /// Which nodes are healthy again.
     pub heal: Heal,
-    /// Faults at named moments.
+    /// Faults at fixed times or after triggers.
     pub faults: Vec<TimedFault>,
-    /// Faults at drawn moments.
+    /// Faults at random times.
     pub random_faults: Option<RandomFaults>,
     /// The buggify points that runs may force.
     pub buggify: Option<Buggify>,
-    /// What is done and claimed step by step; the safety phase lasts as long as they do.
+    /// The script's actions and assertions. The safety phase lasts until they finish.
     pub steps: Vec<Step>,
-    /// The oracles that judge a run.
+    /// The oracles that check a run.
     pub checks: Vec<String>,
 }
 
@@ -312,14 +312,15 @@ impl Scenario {
         let mut workload = WorkloadSettings::read(&workload_section)?;
         if cluster.ctrlers.high() > 0 && cluster.groups.high() == 0 {
             if root.has("workload") {
-                let message = "controllers keep no keys: without `groups` there are only [operators]";
+                let message = "controllers store no keys: set `groups`, or use only [operators]";
                 return Err(workload_section.error("clients", message));
             }
             workload.clients = Setting::Fixed(0);
         }
         let weights = [&workload.get, &workload.put, &workload.append, &workload.delete, &workload.cas];
         if weights.iter().all(|weight| weight.low() == 0) {
-            let message = "the weights of get, put, append, delete and cas may all be 0: one must not be";
+            let message =
+                "the weights of get, put, append, delete and cas can all be 0; at least one must be positive";
             return Err(workload_section.error("get", message));
         }
         if workload.clients.high() * workload.own_keys.high() > workload.keys.low() {
@@ -394,7 +395,7 @@ const NODES_MAX: u64 = 9;
 fn check_places(section: &Section<'_>, cluster: &ClusterSettings) -> Result<(), ScenarioError> {
     for (key, number) in [("ctrlers", &cluster.ctrlers), ("groups", &cluster.groups)] {
         if number.low() == 0 && number.high() > 0 {
-            return Err(section.error(key, "either every run has some or none has: the range starts at 0"));
+            return Err(section.error(key, "the range starts at 0; it must be always 0 or always positive"));
         }
     }
     if cluster.groups.high() > 0 && cluster.ctrlers.high() == 0 {
@@ -406,7 +407,7 @@ fn check_places(section: &Section<'_>, cluster: &ClusterSettings) -> Result<(), 
         );
     }
     if cluster.spares.high() > 0 && cluster.nodes.high() + cluster.spares.high() > NODES_MAX {
-        let message = format!("with `nodes` these are more than {NODES_MAX} machines");
+        let message = format!("`nodes` plus `spares` exceeds {NODES_MAX} machines");
         return Err(section.error("spares", message));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The nodes that a script speaks of.
+//! Resolves the node names used in a script.
 
 use std::collections::BTreeMap;
 

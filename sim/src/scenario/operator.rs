@@ -1,4 +1,4 @@
-//! What operators do: they change the placement of shards, and ask for it.
+//! The operator workload: commands that change or query the shard placement.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -118,7 +118,7 @@ impl TryFrom<String> for CommandKind {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        Self::parse(&text).ok_or_else(|| format!("`{text}` is no command"))
+        Self::parse(&text).ok_or_else(|| format!("`{text}` is not a valid command"))
     }
 }
 
@@ -137,7 +137,8 @@ impl TryFrom<String> for Command {
             let think_ms = pause.strip_suffix("ms")?.parse().ok()?;
             Some(Command { kind: CommandKind::parse(kind)?, think_ms })
         };
-        parse().ok_or_else(|| format!("`{text}` is no command; expected `join g100+g102 after 12ms`"))
+        parse()
+            .ok_or_else(|| format!("`{text}` is not a valid command; expected `join g100+g102 after 12ms`"))
     }
 }
 
@@ -146,10 +147,10 @@ pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<OperatorsSet
     let section = root.section("operators", OperatorsSettings::KEYS)?;
     let settings = OperatorsSettings::read(&section)?;
     if cluster.ctrlers == 0 && settings.operators.high() > 0 {
-        return Err(section.error("operators", "there are no controllers to talk to: `cluster.ctrlers` is 0"));
+        return Err(section.error("operators", "operators need controllers, but `cluster.ctrlers` is 0"));
     }
     if cluster.groups > 0 && section.has("names") {
-        return Err(section.error("names", "the groups are those of the cluster"));
+        return Err(section.error("names", "not allowed when the cluster has `groups`"));
     }
     let weights = [
         &settings.joins,
@@ -160,7 +161,7 @@ pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<OperatorsSet
         &settings.queries,
     ];
     if weights.iter().all(|weight| weight.low() == 0) {
-        return Err(section.error("joins", "the weights may all be 0: one must not be"));
+        return Err(section.error("joins", "the weights can all be 0; at least one must be positive"));
     }
     Ok(settings)
 }

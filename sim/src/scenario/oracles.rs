@@ -1,8 +1,8 @@
-//! The oracles: every property that a run is judged by, with its stable id.
+//! The oracles: the properties that a run is checked against, each with a stable id.
 
 use super::{Cluster, FaultKind};
 
-/// A property that a run is judged by.
+/// A property that a run is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Oracle {
     /// Its stable id.
@@ -13,10 +13,10 @@ pub struct Oracle {
     pub source: &'static str,
 }
 
-/// The oracle of scenarios that have steps; it judges no other scenarios.
+/// The oracle for a scenario's steps. It applies only to scenarios that have steps.
 pub const SCRIPT: &str = "sim.script";
 
-/// The oracle of changes of members; it has nothing to judge where members stay.
+/// The oracle for membership changes. It applies only if the membership can change.
 const ADJACENT_MAJORITIES: &str = "raft.adjacent_majorities";
 
 /// The oracles of `ops.other_cluster` and `ops.recover`. They check only scenarios that have these faults.
@@ -34,7 +34,7 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: "raft.log_matching",
-        about: "same index and term: same entry and same prefix",
+        about: "logs that share an entry's index and term are identical up to that entry",
         source: "Raft, figure 3",
     },
     Oracle {
@@ -49,102 +49,102 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: "raft.commit_current_term",
-        about: "commit by counting only for entries of the leader's term",
+        about: "a leader commits by counting replicas only for entries of its own term",
         source: "Raft, 5.4.2 and figure 8",
     },
     Oracle {
         id: "raft.vote_once",
-        about: "one vote per term, durable before it is answered",
+        about: "a node votes at most once per term, and persists the vote before it responds",
         source: "Raft, 5.2",
     },
     Oracle {
         id: "raft.quorum",
-        about: "a quorum of the members elects a leader, and nobody without a vote is counted",
+        about: "a leader is elected by a quorum of voters, and non-voters never count toward a quorum",
         source: "Raft, 5.2; dissertation, 4.2.1 and 4.3",
     },
     Oracle {
         id: ADJACENT_MAJORITIES,
-        about: "members change step by step, and the majorities of two steps share a node",
+        about: "membership changes one step at a time, and the quorums of consecutive steps overlap",
         source: "Raft dissertation, 4.3",
     },
     Oracle {
         id: "raft.pre_vote",
-        about: "a term is raised only after a quorum said that it would vote",
+        about: "a node increments its term only after winning a pre-vote or on a leadership transfer",
         source: "Raft dissertation, 9.6",
     },
     Oracle {
         id: "raft.check_quorum",
-        about: "a leader that hears no quorum for an election timeout stops leading",
+        about: "a leader steps down if it does not hear from a quorum within an election timeout",
         source: "Raft dissertation, 6.2",
     },
     Oracle {
         id: "raft.transfer",
-        about: "leadership goes to a member that has the whole log, and no proposal is taken meanwhile",
+        about: "leadership is transferred only to a member with the full log, and no proposals are accepted meanwhile",
         source: "Raft dissertation, 3.10",
     },
     Oracle {
         id: "raft.monotonic",
-        about: "term, commit and applied never go back",
+        about: "the term, commit index and applied index never decrease",
         source: "Raft, figure 2",
     },
     Oracle {
         id: "raft.ack_durable",
-        about: "what is acknowledged, or committed by counting, is durable before that",
+        about: "entries are durable before a follower acknowledges them or a leader counts them toward a commit",
         source: "Raft, 5.3; dissertation, 10.2.1",
     },
     Oracle {
         id: "raft.read_index",
-        about: "a read returns nothing older than what was committed when it came",
+        about: "a read reflects every entry that was committed before the read arrived",
         source: "Raft dissertation, 6.4",
     },
     Oracle {
         id: "raft.snapshot",
-        about: "a snapshot is the committed state at its index, and log and state have no gap between them",
+        about: "a snapshot equals the committed state at its index, and there is no gap between state and log",
         source: "Raft dissertation, 5",
     },
     Oracle {
         id: "ctrler.deterministic",
-        about: "all controllers make the same configs, and answer with them",
+        about: "all controllers compute and return the same configs",
         source: "Schneider 1990; eRaft's B2 and B32",
     },
     Oracle {
         id: "ctrler.balanced",
-        about: "every shard is at a joined group, and shares are as level as pins allow",
+        about: "every shard is assigned to a joined group, as evenly as pins allow",
         source: "MIT 6.824, lab 4A; eRaft's B10",
     },
     Oracle {
         id: "ctrler.minimal",
-        about: "no more shards move than the shares demand",
+        about: "rebalancing moves as few shards as possible",
         source: "MIT 6.824, lab 4A",
     },
     Oracle {
         id: "ctrler.refused",
-        about: "a config is what its command says, and a bad command makes none",
+        about: "each config reflects its command, and an invalid command creates no config",
         source: "MIT 6.824, lab 4A; eRaft's B9, B10 and B18",
     },
     Oracle {
         id: "ctrler.linearizable",
-        about: "what operators are told fits one order of all configs",
+        about: "the controllers' responses are consistent with a single order of configs",
         source: "Herlihy and Wing 1990",
     },
     Oracle {
         id: "shard.single_owner",
-        about: "one group at most serves a shard of an epoch, and takes its writes",
+        about: "at most one group serves a shard and accepts its writes in any epoch",
         source: "MIT 6.824, lab 4B",
     },
     Oracle {
         id: "shard.no_loss",
-        about: "a shard's data is at the old owner until the new one has committed it",
+        about: "the old owner keeps a shard's data until the new one has committed it",
         source: "MIT 6.824, lab 4B, challenge 1",
     },
     Oracle {
         id: "shard.config_order",
-        about: "groups adopt the configs one by one, in order",
+        about: "groups adopt configs one at a time, in order",
         source: "MIT 6.824, lab 4B",
     },
     Oracle {
         id: "shard.no_leak",
-        about: "in the end a store holds the shards that its group owns, and no others",
+        about: "after migrations finish, each store holds exactly the shards that its group owns",
         source: "MIT 6.824, lab 4B, challenge 1",
     },
     Oracle {
@@ -164,12 +164,12 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: "kv.exactly_once",
-        about: "a (session, number) takes effect at most once, wherever its shard is",
+        about: "a request (session, sequence number) is applied at most once, even across shard migrations",
         source: "Raft dissertation, 6.3",
     },
     Oracle {
         id: "kv.linearizable",
-        about: "the history of the clients is linearizable",
+        about: "the client history is linearizable",
         source: "Herlihy and Wing 1990",
     },
     Oracle {
@@ -179,34 +179,34 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: "kv.replicas_equal",
-        about: "replicas at the same applied index hold the same state, and their disks what they say",
+        about: "replicas at the same applied index hold the same state, and their disks match their state hashes",
         source: "Schneider 1990",
     },
     Oracle {
         id: "sim.liveness",
-        about: "once faults stop there is a leader, and operations are acknowledged",
+        about: "once faults stop, a leader is elected and operations are acknowledged",
         source: "Raft, 5.6: a leader is elected once the timing requirement holds",
     },
     Oracle {
         id: SCRIPT,
-        about: "every step of a scenario's script holds, within its bounds",
+        about: "every step of the scenario's script succeeds within its limits",
         source: "the scenario itself",
     },
     Oracle {
         id: "sim.exit",
-        about: "no node stops by itself unless its disk failed",
-        source: "eRaft's B4: only a failed disk ends a node",
+        about: "no node exits unexpectedly, unless its disk failed",
+        source: "eRaft's B4: a node exits only on a disk failure",
     },
     Oracle { id: "sim.panic", about: "no node panics", source: "none: a panic is a bug" },
     Oracle {
         id: "sim.no_lost_wakeup",
-        about: "no run ends because every task waits for ever",
-        source: "none: a deadline is one",
+        about: "no task hangs forever because of a lost wakeup",
+        source: "none: every deadline must fire",
     },
 ];
 
-/// The oracles that judge a cluster by default: those of configs need controllers, those of keys need a group that
-/// stores keys, and members change only where there are spare machines.
+/// The oracles that apply to a cluster by default. Config oracles need controllers, key oracles need a group that
+/// stores keys, and the membership oracle needs spare nodes.
 pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     let (has_configs, has_keys) = (cluster.ctrlers > 0, cluster.ctrlers == 0 || cluster.groups > 0);
     ids().filter(move |id| match *id {
@@ -238,7 +238,7 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 mod tests {
     use super::*;
 
-    /// Oracles that no planted bug is expected to violate, each with a test in which it finds a violation.
+    /// Oracles that no mutant is expected to violate, each with a test in which it finds a violation.
     const SHOWN_BY_TESTS: [(&str, &str, &str); 8] = [
         ("raft.leader_append_only", include_str!("../invariants/tests.rs"), "a_leader_that_truncates"),
         ("raft.snapshot", include_str!("../invariants/tests.rs"), "a_snapshot_of_what_is_not_committed"),
@@ -259,7 +259,7 @@ mod tests {
             "a_state_that_is_not_what_its_record_says_is_noticed",
         ),
         (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
-        // A planted bug panics too, but only the core's scheduler runs it.
+        // A mutant panics too, but only the core's scheduler runs it.
         ("sim.panic", include_str!("../../tests/determinism.rs"), "a_thread_is_refused_and_located"),
     ];
 

@@ -1,4 +1,4 @@
-//! The numbers of faults: what each says, within which bounds, and what it is if a scenario does not say it.
+//! The numeric parameters of faults, with their descriptions, bounds and defaults.
 
 use std::ops::RangeInclusive;
 
@@ -34,68 +34,69 @@ impl<T: Number> Parameter<T> {
 
 pub(super) const AT_MS: Parameter<u64> = Parameter {
     key: "at_ms",
-    about: "When it happens, in milliseconds after the start; with `after` from when on that counts.",
+    about: "When the fault fires, in milliseconds from the start. With `after`, when it starts waiting for the \
+            trigger.",
     bounds: 0..=TIME_MS_MAX,
     default: Setting::Fixed(0),
 };
 pub(super) const WITHIN_MS: Parameter<u64> = Parameter {
     key: "within_ms",
-    about: "So long after what `after` names.",
+    about: "The delay from the `after` trigger to the fault, in milliseconds.",
     bounds: 0..=TIME_MS_MAX,
     default: Setting::Fixed(0),
 };
 pub(super) const MEAN_INTERVAL_MS: Parameter<u64> = Parameter {
     key: "mean_interval_ms",
-    about: "The mean time between two faults of a kind; drawn once for each run.",
+    about: "The mean time between two faults of a kind; sampled once per run.",
     bounds: 1..=TIME_MS_MAX,
     default: Setting::Range(1_000, 6_000),
 };
 pub(super) const DURATION_MS: Parameter<u64> = Parameter {
     key: "duration_ms",
-    about: "How long it lasts. Some faults may last until all faults end: then this is left out.",
+    about: "How long the fault lasts. For some faults, omitting this makes them last until the fault phase ends.",
     bounds: 1..=TIME_MS_MAX,
     default: Setting::Range(50, 2_000),
 };
 pub(super) const RATE: Parameter<f64> = Parameter {
     key: "rate",
-    about: "The fraction of the messages that it meets.",
+    about: "The fraction of messages affected.",
     bounds: 0.0..=1.0,
     default: Setting::Range(0.01, 0.3),
 };
 pub(super) const DELAY_MS: Parameter<u64> = Parameter {
     key: "delay_ms",
-    about: "Messages take about so much longer.",
+    about: "The approximate extra delay of a message, in milliseconds.",
     bounds: 0..=TIME_MS_MAX,
     default: Setting::Range(5, 200),
 };
 pub(super) const BYTES_PER_SECOND: Parameter<u64> = Parameter {
     key: "bytes_per_second",
-    about: "What a slow link carries.",
+    about: "The bandwidth of a throttled link.",
     bounds: 1..=BYTES_PER_SECOND_MAX,
     default: Setting::Range(1_000, 100_000),
 };
 pub(super) const FACTOR: Parameter<u64> = Parameter {
     key: "factor",
-    about: "A write takes so many times as long.",
+    about: "The factor by which write latency increases.",
     bounds: 1..=FACTOR_MAX,
     default: Setting::Range(5, 100),
 };
 pub(super) const SPEED: Parameter<f64> = Parameter {
     key: "speed",
-    about: "The clock runs so many times as fast.",
+    about: "The clock's speed relative to real time.",
     bounds: 0.5..=2.0,
     default: Setting::Range(0.8, 1.2),
 };
-/// Deadlines pass at once if a clock jumps ahead, so the default is a few seconds.
+/// Deadlines expire immediately if a clock jumps ahead, so the default is a few seconds.
 pub(super) const JUMP_MS: Parameter<u64> = Parameter {
     key: "jump_ms",
-    about: "The clock jumps so far.",
+    about: "The size of the clock step, in milliseconds.",
     bounds: 1..=TIME_MS_MAX,
     default: Setting::Range(20, 3_000),
 };
 /// Nothing waits for the wall clock, so it may be off by an hour, as after a change of daylight saving time.
 pub(super) const SET_BACK_MS: Parameter<u64> = Parameter {
-    about: "The wall clock is set back so far.",
+    about: "How far the wall clock is set back, in milliseconds.",
     default: Setting::Range(20, 3_600_000),
     ..JUMP_MS
 };

@@ -1,9 +1,9 @@
-//! The JSON schema of scenario files, by which editors complete keys and words, show what they mean, and mark mistakes.
+//! The JSON schema of scenario files, which editors use for completion, documentation and validation.
 //!
-//! It is made of the same tables that the reader uses, and refuses the same keys. What only a whole scenario can tell
-//! (a node that there is not, a fault after the end) is left to the reader. The form is what Taplo takes, the language
-//! server behind most editors' TOML: draft 7, and no `allOf` round the properties of a table, because it completes
-//! nothing there.
+//! The schema is generated from the same tables as the parser and rejects the same keys. Checks that need the whole
+//! scenario, such as an unknown node or a fault after the fault phase, are left to the parser. The schema targets
+//! Taplo, the TOML language server of most editors: it uses draft 7, and no `allOf` around a table's properties,
+//! because Taplo offers no completions there.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,20 +33,23 @@ const PATTERN: &str = r"\*$";
 /// The schema.
 pub fn schema() -> Value {
     let mut root = table(
-        "A scenario of eraft-sim: what is run, which faults happen, and what is checked. Everything has a default.",
+        "A scenario of eraft-sim: the cluster, workload, faults and checks of a run. Every key has a default.",
         [
-            ("name", text("Its name; that of the file if not said.")),
-            ("about", text("What it shows, in a sentence.")),
-            ("cluster", table("The groups and their bounds.", ClusterSettings::schemas())),
-            ("workload", table("What clients do.", WorkloadSettings::schemas())),
+            ("name", text("The scenario's name. Defaults to the file name.")),
+            ("about", text("A one-line description.")),
+            ("cluster", table("The cluster's groups and limits.", ClusterSettings::schemas())),
+            ("workload", table("The client workload.", WorkloadSettings::schemas())),
             (
                 "operators",
-                table("Clients of the controllers: they join, leave, move.", OperatorsSettings::schemas()),
+                table(
+                    "Controller clients that add and remove groups and move shards.",
+                    OperatorsSettings::schemas(),
+                ),
             ),
             ("network", table("The network without faults.", NetworkSettings::schemas())),
             ("disk", table("The disks without faults.", DiskSettings::schemas())),
             ("phases", phases()),
-            ("faults", list("Faults at named moments.", timed_fault())),
+            ("faults", list("Faults at fixed times or after triggers.", timed_fault())),
             ("random_faults", random_faults()),
             ("buggify", buggify()),
             ("steps", defined("steps")),
@@ -56,10 +59,10 @@ pub fn schema() -> Value {
     root["$schema"] = "http://json-schema.org/draft-07/schema#".into();
     root["title"] = "eraft scenario".into();
     root["definitions"] = json!({
-        "steps": list("What is done and claimed, one after the other.", step()),
+        "steps": list("Actions and assertions, executed in order.", step()),
         "target": target(),
         "after": after(None),
-        "after_or_time": after(Some(("time", "It waits for nothing."))),
+        "after_or_time": after(Some(("time", "No trigger; the fault fires at its scheduled time."))),
         "within_ms": parameter(&WITHIN_MS),
         "duration_ms": number(DURATION_MS.about, &DURATION_MS.bounds, None),
         "mean_interval_ms": number(MEAN_INTERVAL_MS.about, &MEAN_INTERVAL_MS.bounds, None),
@@ -158,22 +161,26 @@ fn plain<'w, T>(words: &'w [(&'static str, T)]) -> impl Iterator<Item = (&'w str
 
 fn phases() -> Value {
     let heal = word(
-        "Which nodes of a group become healthy after the faults; with `steps` all if not said.",
-        [("majority", "A random majority; the others stay dead, cut off or slow."), ("all", "All.")],
+        "Which nodes of a group become healthy after the faults; defaults to all if the scenario has `steps`.",
+        [("majority", "A random majority; the others stay down, partitioned or slow."), ("all", "All.")],
     );
     let keys = PhasesSettings::schemas().into_iter().chain([("heal", heal)]);
     table("How long the phases of a run last.", keys)
 }
 
 fn target() -> Value {
-    let about = "What it hits, chosen when it happens: a role, a role of a group (leader of g101), nodes (n1+n3), \
+    let about = "The target, resolved when the fault fires: a role, a role of a group (leader of g101), nodes (n1+n3), \
                  clients (c2) or operators (o1).";
     words(about, plain(&Target::ROLES), Some(""))
 }
 
 fn after(first: Option<(&str, &str)>) -> Value {
     let triggers = Trigger::WORDS.iter().map(|(word, _)| (*word, ""));
-    words("The next time that this happens on a node.", first.into_iter().chain(triggers), None)
+    words(
+        "The trigger: fire the next time this event occurs on a node.",
+        first.into_iter().chain(triggers),
+        None,
+    )
 }
 
 /// The schema of a parameter of `kind`, or of any fault that has it.
@@ -189,19 +196,20 @@ fn of_parameter(key: &str, kind: Option<FaultKind>) -> Value {
         "jump_ms" if kind.is_some() => parameter(&JUMP_MS),
         "jump_ms" => number(JUMP_MS.about, &JUMP_MS.bounds, None),
         "store" if kind == Some(FaultKind::DiskBitrot) => {
-            words("Where a bit turns.", plain(&RotStore::WORDS), None)
+            words("The store in which a bit flips.", plain(&RotStore::WORDS), None)
         }
         "store" => words("Which of the node's stores it affects.", plain(&Stores::WORDS), None),
         "direction" => {
             words("Which messages: to the target, from it, or both.", plain(&Direction::WORDS), None)
         }
         "shape" => words(
-            "How it cuts. inbound: the target hears nothing; outbound: it is not heard; bridge: two halves, and the \
+            "The partition's shape. inbound: the target cannot receive; outbound: it cannot send; bridge: two halves, \
+             and the \
              target sees both; ring: every node sees a majority, no two the same.",
             plain(&Shape::WORDS),
             None,
         ),
-        "clients" => flag("Clients are cut off, too."),
+        "clients" => flag("Also partition the target from the clients."),
         other => unreachable!("no fault has a parameter {other}"),
     }
 }
@@ -221,7 +229,7 @@ fn timed_fault() -> Value {
         (*key, schema)
     });
     let parameters = faults::PARAMETER_KEYS.iter().map(|key| (*key, of_parameter(key, None)));
-    let fault = table("A fault at a named moment.", of_all.chain(parameters));
+    let fault = table("A fault at a fixed time or after a trigger.", of_all.chain(parameters));
     let kinds = FaultKind::ALL.iter().map(|kind| (kind.id(), kind.parameters().to_vec()));
     depending(fault, "action", kinds, faults::PARAMETER_KEYS)
 }
@@ -272,7 +280,7 @@ fn random_faults() -> Value {
     let of_all = faults::RANDOM_KEYS.iter().map(|key| {
         let schema = match *key {
             "kinds" => words(
-                "Faults that may happen; `net.*` is a group of them, and all if not said.",
+                "Faults that may happen; `net.*` selects a group. Defaults to `*`.",
                 groups.into_iter().chain(fault_words()),
                 Some(PATTERN),
             ),
@@ -284,7 +292,7 @@ fn random_faults() -> Value {
         (*key, schema)
     });
     let kinds = FaultKind::ALL.into_iter().map(|kind| (kind.id(), random_fault(kind)));
-    table("Faults at drawn moments: another schedule for each seed.", of_all.chain(kinds))
+    table("Faults at random times, with a different schedule for each seed.", of_all.chain(kinds))
 }
 
 fn random_fault(kind: FaultKind) -> Value {
@@ -304,7 +312,7 @@ fn buggify() -> Value {
     let keys = buggify::KEYS.iter().map(|key| {
         let schema = match *key {
             "points" => words(
-                "Points of the product's code; `driver.*` is a group of them, and all if not said.",
+                "The buggify points to enable; `driver.*` selects a group. Defaults to all.",
                 Point::ALL.iter().map(|point| (point.id(), point.about())),
                 Some(PATTERN),
             ),
@@ -320,10 +328,10 @@ fn buggify() -> Value {
 fn checks() -> Value {
     let oracles = |about: &str| words(about, ORACLES.iter().map(|oracle| (oracle.id, oracle.about)), None);
     table(
-        "The oracles that judge.",
+        "The oracles to check.",
         [
-            ("oracles", oracles("Only these judge; all that the cluster can have if not said.")),
-            ("skip", oracles("These do not judge.")),
+            ("oracles", oracles("Check only these oracles. Defaults to all that apply to the cluster.")),
+            ("skip", oracles("Skip these oracles.")),
         ],
     )
 }
@@ -346,7 +354,7 @@ fn step() -> Value {
         };
         (*key, schema)
     });
-    let what = word("What is done or claimed.", WORDS.iter().map(|word| (word.word, word.about.trim())));
+    let what = word("The action or assertion.", WORDS.iter().map(|word| (word.word, word.about.trim())));
     let step = table("A step.", keys.chain([("do", what)]));
     let all: Vec<&str> = KEYS.iter().map(|(key, ..)| *key).collect();
     depending(step, "do", WORDS.iter().map(|word| (word.word, word.keys())), &all)

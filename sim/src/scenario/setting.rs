@@ -1,4 +1,4 @@
-//! A number of a scenario, or the set that a run draws it from, and the sections that consist of such numbers.
+//! Scenario settings: a fixed number or a set that each run samples from, and the sections made of such settings.
 
 use std::fmt;
 use std::ops::RangeInclusive;

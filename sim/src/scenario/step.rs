@@ -1,8 +1,8 @@
-//! The steps of a scenario's script: what is done and claimed, one after the other, while the clients work.
+//! The steps of a scenario's script: actions and assertions that run in order, concurrently with the clients.
 //!
-//! A scenario with steps runs until they end, not for a fixed time. In the file a step is a table: `do` is its word, and
-//! the other keys are its fields. The two lists here are all that is said of steps: `steps.rs` reads by them, and so do
-//! the schema and its editors.
+//! A scenario with steps runs until the last step, not for a fixed time. In the file, a step is a table whose `do` key
+//! selects the kind of step. The two lists in this module define all steps and their fields; the parser in `steps.rs`
+//! and the schema are both driven by them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -60,46 +60,49 @@ macro_rules! keys {
 }
 
 keys! {
-    ahead: Takes::Range, "The first command lands so many places after the last one of the `propose` before.";
-    as (name): Takes::Text, "A name for it, for later steps: small letters.";
+    ahead: Takes::Range, "The expected index distance from the last command of the previous `propose` to the first of \
+                          this one.";
+    as (name): Takes::Text, "A lowercase name by which later steps refer to it.";
     at: Takes::Text, "The node that gets the commands.";
     at_first: Takes::Flag, "The first attempt at each command has to succeed.";
-    at_least: Takes::Whole, "So many at least.";
-    at_most: Takes::Whole, "So many at most.";
-    at_once: Takes::Flag, "All at once, not one after the other.";
-    by: Takes::OneOf(&["crash", "cut"]), "How the leader is taken away.";
+    at_least: Takes::Whole, "The minimum count.";
+    at_most: Takes::Whole, "The maximum count.";
+    at_once: Takes::Flag, "Run concurrently instead of sequentially.";
+    by: Takes::OneOf(&["crash", "cut"]), "How the leader is removed.";
     by_shard (spread): Takes::Flag, "Key n is in shard n.";
-    bytes: Takes::Whole, "The size of a command's value; in claims, so many bytes at most.";
-    chance: Takes::Number, "The probability with which a leader is taken away; 1 if not said.";
+    bytes: Takes::Whole, "The size of a command's value; in assertions, the maximum number of bytes.";
+    chance: Takes::Number, "The probability that a leader is removed. Defaults to 1.";
     client: Takes::Text, "The client that an earlier step named; without it one that reaches all nodes.";
-    commands: Takes::WholeOrTexts, "How many; of `operate`, what operators say: \"join g100; move 3 g100\".";
-    configs: Takes::Whole, "So many configs were made since the last such step.";
-    count: Takes::Whole, "So many keys and values, numbered from 0, at `{n}` or at the end; 1 if not said.";
-    down_ms: Takes::Whole, "So long they are down; 0 if not said.";
+    commands: Takes::WholeOrTexts, "The number of commands or, for `operate`, the operator commands: \"join g100; \
+                                    move 3 g100\".";
+    configs: Takes::Whole, "The expected number of configs created since the last such step.";
+    count: Takes::Whole, "The number of keys and values. They are numbered from 0, at `{n}` or as a suffix. Defaults \
+                          to 1.";
+    down_ms: Takes::Whole, "How long the nodes stay down. Defaults to 0.";
     exactly: Takes::Whole, "So many.";
-    for_ms: Takes::Whole, "For so long, in milliseconds.";
+    for_ms: Takes::Whole, "The duration in milliseconds.";
     group: Takes::Text, "The group: g100, g101 …";
     groups: Takes::Texts, "The groups: g100, g101 …";
     in_background: Takes::Flag, "The next step does not wait for it.";
     in_order: Takes::Flag, "Each command is at the next index, where nobody has applied anything.";
     in_turn: Takes::Flag, "The next one each time that the step is reached.";
-    iterations: Takes::Whole, "So many times.";
+    iterations: Takes::Whole, "The number of repetitions.";
     key: Takes::Text, "The key in the store.";
-    moved: Takes::Whole, "So many shards moved since the last such step.";
+    moved: Takes::Whole, "The expected number of shards moved since the last such step.";
     ms: Takes::Whole, "How long, in milliseconds.";
     nodes: Takes::Texts, "n1 …, all, random, a group, or a name that an earlier step gave.";
-    not: Takes::Text, "Not this one.";
-    of: Takes::Texts, "Of `pick`: the nodes to choose from. Of operations: only keys of this group's shards.";
-    on: Takes::Whole, "So many nodes apply each of them; all if not said.";
-    proposers: Takes::Whole, "So many propose commands meanwhile; 3 if not said.";
-    refused: Takes::Flag, "All of the commands are refused.";
+    not: Takes::Text, "The node to exclude.";
+    of: Takes::Texts, "For `pick`, the nodes to choose from. For operations, use only keys of this group's shards.";
+    on: Takes::Whole, "The number of nodes that must apply each command. Defaults to all.";
+    proposers: Takes::Whole, "The number of concurrent proposers. Defaults to 3.";
+    refused: Takes::Flag, "All of the commands must be rejected.";
     shard (shards): Takes::Range, "The shard, or a range of them.";
-    steps: Takes::Steps, "What is repeated.";
-    times: Takes::Whole, "So many times.";
-    unchanged: Takes::Flag, "The term is that of the last such step.";
-    value: Takes::Text, "What is written; of `get`, what has to be read.";
+    steps: Takes::Steps, "The steps to repeat.";
+    times: Takes::Whole, "The number of repetitions.";
+    unchanged: Takes::Flag, "The term must not have changed since the last such step.";
+    value: Takes::Text, "The value to write or, for `get`, the expected value.";
     via: Takes::Texts, "The nodes that the client reaches.";
-    within_ms: Takes::Whole, "It has to be so within this time, in milliseconds.";
+    within_ms: Takes::Whole, "The deadline for the assertion, in milliseconds.";
 }
 
 /// The keys that a field is read from; the first one is for its reader.
@@ -144,7 +147,7 @@ macro_rules! steps {
         })?
     )*) => {
         /// One step. A *command* is proposed on a node directly, without a client; a node is *connected* if it runs and
-        /// is not cut off.
+        /// is not partitioned.
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         #[serde(tag = "do")]
         pub enum Step { $(
@@ -186,35 +189,35 @@ steps! {
     }
     /// All connected nodes follow one leader, in its term.
     "followed" Followed { within_ms: u64 = number(1..=TIME_MS_MAX, LEADER_WITHIN_MS); }
-    /// No node that runs believes to lead.
+    /// No running node considers itself the leader.
     "no_leader" NoLeader
     /// All connected nodes are in one term, at least 1.
     "same_term" SameTerm { unchanged: bool = flag(); }
-    /// Time passes.
+    /// Waits for the given time.
     "wait" Wait { ms: u64 = needed(1..=TIME_MS_MAX); }
-    /// Each of the nodes is cut off from all other nodes, not from clients.
+    /// Isolates each of the nodes from all other nodes, but not from clients.
     "cut" Cut { nodes: Vec<Who> = nodes(); }
-    /// These nodes and the others hear nothing of each other; clients reach both.
+    /// Partitions these nodes from the others. Clients can reach both sides.
     "split" Split { nodes: Vec<Who> = nodes(); }
-    /// The cuts of these nodes end; `all` ends a split, too.
+    /// Reconnects these nodes. `all` also heals a split.
     "rejoin" Rejoin { nodes: Vec<Who> = nodes(); }
-    /// The nodes die: a killed process or a loss of power, by chance.
+    /// Crashes the nodes, by a random choice of process kill or power loss.
     "crash" Crash { nodes: Vec<Who> = nodes(); }
-    /// Those of the nodes that are down start.
+    /// Starts those of the nodes that are down.
     "start" Start { nodes: Vec<Who> = nodes(); }
-    /// All of the nodes die, and start after a time.
+    /// Crashes all of the nodes and restarts them after a delay.
     "restart" Restart {
         nodes: Vec<Who> = nodes();
         down_ms: u64 = number(0..=TIME_MS_MAX, 0);
     }
-    /// A name for the first of `of` that is not `not`.
+    /// Names the first node in `of` other than `not`.
     "pick" Pick {
         name: String = needed_name();
         of: Vec<Who> = nodes();
         not: Option<Who> = optional_node();
         in_turn: bool = flag();
     }
-    /// Commands are proposed, and so many nodes apply each of them. A lost command is proposed again.
+    /// Proposes commands and waits until the given number of nodes has applied each. A lost command is proposed again.
     "agree" Agree {
         commands: u64 = number(1..=COUNT_MAX, 1);
         on: u64 = number_of_nodes();
@@ -230,14 +233,14 @@ steps! {
         commands: u64 = number(1..=COUNT_MAX, 1);
         ahead: Option<(u64, u64)> = range(1..=COUNT_MAX);
     }
-    /// So many nodes apply the commands of the last `propose`.
+    /// The given number of nodes apply the commands of the last `propose`.
     "committed" Committed {
         on: u64 = number_of_nodes();
         within_ms: u64 = number(1..=TIME_MS_MAX, AGREE_WITHIN_MS);
     }
     /// No node applies any command of the last `propose`.
     "not_committed" NotCommitted { for_ms: u64 = needed(1..=TIME_MS_MAX); }
-    /// What the next steps count begins here.
+    /// Sets the mark from which later steps count.
     "mark" Mark
     /// Requests between nodes since the mark: votes, appends, heartbeats and offers of snapshots, without replies and
     /// pre-votes.
@@ -251,24 +254,24 @@ steps! {
     "log_at_most" LogAtMost { bytes: u64 = needed(1..=BYTES_MAX); }
     /// Bytes of the keys and values of each node that runs, which is what a snapshot holds.
     "state_at_most" StateAtMost { bytes: u64 = needed(1..=BYTES_MAX); }
-    /// No node has cut its log: there is no snapshot.
+    /// No node has compacted its log: there is no snapshot.
     "uncompacted" Uncompacted
     /// Snapshots installed since the mark.
     "installed" Installed { at_least: u64 = needed(1..=COUNT_MAX); }
-    /// A tenth of all messages is lost, those of clients included, and the others are late.
+    /// Drops 10% of all messages, including client messages, and delays the rest.
     "unreliable" Unreliable
-    /// Messages are overtaken by up to 2 s.
+    /// Reorders messages by delaying them up to 2 s.
     "long_reordering" LongReordering
-    /// The end of `unreliable` and `long_reordering`.
+    /// Ends `unreliable` and `long_reordering`.
     "reliable" Reliable
-    /// The leader gets a command and is taken away, again and again, so that entries are left behind at every stage
+    /// Repeatedly proposes a command and removes the leader, so that entries are left behind at every stage
     /// (Raft, figure 8); three nodes stay connected.
     "figure_eight" FigureEight {
         iterations: u64 = needed(1..=COUNT_MAX);
         by: Loss = loss();
         chance: f64 = chance();
     }
-    /// Every 700 ms nodes are cut off, crash and come back at random.
+    /// Every 700 ms nodes are randomly partitioned, crashed and restarted.
     "churn" Churn {
         proposers: u64 = number(1..=64, 3);
         iterations: u64 = needed(1..=COUNT_MAX);
@@ -316,23 +319,24 @@ steps! {
         in_background: bool = flag();
         within_ms: u64 = number(1..=TIME_MS_MAX, AGREE_WITHIN_MS);
     }
-    /// Nothing that was begun in the background ends.
+    /// No background operation completes.
     "pending" Pending { for_ms: u64 = needed(1..=TIME_MS_MAX); }
-    /// So much of what was begun in the background ends.
+    /// The given number of background operations complete.
     "ended" Ended {
         exactly: u64 = needed(0..=COUNT_MAX);
         for_ms: u64 = needed(1..=TIME_MS_MAX);
     }
-    /// Everything that was begun in the background ends.
+    /// All background operations complete.
     "finished" Finished { within_ms: u64 = needed(1..=TIME_MS_MAX); }
-    /// Operators' commands are obeyed, or all refused. Each text is what one operator does, in order.
+    /// Sends operator commands, which must all succeed or all be rejected. Each string is one operator's sequence of
+    /// commands.
     "operate" Operate {
         commands: Vec<Vec<CommandKind>> = operators_commands();
         at_once: bool = flag();
         refused: bool = flag();
         within_ms: u64 = number(1..=TIME_MS_MAX, AGREE_WITHIN_MS);
     }
-    /// The latest config has exactly these groups, with their addresses, and level shares.
+    /// The latest config has exactly these groups, with their addresses, and balanced shard counts.
     "placement" Placement {
         groups: BTreeSet<GroupId> = groups();
         moved: Option<u64> = optional(0..=4_096);
@@ -343,28 +347,28 @@ steps! {
         shards: (u64, u64) = shards();
         group: GroupId = group();
     }
-    /// Every config that there ever was is what it was when it was seen first.
+    /// No config has changed since it was first observed.
     "history" History
-    /// Every shard is served where the latest config wants it, and no store has anything of another group's.
+    /// Every shard is served by its owner in the latest config, and no store holds another group's data.
     "settled" Settled { within_ms: u64 = needed(1..=TIME_MS_MAX); }
     /// Bytes of logs and states of all nodes that run together.
     "stores_at_most" StoresAtMost { bytes: u64 = needed(1..=BYTES_MAX); }
-    /// The disks of these nodes are short of room.
+    /// These nodes report low disk space.
     "no_room" NoRoom { nodes: Vec<Who> = nodes(); }
-    /// The disks of these nodes have room again.
+    /// These nodes report enough disk space again.
     "room" Room { nodes: Vec<Who> = nodes(); }
-    /// New keys are refused for want of room, and deletes are taken. Keys are written until it is so.
+    /// Writes keys until the group rejects them for lack of space, and asserts that deletes still succeed.
     "takes_deletes" TakesDeletes { within_ms: u64 = number(1..=TIME_MS_MAX, AGREE_WITHIN_MS); }
-    /// New keys are taken again. Those of `takes_deletes` are deleted until it is so.
+    /// Deletes the keys that `takes_deletes` wrote until the group accepts new keys again.
     "takes_all" TakesAll { within_ms: u64 = number(1..=TIME_MS_MAX, AGREE_WITHIN_MS); }
-    /// A bit of a value turns in the states of these nodes, and no checksum tells.
+    /// Flips a bit of a value in the state of these nodes, without a checksum error.
     "turn_bit" TurnBit { nodes: Vec<Who> = nodes(); }
-    /// An operator has the replicas compared. Exactly these nodes, or none, have to give their states up.
+    /// Runs a consistency check of the replicas. Exactly these nodes, or none, must discard their state.
     "compare" Compare {
         nodes: Vec<Who> = nodes_or_none();
         within_ms: u64 = number(1..=TIME_MS_MAX, AGREE_WITHIN_MS);
     }
-    /// Steps, again and again.
+    /// Repeats a list of steps.
     "repeat" Repeat {
         times: u64 = needed(1..=COUNT_MAX);
         steps: Vec<Step> = steps();
@@ -414,12 +418,12 @@ fn is_one(number: &u64) -> bool {
     *number == 1
 }
 
-/// How [`Step::FigureEight`] takes a leader away.
+/// How [`Step::FigureEight`] removes a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Loss {
     /// It crashes.
     Crash,
-    /// It is cut off.
+    /// It is partitioned.
     Cut,
 }

@@ -76,7 +76,7 @@ impl Target {
         }
         if let Some((role, place)) = text.split_once(" of ") {
             let place = Place::parse(place)
-                .ok_or_else(|| format!("`{place}` is no group; expected g101 or ctrlers"))?;
+                .ok_or_else(|| format!("`{place}` is not a valid group; expected g101 or ctrlers"))?;
             return match Self::parse(role)? {
                 Target::Leader
                 | Target::Follower
@@ -98,7 +98,7 @@ impl Target {
                 if hint.is_empty() {
                     hint = format!("; known: {}, n1, n1+n3, c1, leader of g100", roles.join(", "));
                 }
-                format!("`{text}` is no target{hint}")
+                format!("`{text}` is not a valid target{hint}")
             },
         )
     }

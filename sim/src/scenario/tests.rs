@@ -53,8 +53,8 @@ fn controllers_and_groups_have_nodes_with_names_and_oracles_of_their_own() {
     for (text, expected) in [
         ("[cluster]\ngroups = 2\n", "groups that serve shards need `ctrlers`"),
         ("[cluster]\nctrlers = [0, 3]\n", "the range starts at 0"),
-        ("[cluster]\nctrlers = 3\n[workload]\nclients = 1\n", "controllers keep no keys"),
-        ("[operators]\noperators = 1\n", "there are no controllers"),
+        ("[cluster]\nctrlers = 3\n[workload]\nclients = 1\n", "controllers store no keys"),
+        ("[operators]\noperators = 1\n", "operators need controllers"),
         ("steps = [{ do = \"history\" }]\n", "`history` needs controllers"),
         ("steps = [{ do = \"crash\", nodes = \"s1\" }]\n", "there is no s1 in a cluster of 3 nodes"),
         (
@@ -124,7 +124,8 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             "[workload]\nget = 0\nput = 0\nappend = 0\ndelete = 0\ncas = 0\n".to_owned(),
-            "s.toml:2:7: workload.get: the weights of get, put, append, delete and cas may all be 0: one must not be",
+            "s.toml:2:7: workload.get: the weights of get, put, append, delete and cas can all be 0; at least one \
+             must be positive",
         ),
         (
             "steps = [{ do = \"one_leadr\" }]\n".to_owned(),
@@ -212,7 +213,7 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ("[cluster]\nnodes = 3\nnodes = 4\n".to_owned(), "s.toml:3:1: not TOML: duplicate key"),
         (
             fault("at_ms = 5\n"),
-            "s.toml:1:1: faults[0].action: missing: which fault is it? `cargo sim list` shows all",
+            "s.toml:1:1: faults[0].action: missing: expected a fault id; `cargo sim list` shows all faults",
         ),
         (
             fault("at_ms = 5\naction = \"net.partion\"\n"),
@@ -220,19 +221,20 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             fault("action = \"node.kill\"\ntarget = \"leader\"\n"),
-            "s.toml:1:1: faults[0].at_ms: missing: when does it happen? (or `after`: after what?)",
+            "s.toml:1:1: faults[0].at_ms: missing: a fault needs a time (`at_ms`) or a trigger (`after`)",
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\n"),
-            "s.toml:1:1: faults[0].target: missing: whom does node.kill hit? As in \"leader\"",
+            "s.toml:1:1: faults[0].target: missing: node.kill needs a target, such as \"leader\"",
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\ntarget = \"leadr\"\n"),
-            "s.toml:4:10: faults[0].target: `leadr` is no target, did you mean `leader`?",
+            "s.toml:4:10: faults[0].target: `leadr` is not a valid target, did you mean `leader`?",
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\ntarget = \"n1,n2\"\n"),
-            "s.toml:4:10: faults[0].target: `n1,n2` is no target; known: leader, follower, random, minority, majority, all, \
+            "s.toml:4:10: faults[0].target: `n1,n2` is not a valid target; known: leader, follower, random, minority, \
+             majority, all, \
              group, client, there, n1, n1+n3, c1, leader of g100",
         ),
         (
@@ -241,11 +243,11 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\ntarget = \"c1\"\n"),
-            "s.toml:4:10: faults[0].target: node.kill hits nodes, not clients",
+            "s.toml:4:10: faults[0].target: node.kill targets nodes, not clients",
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\ntarget = \"there\"\n"),
-            "s.toml:4:10: faults[0].target: `there` means where the trigger happened: `after` is missing",
+            "s.toml:4:10: faults[0].target: `there` is the node of the trigger, so it requires `after`",
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\ntarget = [\"n1\", \"leader\"]\n"),
@@ -265,11 +267,11 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             fault("at_ms = 5\nwithin_ms = 9\naction = \"node.kill\"\ntarget = \"n1\"\n"),
-            "s.toml:3:13: faults[0].within_ms: is counted from what `after` names, and that names nothing",
+            "s.toml:3:13: faults[0].within_ms: is the delay after a trigger, so it requires `after`",
         ),
         (
             "[random_faults.\"node.kill\"]\nafter = \"time\"\nwithin_ms = 9\n".to_owned(),
-            "s.toml:3:13: random_faults.node.kill.within_ms: is counted from what `after` names, and that names nothing",
+            "s.toml:3:13: random_faults.node.kill.within_ms: is the delay after a trigger, so it requires `after`",
         ),
         (
             fault("after = \"config\"\naction = \"node.kill\"\ntarget = \"n1\"\n"),
@@ -285,19 +287,19 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             "[cluster]\nctrlers = 3\n[random_faults]\nkinds = [\"ops.other_group\"]\n".to_owned(),
-            "s.toml:4:9: random_faults.kinds: ops.other_group needs a group that stands alone: `ctrlers` is not 0",
+            "s.toml:4:9: random_faults.kinds: ops.other_group needs a standalone group: `ctrlers` must be 0",
         ),
         (
             "[cluster]\nspares = 2\n[random_faults]\nkinds = [\"ops.no_mount\"]\n".to_owned(),
-            "s.toml:4:9: random_faults.kinds: ops.no_mount needs a group whose members stay: `spares` is not 0",
+            "s.toml:4:9: random_faults.kinds: ops.no_mount needs a fixed membership: `spares` must be 0",
         ),
         (
             fault("at_ms = 5\naction = \"node.pause\"\ntarget = \"n1\"\n"),
-            "s.toml:1:1: faults[0].duration_ms: missing: how long does node.pause last?",
+            "s.toml:1:1: faults[0].duration_ms: missing: node.pause needs a duration",
         ),
         (
             fault("at_ms = 10000\naction = \"node.kill\"\ntarget = \"n1\"\n"),
-            "s.toml:2:9: faults[0].at_ms: 10000 ms is too late: faults end after 10000 ms, which `phases.safety_ms` says",
+            "s.toml:2:9: faults[0].at_ms: 10000 ms is too late: the fault phase ends at 10000 ms (`phases.safety_ms`)",
         ),
         (
             "[random_faults]\nkinds = [\"net.lost\"]\n".to_owned(),
@@ -309,7 +311,7 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             fault("at_ms = 5\naction = \"client.crash\"\ntarget = \"n1\"\nduration_ms = 5\n"),
-            "s.toml:4:10: faults[0].target: client.crash hits clients, not nodes",
+            "s.toml:4:10: faults[0].target: client.crash targets clients, not nodes",
         ),
         (
             "[random_faults]\nkinds = [\"net.*\"]\n[random_faults.\"node.kill\"]\n".to_owned(),

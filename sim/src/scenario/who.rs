@@ -31,7 +31,8 @@ impl Who {
             name.starts_with(|c: char| c.is_ascii_lowercase())
                 && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
         };
-        let malformed = || format!("`{text}` is no node; expected n2, all, random, leader or leader+2");
+        let malformed =
+            || format!("`{text}` is not a valid node; expected n2, all, random, leader or leader+2");
         if let Some(node) = places::node_of(text) {
             return Ok(Who::Node(node.0));
         }

@@ -1,5 +1,5 @@
-//! Describes what an entry of a log does. Each kind of group has its own commands: the same bytes mean different things
-//! at controllers, in a group that serves shards, and in one that stands alone.
+//! Describes the command in a log entry. The same bytes decode differently for controllers, sharded groups and
+//! standalone groups.
 
 use bytes::Bytes;
 use eraft::proto::{ctrler, kv, shardkv};

@@ -1,4 +1,4 @@
-//! What a message says, in a few words.
+//! Short labels for messages.
 
 use bytes::Bytes;
 use eraft::env::frames::Joiner;

@@ -1,4 +1,4 @@
-//! Words that are said again and again, kept once.
+//! A string interner for the timeline's labels.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Everything that happened in a run, as a picture needs it.
+//! The events of a run, in the form that the timeline page needs.
 //!
-//! Times are simulated microseconds. Words are kept once and named by their numbers. Of a long run only a part keeps its
-//! messages and events; states, faults and what happened to processes are always whole.
+//! Times are simulated microseconds. Strings are interned and referenced by index. A long run keeps messages and events
+//! for only a window of time; node states, faults and process events are always complete.
 
 pub mod command;
 pub mod label;
@@ -15,13 +15,13 @@ use serde::Serialize;
 use command::About;
 use lexicon::Words;
 
-/// Messages that a picture shows, at most.
+/// The maximum number of messages in a timeline.
 const MESSAGES_MAX: usize = 30_000;
 /// Messages that are kept until it is known which part of the run matters; of more, the last ones.
 const KEPT_MAX: usize = 300_000;
-/// What became of a message that was still on its way when the run was over.
+/// The fate of a message that was still in flight when the run ended.
 const UNDER_WAY: &str = "under way";
-/// Events that a picture shows, at most.
+/// The maximum number of events in a timeline.
 const EVENTS_MAX: usize = 30_000;
 /// Numbers of a state.
 pub const STATE_NUMBERS: usize = 9;
@@ -228,7 +228,7 @@ impl Scene {
         }
     }
 
-    /// The faults stop: none goes on.
+    /// Ends all active faults.
     pub fn finish_faults(&mut self, at: u64) {
         let others = ["write", "operation", "down", "phase"].map(|kind| self.kinds.place(kind));
         for span in self.spans.iter_mut().filter(|span| span.end.is_none() && !others.contains(&span.kind)) {
@@ -247,7 +247,7 @@ impl Scene {
         self.spans.iter().filter(is_down).map(|span| span.begin).find(|begin| *begin >= at)
     }
 
-    /// Ends the writes of `lane`, because its process has ended and will not learn of them.
+    /// Ends the writes of `lane`, because its process has exited and will not see them complete.
     pub fn lose_writes(&mut self, at: u64, lane: &str) {
         let (lane, kind) = (self.lanes.place(lane), self.kinds.place("write"));
         for span in self.spans.iter_mut().filter(|span| span.end.is_none() && span.kind == kind) {
@@ -277,8 +277,8 @@ impl Scene {
         self.states.get(&lane)?.last().map(|(_, numbers)| *numbers)
     }
 
-    /// Leaves out messages and events that are too many for a picture. Those nearest to `focus` stay, or the last ones
-    /// if there is no focus.
+    /// Drops the messages and events that exceed the timeline's limits. Keeps those nearest to `focus`, or the latest
+    /// ones if there is no focus.
     pub fn trim(&mut self, focus: Option<u64>) {
         let window = |times: Vec<u64>, most: usize| {
             let spare = times.len().checked_sub(most).filter(|spare| *spare > 0)?;

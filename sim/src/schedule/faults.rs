@@ -1,4 +1,4 @@
-//! Draws the faults of a plan.
+//! Generates the faults of a plan.
 
 use eraft::env::random::Draws;
 
@@ -49,7 +49,7 @@ pub(super) fn generate(
     schedule: &Draws,
 ) -> Vec<FaultEvent> {
     let mut faults = Vec::new();
-    // The word "scripted" decides the draws and is in artifacts: with another one each seed would be another run.
+    // The label "scripted" seeds the RNG and is stored in artifacts. Changing it would change every run.
     for (number, fault) in (1..).zip(&scenario.faults) {
         let at_ms = fault.at_ms.draw(schedule, "scripted", number, ARRIVAL);
         faults.push(event(format!("scripted#{number}"), at_ms, &fault.profile, schedule, "scripted", number));

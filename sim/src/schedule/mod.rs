@@ -1,7 +1,7 @@
-//! The schedule of a run as data: drawn from (scenario, seed) before the run, written into every artifact.
+//! The schedule of a run, generated from a scenario and a seed before the run and stored in every artifact.
 //!
-//! A run is a function of its [`Plan`] and its seed. Every draw is counter-based and belongs to one fault, operation or
-//! option: whatever is removed or added, no other draw changes. So what is left in a shrunk plan happens as before.
+//! A run is a function of its [`Plan`] and its seed. Every random choice is counter-based and belongs to one fault,
+//! operation or option, so adding or removing one leaves the other choices unchanged. Shrinking relies on this.
 
 mod faults;
 mod memory;
@@ -23,7 +23,7 @@ use crate::scenario::{
     Target, Trigger, Workload, oracles, places,
 };
 
-/// The numbers of one run.
+/// The sampled settings of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Configuration {
     /// The nodes, and the settings of the product.
@@ -44,7 +44,7 @@ pub struct Configuration {
     /// The points of the product's code that are forced, each with its probability.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub buggify: BTreeMap<String, f64>,
-    /// The oracles that judge the run.
+    /// The oracles that check the run.
     pub checks: Vec<String>,
 }
 
@@ -79,7 +79,7 @@ impl Configuration {
 pub struct FaultEvent {
     /// Its name, `net.loss#3`: what it draws when it fires depends on this, so it is kept when others are removed.
     pub id: String,
-    /// When it fires, or from when on its trigger counts; milliseconds after the start.
+    /// When the fault fires or starts waiting for its trigger, in milliseconds from the start.
     pub at_ms: u64,
     /// The trigger that it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,7 +95,7 @@ pub struct FaultEvent {
     /// Which of the target's links it affects, if it affects links.
     #[serde(default, skip_serializing_if = "Direction::is_both")]
     pub direction: Direction,
-    /// When it ends; `None`: never by itself.
+    /// How long the fault lasts. With `None`, it does not end automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
 }
@@ -112,10 +112,11 @@ impl FaultEvent {
     }
 }
 
-/// Everything that a run does, except what it draws on the way (latencies, roles), which depends on the seed.
+/// Everything that a run does, except the random choices made while it runs (latencies, roles), which depend on the
+/// seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The numbers.
+    /// The sampled settings.
     pub configuration: Configuration,
     /// The kinds of faults that exist in this run.
     pub kinds: Vec<String>,
@@ -175,13 +176,13 @@ impl Plan {
         }
     }
 
-    /// The oracles of [`Plan::must_judge`] that have judged nothing; `judged` has their counts.
+    /// The oracles of [`Plan::must_judge`] that were never exercised; `judged` has their counts.
     pub fn silent(&self, judged: &BTreeMap<String, u64>) -> impl Iterator<Item = &str> {
         self.must_judge().into_iter().filter(|oracle| judged.get(*oracle).copied().unwrap_or(0) == 0)
     }
 
-    /// The oracles that have to judge something: all that judge the run, or with a script only its own oracle, and those
-    /// of clients if there are any.
+    /// The oracles that must be exercised: all of the run's oracles or, with a script, only the script's oracle and the
+    /// client oracles if there are clients.
     pub fn must_judge(&self) -> Vec<&str> {
         let checks = self.configuration.checks.iter().map(String::as_str);
         if self.steps.is_empty() {

@@ -1,7 +1,7 @@
-//! Draws what the clients do.
+//! Generates the clients' operations.
 //!
-//! A value is not part of the plan: it is made of the client's and the operation's number, so every write of a run is
-//! unique, and a lost or duplicated write shows.
+//! Values are not stored in the plan. Each is derived from the client and operation numbers, so every write is unique
+//! and a lost or duplicated write is detectable.
 
 use std::fmt;
 

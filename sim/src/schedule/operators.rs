@@ -1,7 +1,7 @@
-//! Draws what the operators do.
+//! Generates the operators' commands.
 //!
-//! The placement is not known when a plan is made, so some commands of the workload's operators will be refused. Those that
-//! are faults are chosen when they fire.
+//! The placement is not known when a plan is generated, so some of these commands will be rejected. Operator commands
+//! that are scheduled as faults are resolved when they fire.
 
 use std::collections::BTreeSet;
 

@@ -150,9 +150,9 @@ fn what_comes_after_the_faults_operators_and_groups_are_made_small_like_everythi
     assert_eq!((plan.configuration.operators.operators, plan.configuration.cluster.shards), (1, 1));
     let words = crate::words::of_plan(plan, &[], None);
     assert_eq!(words[0], "A cluster of 1 controller and 2 groups of 2 nodes.");
-    assert!(words[1].starts_with("Operator o1 does: join g10") && words[2] == "No faults.", "{words:?}");
+    assert!(words[1].starts_with("Operator o1 runs: join g10") && words[2] == "No faults.", "{words:?}");
     assert!(
-        words[3].starts_with("After the faults client c1 does: delete k") && words.len() == 4,
+        words[3].starts_with("After the faults client c1 runs: delete k") && words.len() == 4,
         "{words:?}"
     );
 }

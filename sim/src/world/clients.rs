@@ -1,4 +1,4 @@
-//! The clients: their start, the end of their processes, and their restart.
+//! The client lifecycle: start, crash and restart.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -118,7 +118,7 @@ impl World {
         self.handle.create_node().name(places::client_name(number)).ip(ip)
     }
 
-    /// A machine for a client that does not start by itself.
+    /// Creates a machine for a client that is not started automatically.
     pub(super) fn client_machine(&self, number: u64) -> madsim::runtime::NodeHandle {
         let node = self.client_node(number).build();
         lock(&self.machines).push(node.id());

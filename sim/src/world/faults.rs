@@ -1,7 +1,7 @@
-//! Begins and ends faults, and counts those that had an effect.
+//! Starts and ends faults, and counts those that had an effect.
 //!
-//! A fault counts as delivered if it had an effect: a process that ran was ended, a message was lost, a write met the
-//! full disk. Faults that last are kept in one table, and links and disks are set from the whole table each time it
+//! A fault counts as delivered if it had an effect, such as killing a running process, dropping a message or failing a
+//! write. Active faults are kept in one table. Links and disks are reconfigured from the whole table whenever it
 //! changes, so that overlapping faults do not undo each other.
 
 use std::sync::Arc;
@@ -394,7 +394,7 @@ impl World {
             });
             self.disk.slow(id, factor.max().unwrap_or(1));
         }
-        // All disks have room again at this point; this fills those with a fault.
+        // No disk is full at this point. Fill those that have an active fault.
         let full = |active: &&Active| active.action.kind() == FaultKind::DiskFull;
         for (id, store) in active.values().filter(full).flat_map(|active| &active.stores) {
             self.disk.fill(*id, store.as_deref(), true);

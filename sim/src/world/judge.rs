@@ -1,4 +1,4 @@
-//! Judges a run once it is over: linearizability of the clients' history, durability, vacuity.
+//! End-of-run checks: linearizability of the client history, durability and vacuity.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -123,9 +123,9 @@ fn of_clients(
     }
 }
 
-/// Planned faults that were never delivered, and with a script also oracles that never judged. A single run without a
-/// script may well miss something, such as a snapshot in a short run; there, only whole campaigns have to reach
-/// everything.
+/// Planned faults that were never delivered, and with a script also oracles that were never exercised. A single run
+/// without a script may well miss something, such as a snapshot in a short run; there, only whole campaigns have to
+/// reach everything.
 fn vacuous(
     request: &RunRequest,
     faults: &BTreeMap<String, u64>,
@@ -146,7 +146,7 @@ fn vacuous(
     missing
 }
 
-/// Judges the history with the checker. `clients` has the number of the client for each process of the history.
+/// Checks the history for linearizability. `clients` has the number of the client for each process of the history.
 fn linearizable(
     history: &[u8],
     clients: &[u64],

@@ -1,8 +1,8 @@
-//! Changes the members of a group while it serves, as operators of a real cluster do: a spare machine is added, gets
-//! the data, and then a vote, perhaps in place of a member that leaves in the same step.
+//! Online membership changes, as an operator would make them: a spare node is added as a learner, catches up, and is
+//! promoted to voter, possibly replacing another member in the same step.
 //!
-//! An operator may be interrupted at any point, and several may work at once. A change that the group refuses with a
-//! reason is no violation.
+//! An operator may be interrupted at any point, and several may work concurrently. A change that the group rejects with
+//! a reason is not a violation.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

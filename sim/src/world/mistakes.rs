@@ -1,8 +1,8 @@
-//! Ordinary mistakes of operators: a node is started with a list of nodes that is not its group's, or without its disk, or its
-//! machine is given to another group that has the same name.
+//! Common operator errors: a node is started with the wrong node list or without its disk, or its machine is reassigned
+//! to another group with the same name.
 //!
-//! For a member the record of its group counts, and not its list. A node without a group needs the right list, so it always
-//! gets that.
+//! A member uses its stored membership and ignores the list. An uninitialized node depends on the list, so it is always
+//! given the correct one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const SHORT_LIST_SHARE: f64 = 0.1;
 const NUMBER_MAX: u64 = 9;
 /// No node has this number, so nothing listens at its address.
 const NOBODY: NodeId = NodeId(99);
-/// The oracle that judges a node in another group: a node without a vote in that group must have no say there.
+/// The oracle for a node in another group: a non-voter must not influence that group's decisions.
 const ORACLE: &str = "raft.quorum";
 
 /// What is wrong with the way in which a node is started.
@@ -98,8 +98,8 @@ impl World {
         self.start(id)
     }
 
-    /// Whether the group can do without the disk of `id`: it may take the empty directory in its place. Until all others
-    /// have joined, the founder's disk may be the only one that knows of the group.
+    /// Whether the group can tolerate `id` starting on an empty directory. Until all other nodes have joined, the
+    /// bootstrap node's disk may hold the only record of the group.
     fn may_miss_its_disk(&self, id: NodeId) -> bool {
         self.may_lose_data(id) && self.nodes_of(Place::of(id)).into_iter().all(|node| self.is_member(node))
     }

@@ -1,7 +1,7 @@
-//! The world of a run: nodes, clients, network and disks inside one madsim runtime, and what the scenario does to them.
+//! The simulated environment of a run: nodes, clients, network and disks in one madsim runtime, driven by the scenario.
 //!
-//! Where nodes are and what they are called is in [`crate::scenario::places`]; clients are `c1`… at 10.0.1.1…. The phases run on
-//! madsim's main node; the scenario's other tasks run on a node of their own, and end with it.
+//! [`crate::scenario::places`] defines node names and addresses. Clients are named from `c1` and addressed from
+//! 10.0.1.1. The phases run on madsim's main node. The scenario's other tasks run on a separate node and stop with it.
 
 mod clients;
 mod faults;
@@ -82,11 +82,11 @@ pub struct World {
     pub(crate) acknowledged: Arc<AtomicU64>,
     /// Operations that clients wait for.
     pub(crate) outstanding: Arc<Outstanding>,
-    /// How often each oracle of the scenario has judged something.
+    /// The number of checks that each of the scenario's oracles has made.
     judged: Mutex<BTreeMap<&'static str, u64>>,
     pub(crate) time: TimeHandle,
     pub(crate) leak: Option<Leak>,
-    /// The draws that are made during the run: roles, halves.
+    /// The RNG for choices made during the run, such as fault targets and partition sides.
     pub(crate) draws: Draws,
     handle: Handle,
     /// The machine on which the scenario's tasks run.
@@ -157,7 +157,8 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
                 true => ("sim.no_lost_wakeup", "every task waits for ever".to_owned()),
                 false => ("sim.panic", format!("a node panicked at {}: {}", panic.location, panic.message)),
             };
-            // A violation even if the scenario does not check this oracle: the run is over, and nothing later was judged.
+            // A violation even if the scenario does not check this oracle: the run is over, and nothing later was
+            // checked.
             world.watcher.violate(Violation::new(oracle, what));
             None
         }
@@ -247,7 +248,7 @@ impl World {
         }
     }
 
-    /// Adds to the number of things that `oracle` has judged.
+    /// Adds to the number of checks that `oracle` has made.
     pub(crate) fn judged(&self, oracle: &'static str, count: u64) {
         *lock(&self.judged).entry(oracle).or_default() += count;
     }

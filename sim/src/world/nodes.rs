@@ -1,4 +1,4 @@
-//! The nodes: how they start, how they end, and what happens if one ends by itself.
+//! The node lifecycle: start, stop, and restart after an unexpected exit.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -42,7 +42,7 @@ const CALL_TIMEOUT_MS: u64 = 1_000;
 const BACKOFF_MS: (u64, u64) = (20, 500);
 /// How often the worker looks for tasks: the first value if entries were applied, the second in any case.
 const LOOK_MS: (u64, u64) = (20, 300);
-/// The time after which a node that ended by itself is started again, as by a service manager.
+/// The delay before a node that exited unexpectedly is restarted, as a service manager would do.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
 
 /// What the scenario knows of a node.
@@ -81,14 +81,14 @@ pub(super) enum Reached {
     Shard(Handle<ShardMachine>),
 }
 
-/// A node that ended by itself.
+/// A node that exited without being stopped by a fault.
 pub(crate) struct Exit {
     node: NodeId,
     incarnation: u64,
     why: String,
 }
 
-/// How a node ends.
+/// How a node is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The process is killed.
@@ -315,7 +315,7 @@ impl World {
             "node.end",
             if end == End::Process { "process" } else { "power" },
         );
-        // Network and disk are told first, because madsim's own handling of a kill would be noticed at once.
+        // Network and disk are notified first, because peers would immediately notice madsim's own handling of a kill.
         match end {
             End::Process => {
                 self.net.process_death(Party::Node(id));
@@ -385,7 +385,7 @@ impl World {
         }
     }
 
-    /// Starts nodes again that have ended by themselves; runs until the world ends.
+    /// Restarts nodes that exit unexpectedly, until the end of the run.
     pub(crate) async fn supervise(self: Arc<Self>, mut exited: mpsc::UnboundedReceiver<Exit>) {
         while let Some(exit) = exited.recv().await {
             self.exited(&exit);

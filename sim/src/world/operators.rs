@@ -1,4 +1,4 @@
-//! The operators: clients of the controllers that change the placement of shards and ask for it.
+//! Simulated operators: controller clients that change and query the shard placement.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const IMAGINED_NODES: u64 = 3;
 pub(crate) enum Answer {
     /// It made this config.
     Made(ConfigNum),
-    /// It was refused for good, with this reason.
+    /// The command was definitively rejected, with this reason.
     Refused(String),
     /// The answer to a query.
     Found(Box<Found>),

@@ -1,7 +1,7 @@
-//! Changes that operators make to a sharded store as part of the schedule: groups join and leave, shards are moved.
+//! Scheduled reconfigurations of a sharded store: group joins and leaves, and shard moves.
 //!
-//! The group or shard is chosen from the latest config when the fault fires, as roles are. A change counts as delivered
-//! if the controllers made a config of it.
+//! Like a role, the group or shard is resolved when the fault fires, from the latest config. A change counts as
+//! delivered if the controllers created a config for it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,9 +48,8 @@ impl World {
         }
     }
 
-    /// Lets a group join whenever none is joined, because the store could not serve any client. It goes on until the
-    /// run ends: a leave that an operator asked for during the faults may be committed after them, and may be that of
-    /// the last group.
+    /// Joins a group whenever none is joined, because the store could not serve clients otherwise. Runs until the end
+    /// of the run, since a leave requested during the fault phase may commit later and remove the last group.
     pub(crate) async fn keep_joined(self: Arc<Self>) {
         if self.plan.configuration.cluster.groups == 0 || !self.plan.steps.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! The phases of a run: safety, heal, liveness. What needs the whole run is judged after the runtime is gone.
+//! The phases of a run: safety, heal and liveness. Checks that need the whole run happen after the runtime shuts down.
 
 use std::future::{pending, ready};
 use std::sync::Arc;
@@ -115,7 +115,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     leader_after
 }
 
-/// Makes a random majority of a group healthy; the others stay dead, cut or slow for good.
+/// Makes a random majority of a group healthy; the others stay down, partitioned or slow permanently.
 fn heal(world: &World, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     let mut draw = world.draws.draw("heal", group, 0);
     draw.shuffle(&mut nodes);

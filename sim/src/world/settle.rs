@@ -62,7 +62,7 @@ impl World {
         let owned: BTreeSet<ShardId> = config.shards_of(group).collect();
         let store = self.disk.durable(node, &self.state_store(node))?;
         let found = by_shard(store.keys().map(|key| &key[..]));
-        // A store without any data proves nothing, so it does not count as judged.
+        // A store without any data proves nothing, so it does not count as a check.
         self.judged("shard.no_leak", u64::from(!found.is_empty()));
         leaked(&places::name(node), &owned, found)
     }

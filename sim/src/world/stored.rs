@@ -1,6 +1,6 @@
-//! kv.replicas_equal, on the disks. A replica's hash is a running sum, which it reads back from its own record when it
-//! starts; so equal hashes of two replicas say nothing of what their disks hold. At the end of a run everything on
-//! every disk is added up, and the sum has to be the recorded one.
+//! Checks kv.replicas_equal against the disks. A replica's state hash is maintained incrementally and reloaded from a
+//! stored record at startup, so equal hashes do not prove equal disk contents. At the end of a run, the hash of every
+//! disk is recomputed and must match the stored one.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Chooses the parties that a fault hits when it fires.
+//! Resolves a fault's target to nodes or clients when the fault fires.
 
 use eraft::env::link::Party;
 use eraft::env::random::Draw;

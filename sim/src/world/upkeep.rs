@@ -1,4 +1,4 @@
-//! What scripts do behind the backs of replicas: room on disks, bits that turn, and comparisons that an operator wants.
+//! Script actions that act on replicas directly: low disk space, bit flips and operator-requested consistency checks.
 
 use eraft::env::timers::Moment;
 use eraft::replica::Decision;
@@ -8,7 +8,7 @@ use super::nodes::Reached;
 use super::{World, lock};
 
 impl World {
-    /// Tells a replica whether its disk is short of room, as its process would. Returns false if it does not run.
+    /// Tells a replica whether its disk is low on space, as its process would. Returns false if the replica is down.
     pub(crate) fn tell_of_room(&self, id: NodeId, is_short: bool) -> bool {
         let why = is_short.then(|| "hardly any room".to_owned());
         match self.reached(id) {

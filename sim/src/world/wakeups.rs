@@ -1,11 +1,11 @@
-//! Finds lost wakeups: tasks that wait for ever. From outside they show as a standstill while simulated time goes on.
+//! Detects lost wakeups: tasks that wait forever. The symptom is a lack of progress while simulated time advances.
 //!
-//! - An operation of a client ends by its deadline, even if no node answers, because its own timer wakes it. An
-//!   operation that is still open long after that was never woken.
-//! - Running nodes do something all the time: a leader sends heartbeats, and a node that hears none stands for
-//!   election. If no node does anything for long, all of them wait for ever.
+//! - A client operation finishes by its deadline even if no node responds, because its own timer wakes it. An operation
+//!   that is still open long after its deadline was never woken.
+//! - Running nodes are never idle for long: a leader sends heartbeats, and a node that receives none starts an
+//!   election. If no node does anything for a long time, all of them are stuck.
 //!
-//! Both are judged once the faults are over: before that a party may stand still because it is paused.
+//! Both conditions are checked only after the fault phase, during which a node or client may be paused.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -21,7 +21,7 @@ const LATE: Duration = Duration::from_secs(10);
 /// The time without any event on a node, while clients wait, that counts as a standstill.
 const SILENCE: Duration = Duration::from_secs(20);
 
-/// An operation under way.
+/// An in-flight operation.
 #[derive(Clone, Debug)]
 struct Open {
     client: u64,
@@ -29,7 +29,7 @@ struct Open {
     due: Duration,
 }
 
-/// The operations under way.
+/// The in-flight operations.
 #[derive(Debug, Default)]
 pub struct Outstanding(Mutex<Table>);
 
@@ -40,7 +40,7 @@ struct Table {
     ended: u64,
 }
 
-/// An operation under way; dropping this ends it.
+/// An in-flight operation; dropping this ends it.
 pub struct Entry<'a> {
     table: &'a Outstanding,
     number: u64,
@@ -63,7 +63,7 @@ impl Outstanding {
         Entry { table: self, number }
     }
 
-    /// Forgets the operations of `client`, because its process has ended.
+    /// Forgets the operations of `client`, because its process has exited.
     pub fn forget(&self, client: u64) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).open.retain(|_, open| open.client != client);
     }
@@ -105,7 +105,7 @@ impl Pulse {
         if events != self.events || self.since < healed_at {
             (self.events, self.since) = (events, now);
         }
-        // An operation may be late because of a pause that has just ended, so it is only judged some time after that.
+        // An operation may be late because of a pause that has just ended, so it is only checked some time after that.
         let late = outstanding.late(now).filter(|_| now - healed_at > LATE);
         let silent = now - self.since > SILENCE && !outstanding.is_empty();
         let ms = (now - self.since).as_millis();

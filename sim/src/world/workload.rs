@@ -1,4 +1,4 @@
-//! The clients of a run. Each carries out its part of the plan, phase by phase.
+//! The client workload. Each client executes its part of the plan, phase by phase.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -68,8 +68,8 @@ impl Phases {
     }
 }
 
-/// The progress of a client. It survives the client's process: the next process goes on from here, and operations that
-/// were under way are lost.
+/// The progress of a client. It survives the client's process: the next process resumes from here, and in-flight
+/// operations are lost.
 pub struct Progress {
     /// Operations left for the time of the faults.
     safety: Mutex<VecDeque<Operation>>,
@@ -135,7 +135,7 @@ pub struct Work {
     pub begun: Arc<AtomicU64>,
     /// The number of operations that were acknowledged.
     pub acknowledged: Arc<AtomicU64>,
-    /// Operations under way, of all clients.
+    /// The in-flight operations of all clients.
     pub outstanding: Arc<Outstanding>,
     /// The deadline of an operation while faults happen.
     pub deadline: Duration,
@@ -150,7 +150,8 @@ pub async fn run(work: Arc<Work>, pipeline: u64) {
     if let Some(Leak(leak)) = &work.leak {
         madsim::time::sleep(Duration::from_millis(leak())).await;
     }
-    // An early read opens the connections of `patient`, which is judged after the faults, so that they live through the faults.
+    // An early read opens the connections of `patient`, which is checked after the faults, so that they live through
+    // the faults.
     let early = work.clone();
     tokio::spawn(async move {
         let read = Operation { kind: OperationKind::Get, key: 0, think_ms: 0 };

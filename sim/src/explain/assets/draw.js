@@ -132,10 +132,10 @@ function makePainter(data, canvas) {
     context.textAlign = 'left';
     if (scene.whole_from > Math.max(0, view.left)) {
       context.fillStyle = colours.soft;
-      context.fillText('← messages and events from before are left out', Math.max(painter.gutter, Math.min(x(scene.whole_from) - 290, width - 300)), HEAD + 8);
+      context.fillText('← earlier messages and events are omitted', Math.max(painter.gutter, Math.min(x(scene.whole_from) - 290, width - 300)), HEAD + 8);
     }
     if (scene.whole_until !== null && scene.whole_until < view.right) {
-      context.fillText('those from here on are left out →', Math.max(painter.gutter, Math.min(x(scene.whole_until) + 6, width - 220)), HEAD + 8);
+      context.fillText('later ones are omitted →', Math.max(painter.gutter, Math.min(x(scene.whole_until) + 6, width - 220)), HEAD + 8);
     }
   }
 

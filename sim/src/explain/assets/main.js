@@ -223,5 +223,5 @@ async function start() {
 
 start().catch((error) => {
   console.error(error);
-  byId('canvas').replaceWith(element('p', `The picture cannot be drawn: ${error}`, 'broken'));
+  byId('canvas').replaceWith(element('p', `The timeline cannot be rendered: ${error}`, 'broken'));
 });

@@ -1,4 +1,4 @@
-// What is beside the diagram: the story, the evidence, and what is selected.
+// The side panel: the plan's description, the evidence for the violation, and the current selection.
 
 function element(name, text, className) {
   const made = document.createElement(name);
@@ -34,7 +34,7 @@ function fillPanels(data, things, select) {
   byId('counts').textContent = [count(data.isNode.filter(Boolean).length, 'node'), count(data.operations.length, 'operation'), count(data.scene.flights.length, 'message'), seconds(data.scene.end)].join(', ');
 }
 
-// The state of a node as rows; what another moment has otherwise is marked.
+// Renders node states as a table, and highlights the values that changed.
 function stateTable(data, columns) {
   const table = element('table');
   const head = element('tr');
@@ -60,8 +60,8 @@ function describe(data, thing) {
   const parts = [];
   if (thing.form === 'message') {
     parts.push(element('p', `${lane(thing.from)} → ${lane(thing.to)}: ${thing.text}`, 'said'));
-    const end = { delivered: 'arrived', lost: 'was lost', cut: 'met a cut', broken: 'died with its stream', 'under way': 'was on its way at the end of the run,' }[thing.fate] ?? thing.fate;
-    parts.push(element('p', `sent ${seconds(thing.begin)}, ${end} ${seconds(thing.end)}${thing.twice ? '; a second copy was made' : ''}`, 'soft'));
+    const end = { delivered: 'arrived', lost: 'was lost', cut: 'was dropped by a partition', broken: 'was lost with its connection', 'under way': 'was still in flight at the end of the run,' }[thing.fate] ?? thing.fate;
+    parts.push(element('p', `sent ${seconds(thing.begin)}, ${end} ${seconds(thing.end)}${thing.twice ? '; duplicated' : ''}`, 'soft'));
     const columns = [{ title: `${lane(thing.from)} when sent`, lane: thing.from, at: thing.begin }];
     if (thing.fate === 'delivered') {
       columns.push({ title: `${lane(thing.to)} before`, lane: thing.to, at: thing.end - 1 });
@@ -73,11 +73,11 @@ function describe(data, thing) {
   }
   const where = thing.lanes.map(lane).join(', ');
   parts.push(element('p', `${where ? `${where}: ` : ''}${thing.text}`, 'said'));
-  const until = thing.end > thing.begin ? ` to ${thing.isOpen ? 'the end, without an answer' : seconds(thing.end)}` : '';
+  const until = thing.end > thing.begin ? ` to ${thing.isOpen ? 'the end, without a response' : seconds(thing.end)}` : '';
   parts.push(element('p', `${thing.kind}, ${seconds(thing.begin)}${until}`, 'soft'));
   if (thing.isJudged) {
-    const place = thing.place === null ? 'not in the longest linearizable prefix' : `number ${thing.place + 1} of its key in the order that explains the answers`;
-    const role = { unplaceable: 'no order of what was done to its key explains its answer', conflict: 'contradicts the one that cannot be placed' }[thing.role];
+    const place = thing.place === null ? 'not in the longest linearizable prefix' : `position ${thing.place + 1} in the linearization of its key`;
+    const role = { unplaceable: 'no order of the operations on its key explains its result', conflict: 'conflicts with the operation that cannot be linearized' }[thing.role];
     parts.push(element('p', thing.role === 'unplaceable' ? role : role ? `${role}; ${place}` : place));
     if (thing.state !== null) parts.push(element('code', `state after it: ${thing.state}`));
   }

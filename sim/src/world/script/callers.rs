@@ -1,5 +1,5 @@
-//! The clients of a script: ordinary clients, each on a machine of its own, that may be cut off from some nodes. What
-//! they do is part of the history that is judged at the end.
+//! Script clients: ordinary clients, each on its own machine, that may be partitioned from some nodes. Their operations
+//! are part of the history that is checked at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! The counts of a script, and its claims about sizes.
+//! Script counters, and assertions about sizes.
 
 use eraft::types::Index;
 

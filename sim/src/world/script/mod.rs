@@ -1,8 +1,8 @@
-//! Runs the steps of a scenario: one after the other, each with its bounds, while the workload's clients work.
+//! Runs a scenario's steps in order, each within its limits, concurrently with the client workload.
 //!
-//! A claim that does not hold is a violation of `sim.script` and ends the run. A script that has proposed commands has
-//! one more claim at its end: with every node connected, all agree on another command, and each acknowledged command is
-//! in the state of every replica exactly once.
+//! A failed assertion is a violation of `sim.script` and ends the run. A script that proposed commands has an implicit
+//! final assertion: with every node connected, all nodes agree on one more command, and every replica has applied each
+//! acknowledged command exactly once.
 
 mod callers;
 mod counts;

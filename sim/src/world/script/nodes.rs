@@ -1,4 +1,4 @@
-//! What a script does to nodes and links, and what it claims about leaders.
+//! Script steps that act on nodes and links, and assertions about leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

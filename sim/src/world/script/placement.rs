@@ -1,4 +1,4 @@
-//! The commands of a script to the controllers, and its claims about their configs.
+//! Script steps that send commands to the controllers, and assertions about their configs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The probe: commands of the script, proposed at a replica directly, past network and clients.
+//! The probe, which proposes a script's commands directly at a replica, bypassing the network and the clients.
 //!
-//! A command appends its own number to one key, in the probe's session. So the log shows the place of each command, and
-//! the state shows in which order and how often commands took effect.
+//! Each command appends its own number to one key, in the probe's session. The log therefore shows each command's
+//! position, and the state shows in which order and how often commands were applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

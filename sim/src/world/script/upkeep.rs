@@ -1,5 +1,5 @@
-//! Steps about what a group does to stay well: it stops taking new keys before there is no room, and finds and replaces
-//! a state that differs from the others'.
+//! Script steps for a group's safeguards: rejecting writes when disk space is low, and detecting and replacing a
+//! diverged replica's state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::scenario::{Step, places};
 const FILLER: &str = "filler";
 /// The size of the values that it writes: small compared with any quota that a scenario would set.
 const FILLER_BYTES: usize = 200;
-/// Words in the refusal of a write for which the group has no room.
+/// Part of the error message for a write that is rejected for lack of space.
 const FULL: &str = "takes only deletes";
 /// The time for one write, which no fault disturbs for long.
 const WRITE_MS: u64 = 10_000;
 /// A bit turns in this key, which no other client reads.
 const TURNED: &str = "a bit of this turns";
-/// A replica knows within this time that a write is on its disk, and that the leader has judged its state.
+/// A replica knows within this time that a write is on its disk, and that the leader has checked its state.
 const CALM: Duration = Duration::from_millis(500);
 
 impl Script {
@@ -80,7 +80,7 @@ impl Script {
         Ok(())
     }
 
-    /// Writes a new key. Returns the reason if the group refuses it for want of room.
+    /// Writes a new key. Returns the reason if the group rejects it for lack of space.
     async fn put_filler(&mut self) -> Result<Option<String>, String> {
         let key = format!("filler {}", self.fillers.len());
         let put = Operation::Put { key: key.clone().into(), value: vec![b'x'; FILLER_BYTES].into() };
