@@ -40,7 +40,7 @@ use crate::process::{drain_of, lead_while_open, surroundings, take_leave};
 use crate::replica::{Handle, Identity, Options, Service};
 use crate::service::node::{Asked, Node, NodeError, NodeOptions, serve_with};
 use crate::service::shardkv::{self, GroupOptions, MigrationOptions};
-use crate::service::{Pace, Served, status};
+use crate::service::{RateLimiter, Served, status};
 use crate::storage::leveldb::LevelDbVolume;
 use crate::storage::{BoxFuture, Volume};
 use crate::types::{GroupId, NodeId};
@@ -481,7 +481,7 @@ impl NodeArgs {
             joins,
             data_lost: false,
             controls: Some(Arc::new(live.clone())),
-            pace: self.client_requests_max.map(|max| Arc::new(Pace::new(max))),
+            rate_limiter: self.client_requests_max.map(|max| Arc::new(RateLimiter::new(max))),
             authenticator: server.map(|server| Arc::new(server) as _),
             is_draining: watch.draining(),
         };

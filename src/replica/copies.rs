@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::belonging::Belonging;
+use super::membership_state::MembershipState;
 use super::options::ms;
 use super::service::Context;
 use crate::env::Surroundings;
@@ -139,13 +139,13 @@ fn is_ahead(speaker: &Status, run: u64, recorded: &Status) -> bool {
 }
 
 impl Context {
-    /// As [`Belonging::admit`], but refuses a sender of `hello` that is not at its recorded address for as long as another
+    /// As [`MembershipState::admit`], but refuses a sender of `hello` that is not at its recorded address for as long as another
     /// process answers for it there.
     pub(super) async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
-        if let Some(recorded) = self.belonging.left(hello) {
+        if let Some(recorded) = self.membership_state.left(hello) {
             self.check_is_alone(hello, &recorded).await?;
         }
-        self.belonging.admit(hello)
+        self.membership_state.admit(hello)
     }
 
     /// Returns an error if another process than the one that says `hello` stands for its member at `recorded`, or did so a
@@ -156,12 +156,12 @@ impl Context {
         let status = ask(&self.surroundings, own, from, recorded, within).await;
         let now = self.surroundings.clock.now();
         let Some(status) = status else {
-            if self.belonging.copies.must_wait(from, now) {
+            if self.membership_state.copies.must_wait(from, now) {
                 return Err(format!("{from} was recently active at {recorded} and may be restarting"));
             }
             return Ok(());
         };
-        let here = self.belonging.own_address();
+        let here = self.membership_state.own_address();
         let knows_this = status.members.iter().any(|member| member.id == own.0 && member.address == here);
         let (cluster_id, store) = (&self.identity.cluster_id, StoreId(hello.store));
         if !knows_this || !is_other(&status, cluster_id, from, store, hello.run) {
@@ -171,7 +171,7 @@ impl Context {
         if speaker.is_some_and(|speaker| is_ahead(&speaker, hello.run, &status)) {
             return Ok(());
         }
-        self.belonging.copies.note(from, now);
+        self.membership_state.copies.note(from, now);
         Err(taken(from, recorded))
     }
 }
@@ -180,13 +180,13 @@ impl Context {
 /// there. Then the recorded places of the other members are of no use either: this is a copy, and they belong to the
 /// original.
 pub(super) async fn check_is_no_copy(
-    belonging: &Belonging,
+    membership_state: &MembershipState,
     around: &Surroundings,
     within: Duration,
 ) -> Result<(), String> {
-    let hello = belonging.hello(belonging.id());
-    let Some(recorded) = belonging.left(&hello) else { return Ok(()) };
-    let own = belonging.id();
+    let hello = membership_state.hello(membership_state.id());
+    let Some(recorded) = membership_state.left(&hello) else { return Ok(()) };
+    let own = membership_state.id();
     match ask(around, own, own, &recorded, within).await {
         Some(status) if is_other(&status, &hello.cluster_id, own, StoreId(hello.store), hello.run) => {
             Err(taken(own, &recorded))

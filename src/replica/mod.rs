@@ -3,7 +3,6 @@
 //! A [`Replica`] is one member of a Raft group with its state machine. The same code runs on tokio with LevelDB and in
 //! the simulator; [`Volume`] and [`Surroundings`] hide the differences.
 
-mod belonging;
 mod condition;
 mod copies;
 mod driver;
@@ -11,10 +10,11 @@ mod fencing;
 mod identity;
 #[cfg(not(madsim))]
 pub(crate) mod inspect;
+mod joining;
 mod leadership;
 mod log_store;
 pub mod members;
-mod newcomer;
+mod membership_state;
 mod options;
 mod pointer;
 pub(crate) mod recover;
@@ -62,10 +62,10 @@ use crate::raft::founding::Founding;
 use crate::raft::{Config, Membership};
 use crate::storage::{StorageError, Volume};
 use crate::types::{NodeId, StoreId};
-use belonging::Belonging;
 use driver::{Answer, Driver, Event, Opened, Shared};
+use joining::Newcomer;
 use members::{Change, ChangeError};
-use newcomer::Newcomer;
+use membership_state::MembershipState;
 use timers::Moment;
 
 /// The name of the store that holds the log.
@@ -143,9 +143,9 @@ impl<M: StateMachine> Replica<M> {
         let (id, nodes) = (setup.identity.id, &setup.identity.nodes);
         let list = nodes.iter().map(|(node, address)| (*node, names::written(*address))).collect();
         let founding = Founding::new(id, store, list, setup.config.mutants);
-        let belonging = Belonging::newcomer(setup.identity.clone(), store, founding, joins);
-        Ok(Self::new(setup, belonging, |setup, belonging, inbox| {
-            Start::Newcomer(Newcomer { setup, opened, belonging, inbox, silence: BTreeMap::new() })
+        let membership_state = MembershipState::newcomer(setup.identity.clone(), store, founding, joins);
+        Ok(Self::new(setup, membership_state, |setup, membership_state, inbox| {
+            Start::Newcomer(Newcomer { setup, opened, membership_state, inbox, silence: BTreeMap::new() })
         }))
     }
 
@@ -156,8 +156,8 @@ impl<M: StateMachine> Replica<M> {
         joins: bool,
     ) -> Result<Self, ReplicaError> {
         opened.raft.set_store(store);
-        let belonging = Belonging::member(setup.identity.clone(), store, &opened.raft, joins);
-        belonging.fencing.restore(group_file::read(&*setup.volume).await?);
+        let membership_state = MembershipState::member(setup.identity.clone(), store, &opened.raft, joins);
+        membership_state.fencing.restore(group_file::read(&*setup.volume).await?);
         // The group may have members that this node's configuration does not list. They are reached at the recorded
         // address.
         for (node, record) in &opened.raft.membership().records {
@@ -165,20 +165,20 @@ impl<M: StateMachine> Replica<M> {
                 setup.identity.nodes.entry(*node).or_insert(address);
             }
         }
-        Ok(Self::new(setup, belonging, |setup, _, inbox| Start::Member { setup, opened, inbox }))
+        Ok(Self::new(setup, membership_state, |setup, _, inbox| Start::Member { setup, opened, inbox }))
     }
 
     fn new(
         setup: Setup<M>,
-        belonging: Belonging,
-        start: impl FnOnce(Setup<M>, Arc<Belonging>, mpsc::Receiver<Event<M>>) -> Start<M>,
+        membership_state: MembershipState,
+        start: impl FnOnce(Setup<M>, Arc<MembershipState>, mpsc::Receiver<Event<M>>) -> Start<M>,
     ) -> Self {
         let run = setup.surroundings.draws.own_site("run", setup.identity.id.0).next().between(1, u64::MAX);
-        let belonging = Arc::new(belonging.named(run));
+        let membership_state = Arc::new(membership_state.named(run));
         let (events, inbox) = mpsc::channel(setup.options.inbox_capacity);
         let context = Arc::new(service::Context {
             identity: setup.identity.clone(),
-            belonging: belonging.clone(),
+            membership_state: membership_state.clone(),
             options: setup.options.clone(),
             surroundings: setup.surroundings.clone(),
             volume: setup.volume.clone(),
@@ -188,7 +188,7 @@ impl<M: StateMachine> Replica<M> {
         });
         let shared = Shared {
             events: events.downgrade(),
-            belonging: belonging.clone(),
+            membership_state: membership_state.clone(),
             travelled: context.travelled.clone(),
             condition: context.condition.clone(),
             applied: Arc::default(),
@@ -200,7 +200,7 @@ impl<M: StateMachine> Replica<M> {
             applied: shared.applied.clone(),
             leadership: shared.leadership.clone(),
         };
-        Self { shared, start: start(setup, belonging, inbox), handle }
+        Self { shared, start: start(setup, membership_state, inbox), handle }
     }
 
     /// Returns a handle for other tasks. The replica stops when the last handle is dropped.
@@ -217,11 +217,11 @@ impl<M: StateMachine> Replica<M> {
             Start::Member { setup, opened, inbox } => {
                 // The group may have been recovered while this node was down. The answers come before an election does.
                 let peers = setup.identity.nodes.iter().map(|(node, address)| (*node, *address));
-                let belonging = &shared.belonging;
-                for peer in peers
-                    .filter(|(node, _)| *node != belonging.id() && belonging.store_of(*node) != StoreId(0))
-                {
-                    fencing::probe::start(belonging, &setup.surroundings, &setup.options, peer);
+                let membership_state = &shared.membership_state;
+                for peer in peers.filter(|(node, _)| {
+                    *node != membership_state.id() && membership_state.store_of(*node) != StoreId(0)
+                }) {
+                    fencing::probe::start(membership_state, &setup.surroundings, &setup.options, peer);
                 }
                 (setup, opened, inbox)
             }
@@ -351,27 +351,27 @@ impl<M: StateMachine> Handle<M> {
 
     /// The address of the member `node`, as far as this replica knows it.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
-        self.context.belonging.address_of(node)
+        self.context.membership_state.address_of(node)
     }
 
     /// The addresses of the members, as far as this replica knows them.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        self.context.belonging.addresses()
+        self.context.membership_state.addresses()
     }
 
     /// Whether this replica has left its group, or is about to leave it.
     pub(crate) fn has_left(&self) -> bool {
-        self.context.belonging.has_left()
+        self.context.membership_state.has_left()
     }
 
     /// The address at which others reach this replica.
     pub(crate) fn own_address(&self) -> String {
-        self.context.belonging.own_address()
+        self.context.membership_state.own_address()
     }
 
     /// The identities of this replica's group and cluster.
     pub(crate) fn identities(&self) -> Identities {
-        self.context.belonging.identities()
+        self.context.membership_state.identities()
     }
 
     /// Asks the node at `address` for the identity of its group.
@@ -384,14 +384,14 @@ impl<M: StateMachine> Handle<M> {
 
     /// Stops this replica from serving, durably, because the epoch `by` has superseded its own.
     pub(crate) fn fence(&self, by: GroupIdentity) {
-        self.context.belonging.fencing.fence(by);
+        self.context.membership_state.fencing.fence(by);
         // If the inbox is full, the driver is awake anyway.
         let _ = self.events.try_send(Event::Fenced);
     }
 
     /// Explains why this replica does not serve, if it is fenced.
     pub(crate) fn fence_notice(&self) -> Option<String> {
-        let by = self.context.belonging.fencing.fenced_by()?;
+        let by = self.context.membership_state.fencing.fenced_by()?;
         Some(fencing::standby::notice(self.identities().of_group(), by))
     }
 
@@ -402,7 +402,7 @@ impl<M: StateMachine> Handle<M> {
 
     /// Whether all members can apply what is in a log of this version, so that it may be proposed.
     pub(crate) fn all_apply(&self, log_version: u32) -> bool {
-        self.context.belonging.all_apply(log_version)
+        self.context.membership_state.all_apply(log_version)
     }
 
     /// Resolves when entries are applied after the returned future was enabled.

@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Handle;
-use super::belonging::Belonging;
 use super::condition::Condition;
 use super::driver::Event;
 use super::identity::Identity;
+use super::membership_state::MembershipState;
 use super::options::Options;
 use super::snapshots::{Receiving, Travelled, answer_frame, receive};
 use crate::env::caller::Caller;
@@ -36,7 +36,7 @@ const ANSWERS_MAX: usize = 2;
 /// The parts of a replica that its services use besides the driver.
 pub(super) struct Context {
     pub identity: Identity,
-    pub belonging: Arc<Belonging>,
+    pub membership_state: Arc<MembershipState>,
     pub options: Options,
     pub surroundings: Surroundings,
     pub volume: Arc<dyn Volume>,
@@ -126,7 +126,7 @@ impl<M: StateMachine> Founding for RaftService<M> {
         let left = match &context.identity.cluster_id {
             own if !cluster_id.is_empty() && *own != cluster_id => Err(format!("this is cluster {own:?}")),
             _ => context
-                .belonging
+                .membership_state
                 .founding(|founding| founding.leave_out(&nodes))
                 .unwrap_or_else(|| Err(format!("{} already belongs to a group", context.identity.id))),
         };
@@ -168,8 +168,8 @@ impl<M: StateMachine> Handle<M> {
     /// Takes the messages of a peer up to the end of its stream. The error says why it is not heard.
     pub(crate) async fn receive_messages(&self, mut frames: Payloads, caller: &Caller) -> Result<(), String> {
         let hello = hello(&mut frames).await?;
-        let belonging = &self.context.belonging;
-        belonging.note_returned(&hello);
+        let membership_state = &self.context.membership_state;
+        membership_state.note_returned(&hello);
         self.context.check_caller(caller, &hello)?;
         let mut is_heard = self.admit(&hello).await?.is_some();
         let store = StoreId(hello.store);
@@ -181,7 +181,8 @@ impl<M: StateMachine> Handle<M> {
             let Some(batch) = joiner.join(frame?)? else { continue };
             // Check the sender again if this node had no group when the stream began, or if the sender has been removed
             // or this node fenced since. The error tells the sender.
-            if !is_heard || belonging.has_lost(from) || belonging.fencing.fenced_by().is_some() {
+            if !is_heard || membership_state.has_lost(from) || membership_state.fencing.fenced_by().is_some()
+            {
                 is_heard = self.admit(&hello).await?.is_some();
             }
             if !is_heard {
@@ -207,7 +208,7 @@ impl<M: StateMachine> Handle<M> {
     /// before the peer's messages or snapshot do.
     async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
         let admitted = self.context.admit(hello).await?;
-        if let Some(news) = admitted.and(self.context.belonging.fencing.news_in(hello)) {
+        if let Some(news) = admitted.and(self.context.membership_state.fencing.news_in(hello)) {
             self.events.send(Event::Identities(news)).await.map_err(|_| "the node is stopping")?;
         }
         Ok(admitted)
@@ -249,8 +250,8 @@ impl Context {
         let hello = hello(&mut frames).await?;
         self.check_caller(caller, &hello)?;
         let from = self.identity.check_group(&hello)?;
-        self.belonging.fencing.check_version(&hello).map_err(|rejection| rejection.to_string())?;
-        self.belonging.note_bootstrap_version(&hello);
+        self.membership_state.fencing.check_version(&hello).map_err(|rejection| rejection.to_string())?;
+        self.membership_state.note_bootstrap_version(&hello);
         let mut frames = self.inbound(from, Channel::Peer, frames);
         let mut joiner = Joiner::default();
         let question = loop {
@@ -267,12 +268,12 @@ impl Context {
         };
         let address = question.address.clone();
         let answer = self
-            .belonging
+            .membership_state
             .answer(from, &question.into(), &address, self.surroundings.clock.now())
             .ok_or("this node is about to join a group")?;
         let mut answer = pb::Batch::from(&answer);
         if let Some(pb::batch::Content::Belongs(belongs)) = &mut answer.content {
-            belongs.identities = Some(self.belonging.fencing.identities());
+            belongs.identities = Some(self.membership_state.fencing.identities());
         }
         let answer = Splitter::default().split(&answer).into_iter().map(Ok);
         let route = self.route(from, Channel::Peer);

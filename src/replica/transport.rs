@@ -23,11 +23,11 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::belonging::{Belonging, REMOVED};
 use super::condition::Condition;
 use super::copies::{COPIED, check_is_no_copy};
 use super::fencing::probe;
 use super::identity::Identity;
+use super::membership_state::{MembershipState, REMOVED};
 use super::options::{Options, ms};
 use crate::env::buggify::Point;
 #[cfg(not(madsim))]
@@ -55,7 +55,7 @@ const FRAMES_PER_STREAM_MAX: usize = 8;
 pub struct Transport {
     peers: BTreeMap<NodeId, Peer>,
     id: NodeId,
-    belonging: Arc<Belonging>,
+    membership_state: Arc<MembershipState>,
     condition: Arc<Condition>,
     options: Options,
     surroundings: Surroundings,
@@ -92,7 +92,7 @@ impl Transport {
     /// Starts one task per peer; they end when the transport is dropped.
     pub fn start(
         identity: &Identity,
-        belonging: &Arc<Belonging>,
+        membership_state: &Arc<MembershipState>,
         condition: &Arc<Condition>,
         options: &Options,
         surroundings: &Surroundings,
@@ -100,7 +100,7 @@ impl Transport {
         let mut transport = Self {
             peers: BTreeMap::new(),
             id: identity.id,
-            belonging: belonging.clone(),
+            membership_state: membership_state.clone(),
             condition: condition.clone(),
             options: options.clone(),
             surroundings: surroundings.clone(),
@@ -119,7 +119,7 @@ impl Transport {
         let (sender, queue) = mpsc::channel(self.options.peer_queue_capacity);
         let signs = Arc::<Signs>::default();
         let outbound = Outbound {
-            belonging: self.belonging.clone(),
+            membership_state: self.membership_state.clone(),
             condition: self.condition.clone(),
             to,
             route: Route { from: Party::Node(self.id), to: Party::Node(to), channel: Channel::Peer },
@@ -215,7 +215,7 @@ type Answers = BoxStream<'static, Result<Bytes, Status>>;
 
 /// The task that sends the messages to one peer.
 struct Outbound {
-    belonging: Arc<Belonging>,
+    membership_state: Arc<MembershipState>,
     condition: Arc<Condition>,
     to: NodeId,
     route: Route,
@@ -250,9 +250,9 @@ impl Outbound {
                     }
                     if error.ends_with(COPIED) {
                         let limit = ms(TURNED_AWAY_SILENCES * self.options.peer_silence_ms);
-                        self.belonging.turned_away.note(&error, self.surroundings.clock.now(), limit);
+                        self.membership_state.turned_away.note(&error, self.surroundings.clock.now(), limit);
                     }
-                    tracing::debug!(from = %self.belonging.id(), to = %self.to, error, "peer stream ended");
+                    tracing::debug!(from = %self.membership_state.id(), to = %self.to, error, "peer stream ended");
                 }
             }
             // The backoff starts again after a stream that held for a while, even if the peer did not answer in time.
@@ -265,11 +265,16 @@ impl Outbound {
             let opened = self.opened.take();
             // A peer that accepts a stream and never answers may have been recovered without this node.
             if opened.is_some_and(|opened| self.signs.answered() <= opened) {
-                probe::start(&self.belonging, &self.surroundings, &self.options, (self.to, self.dialed));
+                probe::start(
+                    &self.membership_state,
+                    &self.surroundings,
+                    &self.options,
+                    (self.to, self.dialed),
+                );
             }
             let has_held = opened.is_some_and(|opened| now.since(opened) >= ms(backoff_min));
             if !has_held && !self.hung_up {
-                self.belonging.missed(self.to);
+                self.membership_state.missed(self.to);
             }
             backoff_ms = if is_good { backoff_min } else { backoff_max.min(backoff_ms * 2) };
             let pause_ms = self.jitter.next().between(backoff_ms / 2, backoff_ms);
@@ -280,13 +285,13 @@ impl Outbound {
 
     /// Returns the address at which the peer is tried next. Fails if this node must keep away from the recorded ones.
     async fn find_peer(&self) -> Result<SocketAddr, String> {
-        let address = self.belonging.way_to(self.to, self.address);
-        let was_told = self.belonging.was_told_of(self.to);
+        let address = self.membership_state.way_to(self.to, self.address);
+        let was_told = self.membership_state.was_told_of(self.to);
         if was_told && address == self.address {
             return Ok(address);
         }
         let within = ms(self.options.connect_timeout_ms);
-        match check_is_no_copy(&self.belonging, &self.surroundings, within).await {
+        match check_is_no_copy(&self.membership_state, &self.surroundings, within).await {
             Err(_) if was_told => Ok(self.address),
             checked => checked.map(|()| address),
         }
@@ -350,7 +355,8 @@ impl Outbound {
     async fn stream(&mut self, first: Message) -> Result<(), String> {
         let Surroundings { clock, buggify, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
-        let hello = pb::Batch { content: Some(pb::batch::Content::Hello(self.belonging.hello(self.to))) };
+        let hello =
+            pb::Batch { content: Some(pb::batch::Content::Hello(self.membership_state.hello(self.to))) };
         let (mut outlet, mut answers) = self.open(splitter.split(&hello)).await?;
         let opened_at = clock.now();
         self.opened = Some(opened_at);

@@ -28,11 +28,12 @@ async fn a_member_of_an_earlier_version_is_reached_over_grpc() {
     let membership = Membership::founded([1, 2].map(record).into());
     let volume = MemoryVolume::default();
     let opened = driver::open(&volume, Config::new(NodeId(1)), &membership).await.expect("it is new");
-    let belonging = Arc::new(Belonging::member(identity.clone(), StoreId(1), &opened.raft, false));
+    let membership_state =
+        Arc::new(MembershipState::member(identity.clone(), StoreId(1), &opened.raft, false));
     let (clock, draws) = (Clock::default(), Draws::new(1, "transport"));
     let surroundings = Surroundings { link: Link, clock, draws, buggify: Buggify };
     let transport =
-        Transport::start(&identity, &belonging, &Arc::default(), &Options::default(), &surroundings);
+        Transport::start(&identity, &membership_state, &Arc::default(), &Options::default(), &surroundings);
 
     let mut prefaces = Vec::new();
     while prefaces.len() < 2 {

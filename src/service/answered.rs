@@ -116,7 +116,7 @@ impl Answered {
 }
 
 /// Owes the reply to one request. If it is dropped without one, this node is stopping, and the reply says so.
-pub(super) struct Owed {
+pub(super) struct Responder {
     /// `None` once the reply is made.
     begun: Option<Begun>,
     to: Arc<Answered>,
@@ -124,7 +124,7 @@ pub(super) struct Owed {
     is_read: bool,
 }
 
-impl Owed {
+impl Responder {
     pub(super) fn new(begun: Begun, to: Arc<Answered>) -> Self {
         Self { begun: Some(begun), to, is_read: false }
     }
@@ -142,22 +142,22 @@ impl Owed {
     }
 
     /// Gives the reply to a request that has passed these stages.
-    pub(super) fn pay_after(mut self, stages: Stages, reply: Reply) {
+    pub(super) fn respond_after(mut self, stages: Stages, reply: Reply) {
         if let Some(watched) = self.begun.as_mut().and_then(|begun| begun.watched.as_mut()) {
             watched.stages = stages;
         }
-        self.pay(reply);
+        self.respond(reply);
     }
 
     /// Gives the reply.
-    pub(super) fn pay(mut self, reply: Reply) {
+    pub(super) fn respond(mut self, reply: Reply) {
         if let Some(begun) = self.begun.take() {
             self.to.add(begun, reply);
         }
     }
 }
 
-impl Drop for Owed {
+impl Drop for Responder {
     fn drop(&mut self) {
         if let Some(begun) = self.begun.take() {
             let reply = match self.is_read {
@@ -171,26 +171,26 @@ impl Drop for Owed {
 
 /// Receives the outcome of a read in the replica's loop, once its stream has buffer space for the reply.
 pub(super) struct Reading<F> {
-    owed: Owed,
+    responder: Responder,
     take: F,
 }
 
 impl<F> Reading<F> {
-    /// `take` gets what is owed, and the outcome.
-    pub(super) fn new(mut owed: Owed, take: F) -> Self {
-        owed.is_read = true;
-        Self { owed, take }
+    /// `take` gets the responder and the outcome.
+    pub(super) fn new(mut responder: Responder, take: F) -> Self {
+        responder.is_read = true;
+        Self { responder, take }
     }
 }
 
-impl<A, F: FnOnce(Owed, Decision<A>, Stages) + Send> Recipient<A> for Reading<F> {
+impl<A, F: FnOnce(Responder, Decision<A>, Stages) + Send> Recipient<A> for Reading<F> {
     fn has_room(&self) -> bool {
-        self.owed.to.has_room()
+        self.responder.to.has_room()
     }
 
     fn take(self: Box<Self>, decision: Decision<A>, stages: Stages) {
-        let Self { owed, take } = *self;
-        take(owed, decision, stages);
+        let Self { responder, take } = *self;
+        take(responder, decision, stages);
     }
 }
 
@@ -206,14 +206,14 @@ mod tests {
     #[tokio::test]
     async fn replies_come_in_their_order_and_none_stays_owed() {
         let answered = Arc::new(Answered::default());
-        let owed = |id| Owed::new(Begun { id, ..Begun::default() }, answered.clone());
-        let [first, second, third] = [1, 2, 3].map(owed);
+        let responder = |id| Responder::new(Begun { id, ..Begun::default() }, answered.clone());
+        let [first, second, third] = [1, 2, 3].map(responder);
         let next = || poll_fn(|context| answered.poll_next(context));
         assert!(next().now_or_never().is_none());
         let waiting = next();
         let paying = async {
-            second.pay(Reply { id: 2, outcome: None });
-            first.pay(Reply { id: 1, outcome: None });
+            second.respond(Reply { id: 2, outcome: None });
+            first.respond(Reply { id: 1, outcome: None });
             drop(third);
         };
         let ((begun, reply), ()) = tokio::join!(waiting, paying);
@@ -228,8 +228,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_that_a_stopping_node_drops_is_refused() {
         let answered = Arc::new(Answered::default());
-        let owed = Owed::new(Begun { id: 1, ..Begun::default() }, answered.clone());
-        drop(Reading::new(owed, ()));
+        let responder = Responder::new(Begun { id: 1, ..Begun::default() }, answered.clone());
+        drop(Reading::new(responder, ()));
         let (_, reply) = poll_fn(|context| answered.poll_next(context)).await;
         assert!(matches!(reply.outcome, Some(reply::Outcome::Refused(_))), "{reply:?}");
     }

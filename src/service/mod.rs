@@ -8,7 +8,7 @@
 //! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | the same for each machine |
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
 //! | `health.rs` | whether a node lives, and whether clients should use it |
-//! | `access.rs`, `audit.rs`, `pace.rs` | what each call needs, what operators have asked for, how often clients may ask |
+//! | `access.rs`, `audit.rs`, `rate_limiter.rs` | what each call needs, what operators have asked for, how often clients may ask |
 //! | `fencing.rs`, [`recovery`] | identity checks on requests; forced recovery and unfencing |
 //! | `backup.rs` | a copy of all users' keys |
 //! | [`node`], `listen.rs` | a whole node, and its connections |
@@ -29,7 +29,7 @@ mod listen;
 mod measured;
 pub mod node;
 mod operators;
-mod pace;
+mod rate_limiter;
 pub mod recovery;
 mod replies;
 mod requests;
@@ -48,7 +48,7 @@ pub(crate) use listen::Authenticator;
 pub(crate) use measured::command_of;
 #[cfg(not(madsim))]
 pub(crate) use operators::status;
-pub(crate) use pace::Pace;
+pub(crate) use rate_limiter::RateLimiter;
 pub use requests::{ClientService, DEADLINE_MS_MAX};
 pub use served::{Action, Refusal, Served, of_reply};
 pub use streams::REQUESTS_PER_STREAM_MAX;

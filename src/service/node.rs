@@ -32,7 +32,7 @@ use crate::replica::{FORMAT_VERSION, Handle, Identity, LOG_STORE, Options, Repli
 use crate::service::Authenticator;
 #[cfg(not(madsim))]
 use crate::service::health::grpc::HealthService;
-use crate::service::{ClientService, Controls, Pace, Served};
+use crate::service::{ClientService, Controls, RateLimiter, Served};
 use crate::storage::{BoxFuture, StorageError, Volume};
 use crate::types::{NodeId, StoreId};
 
@@ -131,7 +131,7 @@ pub(crate) struct Asked {
     /// The settings that operators may change.
     pub controls: Option<Arc<dyn Controls>>,
     /// The per-client rate limiter, if any.
-    pub pace: Option<Arc<Pace>>,
+    pub rate_limiter: Option<Arc<RateLimiter>>,
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub authenticator: Option<Arc<dyn Authenticator>>,
@@ -200,8 +200,11 @@ pub(crate) async fn serve_with<M: Served>(
     let health =
         HealthService { handle: handle.clone(), clock: clock.clone(), is_draining: asked.is_draining };
     let service = ClientService::new(machine, handle.clone(), identity, surroundings);
-    let service =
-        service.observed_by(observer).following(ctrlers).controlled_by(asked.controls).paced(asked.pace);
+    let service = service
+        .observed_by(observer)
+        .following(ctrlers)
+        .controlled_by(asked.controls)
+        .rate_limited_by(asked.rate_limiter);
     let kv_server = KvServer::new(service.clone())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);

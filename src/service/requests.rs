@@ -12,13 +12,13 @@ use futures_util::future::BoxFuture;
 use prost::Message as _;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::answered::{Answered, Owed, Reading};
+use super::answered::{Answered, Reading, Responder};
 use super::backup::COPIES_MAX;
 use super::in_flight::{Entry, First, InFlight};
 use super::node::Ctrlers;
 use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
 use super::stamps::Stamps;
-use super::{Action, Controls, Pace, Served, access, audit, measured};
+use super::{Action, Controls, RateLimiter, Served, access, audit, measured};
 use crate::client::Client;
 use crate::env::buggify::Point;
 use crate::env::caller::{Caller, Role};
@@ -79,7 +79,7 @@ pub struct ClientService<M: Served> {
     pub(super) ctrlers: Arc<[String]>,
     /// A client of these controllers.
     ctrlers_client: Option<Arc<Client>>,
-    pace: Option<Arc<Pace>>,
+    rate_limiter: Option<Arc<RateLimiter>>,
 }
 
 impl<M: Served> ClientService<M> {
@@ -102,13 +102,13 @@ impl<M: Served> ClientService<M> {
             controls: None,
             ctrlers: Arc::default(),
             ctrlers_client: None,
-            pace: None,
+            rate_limiter: None,
         }
     }
 
     /// Bounds the requests of each client.
-    pub(crate) fn paced(self, pace: Option<Arc<Pace>>) -> Self {
-        Self { pace, ..self }
+    pub(crate) fn rate_limited_by(self, rate_limiter: Option<Arc<RateLimiter>>) -> Self {
+        Self { rate_limiter, ..self }
     }
 
     /// Reports the addresses of the `ctrlers` to operators, and has them verify the new owners of shards.
@@ -190,11 +190,11 @@ impl<M: Served> ClientService<M> {
             watched: slow_after.map(watched),
         };
         let admitted = self.admit(&request, begun.operation, caller);
-        let owed = Owed::new(begun, answered.clone());
+        let responder = Responder::new(begun, answered.clone());
         match admitted {
-            Ok(()) => self.decide(request, owed),
+            Ok(()) => self.decide(request, responder),
             Err((reason, detail)) => {
-                owed.pay(refusal(request.id, reason, detail, 0));
+                responder.respond(refusal(request.id, reason, detail, 0));
                 None
             }
         }
@@ -240,8 +240,10 @@ impl<M: Served> ClientService<M> {
             caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
         }
         // What nodes ask each other keeps the cluster going, and is not counted.
-        let pace = self.pace.as_ref().filter(|_| !needed.contains(&Role::Peer));
-        if pace.is_some_and(|pace| !pace.allows(caller.id(), self.surroundings.clock.now())) {
+        let rate_limiter = self.rate_limiter.as_ref().filter(|_| !needed.contains(&Role::Peer));
+        if rate_limiter
+            .is_some_and(|rate_limiter| !rate_limiter.allows(caller.id(), self.surroundings.clock.now()))
+        {
             let reason = "this client exceeded the node's per-client rate limit (--client-requests-max)";
             return Err((RefusedReason::RefusedOverloaded, reason.to_owned()));
         }
@@ -274,20 +276,30 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Begins to execute a request that is admitted.
-    fn decide(self: &Arc<Self>, request: pb::Request, owed: Owed) -> Option<Work> {
+    fn decide(self: &Arc<Self>, request: pb::Request, responder: Responder) -> Option<Work> {
         let id = request.id;
         if request.deadline_ms == 0 {
-            owed.pay(refusal(id, RefusedReason::RefusedDeadline, "the request deadline was exceeded", 0));
+            responder.respond(refusal(
+                id,
+                RefusedReason::RefusedDeadline,
+                "the request deadline was exceeded",
+                0,
+            ));
             return None;
         }
         let left = Duration::from_millis(request.deadline_ms.min(DEADLINE_MS_MAX));
         let deadline = self.surroundings.clock.now().after(left);
         let Some(mut operation) = request.operation else {
-            owed.pay(refusal(id, RefusedReason::RefusedMalformed, "the request contains no operation", 0));
+            responder.respond(refusal(
+                id,
+                RefusedReason::RefusedMalformed,
+                "the request contains no operation",
+                0,
+            ));
             return None;
         };
         if let Err(mismatch) = self.check_identities(&mut operation) {
-            owed.pay(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
+            responder.respond(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
             return None;
         }
         match (operation, &self.ctrlers_client) {
@@ -295,22 +307,22 @@ impl<M: Served> ClientService<M> {
                 if !query.identities_of.is_empty() && self.identity.service == Service::Ctrler =>
             {
                 let service = self.clone();
-                Some(Box::pin(async move { owed.pay(service.registry(id, &query, deadline).await) }))
+                Some(Box::pin(async move { responder.respond(service.registry(id, &query, deadline).await) }))
             }
             (request::Operation::Arrived(confirm), Some(ctrlers)) => {
                 let (service, ctrlers) = (self.clone(), ctrlers.clone());
                 Some(Box::pin(async move {
                     if let Err(refused) = service.check_new_owner(id, ctrlers, &confirm, deadline).await {
-                        return owed.pay(refused);
+                        return responder.respond(refused);
                     }
                     if let Some(work) =
-                        service.dispatch(request::Operation::Arrived(confirm), None, deadline, owed)
+                        service.dispatch(request::Operation::Arrived(confirm), None, deadline, responder)
                     {
                         work.await;
                     }
                 }))
             }
-            (operation, _) => self.dispatch(operation, request.shard.map(ShardId), deadline, owed),
+            (operation, _) => self.dispatch(operation, request.shard.map(ShardId), deadline, responder),
         }
     }
 
@@ -320,33 +332,33 @@ impl<M: Served> ClientService<M> {
         operation: request::Operation,
         shard: Option<ShardId>,
         deadline: Moment,
-        mut owed: Owed,
+        mut responder: Responder,
     ) -> Option<Work> {
-        let id = owed.id();
+        let id = responder.id();
         let reads = matches!(
             operation,
             request::Operation::Get(_) | request::Operation::Scan(_) | request::Operation::Read(_)
         );
         match self.machine.take(operation, shard) {
             Action::Command(command) => {
-                return self.execute_or_join(id, command, shard, deadline, owed);
+                return self.execute_or_join(id, command, shard, deadline, responder);
             }
             Action::Entry(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
-                owed.pay_after(stages, decided::<M>(id, decision));
+                responder.respond_after(stages, decided::<M>(id, decision));
             }),
             // User reads never wait for a result to appear.
             Action::Query { query, stale, .. }
                 if reads && self.surroundings.buggify.usually(Point::AnswerFromLoop) =>
             {
-                self.handle.query_for(query, stale, deadline, Reading::new(owed, answer_read::<M>));
+                self.handle.query_for(query, stale, deadline, Reading::new(responder, answer_read::<M>));
             }
             Action::Query { query, stale, wait } => {
                 if !wait.is_zero() {
-                    owed.unwatch();
+                    responder.unwatch();
                 }
-                return Some(Box::pin(self.clone().query(query, stale, wait, deadline, owed)));
+                return Some(Box::pin(self.clone().query(query, stale, wait, deadline, responder)));
             }
-            Action::Refused(refused) => owed.pay(refusal_of(id, refused)),
+            Action::Refused(refused) => responder.respond(refusal_of(id, refused)),
         }
         None
     }
@@ -358,13 +370,13 @@ impl<M: Served> ClientService<M> {
         command: command::Operation,
         shard: Option<ShardId>,
         deadline: Moment,
-        owed: Owed,
+        responder: Responder,
     ) -> Option<Work> {
         let first = match self.in_flight.enter(shard, &command) {
             Entry::First(first) => first,
             Entry::Joined(outcome) => {
                 return Some(Box::pin(async move {
-                    owed.pay(match outcome.await {
+                    responder.respond(match outcome.await {
                         Ok(outcome) => pb::Reply { id, outcome: Some(outcome) },
                         Err(_) => {
                             let detail =
@@ -380,14 +392,14 @@ impl<M: Served> ClientService<M> {
         // must not stall.
         let opens = matches!(command, command::Operation::OpenSession(_));
         if !opens && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
-            self.execute_in_loop(first, command, shard, deadline, owed);
+            self.execute_in_loop(first, command, shard, deadline, responder);
             return None;
         }
         let service = self.clone();
         drop(spawn(async move {
             let (stages, reply) = service.execute(id, command, shard, deadline).await;
             first.finish(reply.outcome.as_ref());
-            owed.pay_after(stages, reply);
+            responder.respond_after(stages, reply);
         }));
         None
     }
@@ -420,12 +432,12 @@ impl<M: Served> ClientService<M> {
         operation: command::Operation,
         shard: Option<ShardId>,
         deadline: Moment,
-        owed: Owed,
+        responder: Responder,
     ) {
-        let id = owed.id();
+        let id = responder.id();
         let end = move |stages: Stages, reply: pb::Reply| {
             first.finish(reply.outcome.as_ref());
-            owed.pay_after(stages, reply);
+            responder.respond_after(stages, reply);
         };
         match self.entry(operation, shard) {
             Ok(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
@@ -474,9 +486,9 @@ impl<M: Served> ClientService<M> {
         mut stale: bool,
         wait: Duration,
         deadline: Moment,
-        mut owed: Owed,
+        mut responder: Responder,
     ) {
-        let (id, clock) = (owed.id(), &self.surroundings.clock);
+        let (id, clock) = (responder.id(), &self.surroundings.clock);
         let until = clock.now().after(wait).min(deadline);
         let mut has_entry = false;
         loop {
@@ -487,18 +499,18 @@ impl<M: Served> ClientService<M> {
             }
             let (not_yet, goes_on) = oneshot::channel();
             let (asked, clock_there) = (query.clone(), clock.clone());
-            let take = move |owed: Owed, decision: Decision<M::Answer>, stages: Stages| {
+            let take = move |responder: Responder, decision: Decision<M::Answer>, stages: Stages| {
                 if let Decision::Done(answer, _) = &decision {
                     let needed = M::needed(answer, &asked).filter(|_| !has_entry);
                     if needed.is_some() || (clock_there.now() < until && M::is_awaited(answer, &asked)) {
-                        return drop(not_yet.send((owed, needed)));
+                        return drop(not_yet.send((responder, needed)));
                     }
                 }
-                answer_read::<M>(owed, decision, stages);
+                answer_read::<M>(responder, decision, stages);
             };
-            self.handle.query_for(query.clone(), stale, deadline, Reading::new(owed, take));
-            let Ok((still_owed, needed)) = goes_on.await else { return };
-            owed = still_owed;
+            self.handle.query_for(query.clone(), stale, deadline, Reading::new(responder, take));
+            let Ok((returned, needed)) = goes_on.await else { return };
+            responder = returned;
             let Some(entry) = needed else {
                 clock.timeout(until.since(clock.now()), applied).await;
                 stale = true;
@@ -506,17 +518,19 @@ impl<M: Served> ClientService<M> {
             };
             match self.handle.propose(entry, deadline).await {
                 Decision::Done(..) => (has_entry, stale) = (true, true),
-                Decision::Refused(denial) => return owed.pay(denied(id, &denial)),
-                Decision::Unknown(leader) => return owed.pay(denied(id, &Denial::NotLeader(leader))),
+                Decision::Refused(denial) => return responder.respond(denied(id, &denial)),
+                Decision::Unknown(leader) => {
+                    return responder.respond(denied(id, &Denial::NotLeader(leader)));
+                }
             }
         }
     }
 }
 
 /// Gives the reply to a query that had this outcome.
-fn answer_read<M: Served>(owed: Owed, decision: Decision<M::Answer>, stages: Stages) {
-    let reply = read::<M>(owed.id(), decision);
-    owed.pay_after(stages, reply);
+fn answer_read<M: Served>(responder: Responder, decision: Decision<M::Answer>, stages: Stages) {
+    let reply = read::<M>(responder.id(), decision);
+    responder.respond_after(stages, reply);
 }
 
 #[cfg(all(test, not(madsim)))]

@@ -140,9 +140,10 @@ async fn large_answers_to_queries_wait_for_their_client_too() {
     let deadline = service.surroundings.clock.now().after(Duration::from_secs(60));
     let mut asked = Vec::new();
     for id in 1..=GETS as u64 {
-        let owed = Owed::new(Begun { id, ..Begun::default() }, answered.clone());
+        let responder = Responder::new(Begun { id, ..Begun::default() }, answered.clone());
         let get = KvQuery::Get { key: "k".into() };
-        let mut query = Box::pin(Arc::new(service.clone()).query(get, false, Duration::ZERO, deadline, owed));
+        let mut query =
+            Box::pin(Arc::new(service.clone()).query(get, false, Duration::ZERO, deadline, responder));
         assert!(query.as_mut().now_or_never().is_none());
         asked.push(query);
     }
@@ -159,6 +160,6 @@ async fn large_answers_to_queries_wait_for_their_client_too() {
 /// A stream keeps as much for each request that is under way.
 #[test]
 fn a_request_under_way_takes_little_memory() {
-    let bytes = size_of::<(First, Owed)>();
+    let bytes = size_of::<(First, Responder)>();
     assert!(bytes <= 512, "{bytes}");
 }

@@ -195,7 +195,7 @@ impl<M: StateMachine> Driver<M> {
 
     pub(super) fn status(&self) -> Status {
         let (now, log) = (self.state.now(), self.raft.log());
-        let (store, run) = self.belonging.names();
+        let (store, run) = self.membership_state.names();
         Status {
             node_id: self.identity.id.0,
             cluster_id: self.identity.cluster_id.clone(),
@@ -223,7 +223,7 @@ impl<M: StateMachine> Driver<M> {
             members: self.members(),
             store: store.0,
             run,
-            identities: Some(self.belonging.identities()),
+            identities: Some(self.membership_state.identities()),
             ..Status::default()
         }
     }

@@ -110,7 +110,7 @@ impl<M: StateMachine> Driver<M> {
                  is full"
             )
         });
-        let members = Some(self.belonging.notice(self.surroundings.clock.now()));
+        let members = Some(self.membership_state.notice(self.surroundings.clock.now()));
         let concern = self.raft.is_leader().then(|| self.condition.concern());
         let full = full.map(|full| full.why);
         let notices = [members, self.outdated(), full, no_room, self.found(), self.damage(), concern];

@@ -2,7 +2,7 @@
 //!
 //! The leader proposes a marker entry. Each replica that applies it hashes its whole state as of that entry in the
 //! background, and piggybacks the hash on its messages. The leader announces the hash that a majority of the voters
-//! has. A replica with a different hash discards and rebuilds its state (`afresh.rs`). Without such a majority, no
+//! has. A replica with a different hash discards and rebuilds its state (`rebuild.rs`). Without such a majority, no
 //! state is discarded and operators are notified.
 
 use std::collections::BTreeMap;

@@ -225,7 +225,7 @@ impl<M: StateMachine> Driver<M> {
     }
 
     pub(super) async fn fire_timers(&mut self) -> Result<(), ReplicaError> {
-        if let Some(why) = self.belonging.turned_away.for_good() {
+        if let Some(why) = self.membership_state.turned_away.for_good() {
             return Err(ReplicaError::Inconsistent(why));
         }
         while let Some(alarm) = self.wheel.pop(self.surroundings.clock.now()) {
@@ -261,7 +261,7 @@ impl<M: StateMachine> Driver<M> {
             self.announce_commit();
             self.heard.clear();
             self.outdated.clear();
-            self.forgetful = Default::default();
+            self.log_regression = Default::default();
             self.leads_since = self.surroundings.clock.now();
             self.look_at_room();
         }

@@ -12,11 +12,11 @@ use crate::replica::fencing::{file, standby};
 impl<M: StateMachine> Driver<M> {
     /// Adds `news` to this node's identities, durably.
     pub(super) async fn learn_identities(&mut self, news: Identities) -> Result<(), ReplicaError> {
-        let own = self.belonging.fencing.identities();
+        let own = self.membership_state.fencing.identities();
         let merged = own.merged(news);
         if merged != own {
             file::write(&*self.volume, GroupRecord { identities: Some(merged), fenced_by: None }).await?;
-            self.belonging.fencing.set(merged);
+            self.membership_state.fencing.set(merged);
         }
         Ok(())
     }
@@ -35,7 +35,7 @@ impl<M: StateMachine> Driver<M> {
     /// Closes the stores and the peer streams, and only reports the fence from here on. Requests in flight end with an
     /// unknown outcome.
     pub(super) async fn stand_by(self, by: GroupIdentity, shutdown: impl Future<Output = ()>) {
-        let notice = standby::notice(self.belonging.fencing.identities().of_group(), by);
+        let notice = standby::notice(self.membership_state.fencing.identities().of_group(), by);
         tracing::error!(target: "eraft::node", node = %self.identity.id, "{notice}");
         let role = standby::FENCED.to_owned();
         let last = Status { role, leader: 0, notice, fenced_by: Some(by), ..self.status() };

@@ -48,7 +48,7 @@ impl<M: StateMachine> Driver<M> {
             snapshot,
             travelled: self.travelled.clone(),
             load: self.load.clone(),
-            belonging: self.belonging.clone(),
+            membership_state: self.membership_state.clone(),
             reopened: reopened.clone(),
         };
         let streaming: BoxFuture<Result<bool, SendError>> = Box::pin(snapshots::send(

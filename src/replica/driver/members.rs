@@ -119,10 +119,10 @@ impl<M: StateMachine> Driver<M> {
     /// Updates the node's view of its group and its peers after the members in the log have changed, or a change is
     /// committed.
     pub(super) fn follow_members(&mut self) {
-        self.belonging.belongs_as(&self.raft);
+        self.membership_state.belongs_as(&self.raft);
         let membership = self.raft.membership();
         for (node, record) in membership.records.iter().filter(|(node, _)| **node != self.identity.id) {
-            if !self.belonging.was_told_of(*node)
+            if !self.membership_state.was_told_of(*node)
                 && let Some(address) = names::one_dialable(&record.address)
                 && self.identity.nodes.insert(*node, address) != Some(address)
             {
@@ -145,9 +145,9 @@ impl<M: StateMachine> Driver<M> {
     pub(super) fn look_whether_removed(&mut self) {
         let is_removed = self.transport.is_removed()
             || self.raft.log().membership_at(self.raft.commit()).has_lost(self.identity.id);
-        if is_removed && !self.belonging.is_removed() {
-            self.belonging.removed();
-            let notice = self.belonging.notice(self.surroundings.clock.now());
+        if is_removed && !self.membership_state.is_removed() {
+            self.membership_state.removed();
+            let notice = self.membership_state.notice(self.surroundings.clock.now());
             tracing::warn!(target: "eraft::node", node = %self.identity.id, "{notice}");
             self.step(Input::Removed);
         }
@@ -169,7 +169,9 @@ impl<M: StateMachine> Driver<M> {
             return;
         }
         let (now, is_silent) = (self.surroundings.clock.now(), |node| self.is_silent(node));
-        if let Some((records, replaced)) = self.belonging.to_record(self.raft.membership(), now, is_silent) {
+        if let Some((records, replaced)) =
+            self.membership_state.to_record(self.raft.membership(), now, is_silent)
+        {
             self.step(Input::Identify { records, replaced });
             if let Some(node) = replaced {
                 self.let_in.insert(node, self.surroundings.clock.now());

@@ -7,7 +7,6 @@
 //! - A failed write stops the replica with that error, and nothing further is acknowledged.
 //! - Every request gets a reply: a result, a rejection if it was definitely not executed, or otherwise *unknown*.
 
-mod afresh;
 mod apply;
 mod capacity;
 mod catch_up;
@@ -17,12 +16,13 @@ mod damaged;
 mod effects;
 mod events;
 mod fence;
-mod forgetful;
 mod handover;
 mod inbox;
 mod install;
+mod log_regression;
 mod members;
 mod open;
+mod rebuild;
 mod timed;
 mod tuning;
 
@@ -35,11 +35,11 @@ use bytes::Bytes;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::Setup;
-use super::belonging::Belonging;
 use super::condition::Condition;
 use super::identity::Identity;
 use super::leadership::Leadership;
 use super::log_store::LogStore;
+use super::membership_state::MembershipState;
 use super::options::{Options, ms};
 use super::pointer::{StatePointer, Trust};
 use super::snapshots::{Load, Snapshot, Staged, Travelled};
@@ -99,7 +99,7 @@ pub(super) struct Opened {
 pub(super) struct Shared<M: StateMachine> {
     /// The driver's inbox, for tasks that report back. It is weak so that they do not keep the replica running.
     pub events: mpsc::WeakSender<Event<M>>,
-    pub belonging: Arc<Belonging>,
+    pub membership_state: Arc<MembershipState>,
     pub travelled: Arc<Travelled>,
     pub condition: Arc<Condition>,
     /// Notified when entries were applied.
@@ -114,12 +114,12 @@ pub(super) struct Driver<M: StateMachine> {
     surroundings: Surroundings,
     observer: Arc<dyn Observer>,
     volume: Arc<dyn Volume>,
-    belonging: Arc<Belonging>,
+    membership_state: Arc<MembershipState>,
     /// The time at which this leader last heard each member from its recorded data directory, since it leads.
     heard: BTreeMap<NodeId, Moment>,
     /// The same for data directories that the group has given up.
     outdated: BTreeMap<NodeId, Moment>,
-    forgetful: forgetful::Forgetful,
+    log_regression: log_regression::LogRegression,
     leads_since: Moment,
     /// What this node tells its peers of itself, and what they have told.
     condition: Arc<Condition>,
@@ -217,10 +217,10 @@ impl<M: StateMachine> Driver<M> {
         inbox: mpsc::Receiver<Event<M>>,
         opened: Opened,
     ) -> Self {
-        let Shared { events, belonging, travelled, condition, applied, leadership } = shared;
+        let Shared { events, membership_state, travelled, condition, applied, leadership } = shared;
         // The core got its configuration when it was opened.
         let Setup { machine, config: _, identity, options, surroundings, observer, volume } = setup;
-        let transport = Transport::start(&identity, &belonging, &condition, &options, &surroundings);
+        let transport = Transport::start(&identity, &membership_state, &condition, &options, &surroundings);
         let election_draws = surroundings.draws.site("election", identity.id.0);
         let mut wheel = Wheel::default();
         if opened.has_leftover {
@@ -233,10 +233,10 @@ impl<M: StateMachine> Driver<M> {
             surroundings,
             observer,
             volume,
-            belonging,
+            membership_state,
             heard: BTreeMap::new(),
             outdated: BTreeMap::new(),
-            forgetful: forgetful::Forgetful::default(),
+            log_regression: log_regression::LogRegression::default(),
             leads_since: Moment::default(),
             condition,
             conditions: BTreeMap::new(),
@@ -330,13 +330,13 @@ impl<M: StateMachine> Driver<M> {
                 replica_hash: self.state.now().content.hash,
             },
         );
-        let notice = self.belonging.notice(self.surroundings.clock.now());
+        let notice = self.membership_state.notice(self.surroundings.clock.now());
         if !notice.is_empty() {
             tracing::warn!(target: "eraft::node", node = %self.identity.id, "{notice}");
         }
         self.execute().await?;
         loop {
-            if let Some(by) = self.belonging.fencing.fenced_by() {
+            if let Some(by) = self.membership_state.fencing.fenced_by() {
                 self.persist_fence(by).await?;
                 return self.stop().await.map(|()| Some(by));
             }
@@ -381,7 +381,7 @@ impl<M: StateMachine> Driver<M> {
                 () = std::future::ready(()), if goes_on => None,
             };
             link.gate(self.identity.id).await;
-            if self.belonging.fencing.fenced_by().is_some() {
+            if self.membership_state.fencing.fenced_by().is_some() {
                 if let Some(event) = event {
                     event.reject("this node is fenced", || self.status());
                 }

@@ -46,15 +46,15 @@ impl<M: StateMachine> Handle<M> {
 
     /// Gives the group an ID if it has none, once this replica leads and all members are upgraded.
     pub(crate) async fn adopt_identity(self) {
-        let (belonging, surroundings) = (&self.context.belonging, &self.context.surroundings);
-        let identities = draw(surroundings, belonging.id());
+        let (membership_state, surroundings) = (&self.context.membership_state, &self.context.surroundings);
+        let identities = draw(surroundings, membership_state.id());
         loop {
             self.leadership.begin().await;
             if self.identities().of_group().id != 0 {
                 return;
             }
             // Members that have not applied the entry yet are recognized by their store IDs.
-            if belonging.has_records() && belonging.all_apply(LOG_VERSION_IDENTITIES) {
+            if membership_state.has_records() && membership_state.all_apply(LOG_VERSION_IDENTITIES) {
                 self.propose_identities(identities, surroundings.clock.now().after(CHECK_EVERY)).await;
             }
             surroundings.clock.sleep(CHECK_EVERY).await;

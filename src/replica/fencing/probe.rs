@@ -7,8 +7,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::super::belonging::Belonging;
 use super::super::copies::ask_status;
+use super::super::membership_state::MembershipState;
 use super::super::options::{Options, ms};
 use crate::env::{Surroundings, spawn};
 use crate::fencing::Relation;
@@ -19,20 +19,23 @@ use crate::types::{NodeId, StoreId};
 
 /// Asks `peer` at `address` in the background, and fences this node if the answer calls for it.
 pub(in crate::replica) fn start(
-    belonging: &Arc<Belonging>,
+    membership_state: &Arc<MembershipState>,
     surroundings: &Surroundings,
     options: &Options,
     (peer, address): (NodeId, SocketAddr),
 ) {
-    let (belonging, surroundings) = (belonging.clone(), surroundings.clone());
+    let (membership_state, surroundings) = (membership_state.clone(), surroundings.clone());
     let within = ms(options.connect_timeout_ms);
     spawn(async move {
-        let Some(status) = ask_status(&surroundings, belonging.id(), peer, address, within).await else {
+        let Some(status) = ask_status(&surroundings, membership_state.id(), peer, address, within).await
+        else {
             return;
         };
-        let own = (belonging.id(), belonging.fencing.identities().of_group());
-        if let Some(by) = superseded_by(&status, belonging.store_of(peer), own, belonging.mutants) {
-            belonging.fencing.fence(by);
+        let own = (membership_state.id(), membership_state.fencing.identities().of_group());
+        if let Some(by) =
+            superseded_by(&status, membership_state.store_of(peer), own, membership_state.mutants)
+        {
+            membership_state.fencing.fence(by);
         }
     });
 }

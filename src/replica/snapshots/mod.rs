@@ -14,21 +14,21 @@
 //!   pointer file to the new store.
 //! - After a failure the sender keeps its store snapshot for `snapshot_hold_ms`, so that the next attempt offers the
 //!   same state. The receiver keeps its partial copy for the same time.
-//! - Transfers of a large state are throttled while clients are being served ([`pace`]).
+//! - Transfers of a large state are throttled while clients are being served ([`throttle`]).
 
-mod pace;
 mod receive;
 mod send;
 mod staging;
+mod throttle;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-pub(super) use pace::Load;
 pub(super) use receive::{Receiving, Staged, answer_frame, receive};
 pub(super) use send::{BUSY, SendError, Sending, send};
+pub(super) use throttle::Load;
 
 use super::state::Summary;
 use crate::machine::view::View;

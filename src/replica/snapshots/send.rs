@@ -9,10 +9,10 @@ use futures_util::StreamExt as _;
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc};
 
-use super::super::belonging::Belonging;
 use super::super::identity::Identity;
+use super::super::membership_state::MembershipState;
 use super::super::options::{Options, ms};
-use super::pace::{Load, Pace};
+use super::throttle::{Load, Throttle};
 use super::{Snapshot, Travelled, bytes_of, checksum};
 use crate::env::buggify::{Buggify, Point};
 use crate::env::frames::{Joiner, Splitter};
@@ -48,7 +48,7 @@ pub(in crate::replica) struct Sending {
     pub travelled: Arc<Travelled>,
     /// What the snapshot gives way to.
     pub load: Arc<Load>,
-    pub belonging: Arc<Belonging>,
+    pub membership_state: Arc<MembershipState>,
     /// Notified when the receiver reopens its stream to this node, which may mean that its process restarted.
     pub reopened: Arc<Notify>,
 }
@@ -80,13 +80,14 @@ pub(in crate::replica) async fn send(
 ) -> Result<bool, SendError> {
     let to = sending.to;
     let told = *identity.nodes.get(&to).ok_or_else(|| format!("the address of {to} is unknown"))?;
-    let address = sending.belonging.way_to(to, told);
+    let address = sending.membership_state.way_to(to, told);
     let route = Route { from: Party::Node(identity.id), to: Party::Node(to), channel: Channel::Snapshot };
     let Surroundings { link, clock, buggify, .. } = surroundings;
     let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
     let mut splitter = Splitter::default();
-    let hello = splitter
-        .split(&pb::SnapshotFrame { content: Some(Content::Hello(sending.belonging.hello_to_member(to))) });
+    let hello = splitter.split(&pb::SnapshotFrame {
+        content: Some(Content::Hello(sending.membership_state.hello_to_member(to))),
+    });
     let body = link.outbound(route, channel_frames(receiver));
     let body = outgoing(hello, body, |payload| pb::Frame { payload });
 
@@ -114,7 +115,7 @@ pub(in crate::replica) async fn send(
         Answer::Result(result) => return Ok(stream.ended(&result)),
     };
     let pairs = sending.snapshot.summary.content.keys;
-    let mut pace = Pace::new(sending.load.clone(), pairs.saturating_sub(wanted.pairs));
+    let mut throttle = Throttle::new(sending.load.clone(), pairs.saturating_sub(wanted.pairs));
     for content in contents(&sending, &options, &buggify, wanted) {
         let content = content?;
         if buggify.forces(Point::AbandonedSnapshot) {
@@ -131,11 +132,11 @@ pub(in crate::replica) async fn send(
             break; // the receiver has answered already
         }
         sending.travelled.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let pause = pace.sent(bytes, pairs_left, || stream.clock.now());
+        let pause = throttle.sent(bytes, pairs_left, || stream.clock.now());
         if !pause.is_zero() {
             for _ in 0..2 {
                 stream.clock.sleep(pause / 2).await;
-                pace.rested(stream.clock.now());
+                throttle.rested(stream.clock.now());
             }
         }
     }

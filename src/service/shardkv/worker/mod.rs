@@ -36,7 +36,7 @@ use concerns::Concerns;
 use rate::Rate;
 use sources::Sources;
 
-/// The pace at which shards move, and how many move at the same time.
+/// The timeouts, rate limit and concurrency of shard migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MigrationOptions {
     /// The group waits for the next config at any controller, and asks for it linearizably this often.

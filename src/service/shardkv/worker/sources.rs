@@ -36,12 +36,12 @@ const TURN_KEPT: Duration = Duration::from_secs(60);
 
 /// The size of a request to a source, and the timeout of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Pace {
+pub(super) struct PullLimits {
     pairs_max: u64,
     attempt_ms: u64,
 }
 
-impl Pace {
+impl PullLimits {
     const PAIRS_MAX: u64 = CHUNK_LIMIT.pairs_max as u64;
 
     /// The most pairs to ask for; 0 leaves that to the source.
@@ -92,7 +92,7 @@ pub(super) struct Source {
 }
 
 struct State {
-    pace: Pace,
+    pace: PullLimits,
     /// The time since which the source has not answered.
     silent_since: Option<Moment>,
     /// For data that takes longer.
@@ -117,7 +117,7 @@ fn deadline_ms(options: &ClientOptions, attempt_ms: u64) -> u64 {
 impl Source {
     fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
         let client = connect(&options, &surroundings, options.attempt_ms);
-        let pace = Pace { pairs_max: Pace::PAIRS_MAX, attempt_ms: options.attempt_ms };
+        let pace = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
         let state = Mutex::new(State { pace, silent_since: None, patient: None, small: None });
         Self { options, surroundings, client, state, turn: Arc::default() }
     }
@@ -143,7 +143,7 @@ impl Source {
     }
 
     /// The client for data, and the pace at which to ask for it.
-    pub fn for_data(&self) -> (Arc<Client>, Pace) {
+    pub fn for_data(&self) -> (Arc<Client>, PullLimits) {
         let mut state = self.state();
         let pace = state.pace;
         if pace.attempt_ms == self.options.attempt_ms {
@@ -154,7 +154,7 @@ impl Source {
     }
 
     /// Notes that a question for data at this `pace` was answered after `took`.
-    pub fn answered(&self, pace: Pace, took: Duration) {
+    pub fn answered(&self, pace: PullLimits, took: Duration) {
         let mut state = self.state();
         state.silent_since = None;
         // Others that were asked at the same time may have changed it.
@@ -189,7 +189,7 @@ impl Source {
 }
 
 impl State {
-    fn go_on_at(&mut self, pace: Pace) {
+    fn go_on_at(&mut self, pace: PullLimits) {
         if pace.attempt_ms != self.pace.attempt_ms {
             self.patient = None; // with its connections, on which late data may still come
         }
@@ -231,14 +231,14 @@ mod tests {
     use crate::types::NodeId;
 
     const FIRST_MS: u64 = 1_000;
-    const FIRST: Pace = Pace { pairs_max: Pace::PAIRS_MAX, attempt_ms: FIRST_MS };
+    const FIRST: PullLimits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: FIRST_MS };
 
     fn shard(keys: u64, bytes: u64) -> Content {
         Content { hash: 0, keys, bytes }
     }
 
     /// Asks for chunks of a shard until one comes in time. Returns how many did not, and the pace of the one that did.
-    fn find_pace(shard: Content, bytes_per_second: u64) -> (u32, Pace) {
+    fn find_pace(shard: Content, bytes_per_second: u64) -> (u32, PullLimits) {
         let mut pace = FIRST;
         for late in 0..20 {
             let pairs = pace.pairs_max.min(shard.keys);
@@ -265,12 +265,16 @@ mod tests {
         let mixed = shard(1_000_000, 1_000_000);
         let mut pace = FIRST;
         (0..10).for_each(|_| pace = pace.slower(mixed));
-        assert_eq!(pace, Pace { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX }, "one of its values may be large");
+        assert_eq!(
+            pace,
+            PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX },
+            "one of its values may be large"
+        );
     }
 
     #[test]
     fn a_source_that_answers_soon_is_asked_as_at_first_again() {
-        let mut pace = Pace { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX };
+        let mut pace = PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX };
         let slow = Duration::from_secs(40);
         assert_eq!(pace.after(slow, FIRST_MS), pace, "it needs the time");
         (0..12).for_each(|_| pace = pace.after(Duration::from_millis(100), FIRST_MS));
@@ -281,7 +285,7 @@ mod tests {
     /// Other traffic may fill the link. Regression: from then on, each chunk of a shard held a single pair.
     #[test]
     fn a_source_whose_answers_all_take_long_is_asked_for_more_again() {
-        let mut pace = Pace { pairs_max: 1, attempt_ms: MORE_TIME * FIRST_MS };
+        let mut pace = PullLimits { pairs_max: 1, attempt_ms: MORE_TIME * FIRST_MS };
         (0..12).for_each(|_| pace = pace.after(Duration::from_secs(1), FIRST_MS));
         assert_eq!(pace.pairs_max(), 0);
     }

@@ -23,7 +23,7 @@ const REFUSALS_MIN: u32 = 10;
 /// For each member, its refusals of entries that it had acknowledged: the last such entry, the time of the first refusal, and
 /// their number.
 #[derive(Default)]
-pub(super) struct Forgetful(BTreeMap<NodeId, (Index, Moment, u32)>);
+pub(super) struct LogRegression(BTreeMap<NodeId, (Index, Moment, u32)>);
 
 impl<M: StateMachine> Driver<M> {
     /// Looks whether `body`, a message of the member `from`, refuses entries that the member has acknowledged to this leader,
@@ -35,7 +35,7 @@ impl<M: StateMachine> Driver<M> {
         let matched = leader.progress.get(&from).map(|progress| progress.matched);
         let Some(matched) = matched.filter(|matched| previous <= matched) else { return };
         let now = self.surroundings.clock.now();
-        let (acknowledged, since, refusals) = self.forgetful.0.entry(from).or_insert((matched, now, 0));
+        let (acknowledged, since, refusals) = self.log_regression.0.entry(from).or_insert((matched, now, 0));
         if *acknowledged != matched {
             (*acknowledged, *since, *refusals) = (matched, now, 0);
         }
@@ -45,7 +45,7 @@ impl<M: StateMachine> Driver<M> {
         {
             return;
         }
-        self.forgetful.0.remove(&from);
+        self.log_regression.0.remove(&from);
         tracing::warn!(
             target: "eraft::node", node = %self.identity.id, member = %from, acknowledged = matched.0,
             "log regression: the member lost acknowledged entries, probably because an older copy of its data \

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use super::super::strangers::Stranger;
-use super::{Belonging, Known, Place, REMOVED};
+use super::{Known, MembershipState, Place, REMOVED};
 use crate::env::timers::Moment;
 use crate::proto::raft as pb;
 use crate::raft::Membership;
@@ -45,7 +45,7 @@ fn has_returned(node: NodeId) -> String {
     )
 }
 
-impl Belonging {
+impl MembershipState {
     /// Remembers the sender of `hello`, and warns once, if it is of another cluster that has recorded this very data directory.
     pub fn note_returned(&self, hello: &pb::Hello) {
         let is_known = self.store != StoreId(0) && hello.known_store == self.store.0;

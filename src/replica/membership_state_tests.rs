@@ -12,7 +12,7 @@ fn only_a_member_is_told_to_have_come_with_an_empty_directory() {
         Identity { cluster_id: "c".into(), service: Service::Kv, id: NodeId(2), nodes: nodes.clone() };
     let list = nodes.iter().map(|(id, address)| (*id, address.to_string())).collect();
     let founding = Founding::new(NodeId(2), StoreId(2), list, Mutants::default());
-    let belonging = Belonging::newcomer(identity, StoreId(2), founding, false);
+    let membership_state = MembershipState::newcomer(identity, StoreId(2), founding, false);
     let notice = |voters: &[u64], store: u64| {
         let members = Membership {
             voters: voters.iter().copied().map(NodeId).collect(),
@@ -23,11 +23,11 @@ fn only_a_member_is_told_to_have_come_with_an_empty_directory() {
             ..Membership::default()
         };
         let committed = (members.clone(), Term(1));
-        *belonging.place() = Place::Group(Known { members, committed });
-        belonging.notice(Moment::default())
+        *membership_state.place() = Place::Group(Known { members, committed });
+        membership_state.notice(Moment::default())
     };
     let came = Stranger { store: StoreId(1), address: String::new() };
-    belonging.strangers.note(NodeId(1), came, Moment::default());
+    membership_state.strangers.note(NodeId(1), came, Moment::default());
     let is_told = |notice: String| notice.contains("n1 has connected with an empty data directory");
     assert!(is_told(notice(&[1, 2], 10)) && !is_told(notice(&[1, 2], 0)), "n1 has another directory");
     assert!(!is_told(notice(&[2], 0)), "n1 has left");
@@ -41,14 +41,15 @@ fn identity(id: u64) -> Identity {
 }
 
 /// What n2, whose data directory is 12, knows in a group of these members. Their directories are 11, 12 and so on.
-fn second_of(members: &[u64], removed: &[u64]) -> Belonging {
+fn second_of(members: &[u64], removed: &[u64]) -> MembershipState {
     let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
-    let belonging = Belonging::newcomer(identity(2), StoreId(12), founding, false);
+    let membership_state = MembershipState::newcomer(identity(2), StoreId(12), founding, false);
     let record = |id: &u64| (NodeId(*id), MemberRecord { store: StoreId(10 + id), address: String::new() });
     let removed = removed.iter().copied().map(NodeId).collect();
     let members = Membership { removed, ..Membership::founded(members.iter().map(record).collect()) };
-    *belonging.place() = Place::Group(Known { members: members.clone(), committed: (members, Term(1)) });
-    belonging
+    *membership_state.place() =
+        Place::Group(Known { members: members.clone(), committed: (members, Term(1)) });
+    membership_state
 }
 
 /// The first frame of n1 on the data directory `store`. Its group has recorded `known_store` for n2.
@@ -60,13 +61,13 @@ fn first(store: u64, known_store: u64) -> pb::Hello {
 /// that a cluster has by default, and nodes with the same ids.
 #[test]
 fn a_member_of_another_group_with_the_same_name_is_turned_away() {
-    let belonging = second_of(&[1, 2], &[]);
-    let admits = |store, known_store| belonging.admit(&first(store, known_store)).is_ok();
+    let membership_state = second_of(&[1, 2], &[]);
+    let admits = |store, known_store| membership_state.admit(&first(store, known_store)).is_ok();
     assert!(admits(11, 12), "they know each other");
     assert!(admits(21, 12), "the disk of n1 was replaced, and this node does not know that yet");
     assert!(admits(11, 22), "n1 does not know yet that this node's disk was replaced");
     assert!(!admits(21, 22), "neither knows the other");
-    assert!(belonging.notice(Moment::default()).contains("n1 belongs to another group"));
+    assert!(membership_state.notice(Moment::default()).contains("n1 belongs to another group"));
     assert!(admits(21, 0), "n1 began before directories were recorded");
     let alone = second_of(&[2], &[]); // its list is longer than its group
     assert!(alone.admit(&first(11, 12)).is_ok(), "n1 was added, and n2 does not know that yet");
@@ -91,9 +92,9 @@ fn an_added_member_is_recorded_where_it_was_added_whatever_the_leaders_list_says
 /// A node that is told so stands for no election any more, and asks its operator to delete its data.
 #[test]
 fn a_member_of_another_group_is_not_told_that_it_was_removed() {
-    let belonging = second_of(&[2], &[1]);
+    let membership_state = second_of(&[2], &[1]);
     let is_told = |known_store| {
-        let refused = belonging.admit(&first(11, known_store)).expect_err("n1 has left");
+        let refused = membership_state.admit(&first(11, known_store)).expect_err("n1 has left");
         refused.ends_with(REMOVED)
     };
     assert!(is_told(12) && is_told(0), "it knows n2, or began before directories were recorded");
@@ -103,12 +104,12 @@ fn a_member_of_another_group_is_not_told_that_it_was_removed() {
 /// A member of the first release would apply what it does not know as something else than the others do.
 #[test]
 fn what_is_new_in_the_log_waits_until_every_member_has_said_that_it_can_apply_it() {
-    let belonging = second_of(&[1, 2], &[]);
+    let membership_state = second_of(&[1, 2], &[]);
     let says = |log_version| {
-        belonging.admit(&pb::Hello { log_version, ..first(11, 12) }).expect("it is a member");
-        belonging.all_apply(1)
+        membership_state.admit(&pb::Hello { log_version, ..first(11, 12) }).expect("it is a member");
+        membership_state.all_apply(1)
     };
-    assert!(!belonging.all_apply(1), "n1 may be of any version");
+    assert!(!membership_state.all_apply(1), "n1 may be of any version");
     assert!(!says(0) && says(1) && says(2));
     assert!(!second_of(&[1, 2, 3], &[]).all_apply(1) && second_of(&[2], &[]).all_apply(1));
 }
@@ -133,7 +134,7 @@ fn a_recovered_node_names_members_of_its_old_cluster_that_come_back() {
 #[test]
 fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_other() {
     let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
-    let waiting = Belonging::newcomer(identity(2), StoreId(12), founding, false);
+    let waiting = MembershipState::newcomer(identity(2), StoreId(12), founding, false);
     let told = |ports: &[(u64, u16)], removed: &[u64]| {
         let record = |(id, port): &(u64, u16)| {
             (NodeId(*id), MemberRecord { store: StoreId(*id), address: format!("127.0.0.1:{port}") })

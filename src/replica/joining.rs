@@ -14,9 +14,9 @@ use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use super::belonging::Belonging;
 use super::driver::{Event, Opened, ReplicaError};
 use super::fencing::{adopt, file};
+use super::membership_state::MembershipState;
 use super::options::{Options, ms};
 use super::{Service, Setup, wire};
 use crate::env::buggify::Point;
@@ -50,7 +50,7 @@ const NOTICE_EVERY_MS: u64 = 5_000;
 pub(super) struct Newcomer<M: StateMachine> {
     pub setup: Setup<M>,
     pub opened: Opened,
-    pub belonging: Arc<Belonging>,
+    pub membership_state: Arc<MembershipState>,
     pub inbox: mpsc::Receiver<Event<M>>,
     /// For each node that does not answer, the reason why the last question failed.
     pub silence: BTreeMap<NodeId, String>,
@@ -63,12 +63,12 @@ type Answer = (NodeId, u64, Reply);
 
 /// How soon a node is asked again; see [`PAUSE_MS`].
 #[derive(Default)]
-struct Pace {
+struct Backoff {
     /// Since when the nodes only have to agree.
     agreeing_since: Option<Moment>,
 }
 
-impl Pace {
+impl Backoff {
     /// Returns the next pause, given the last one (`pause_ms`) and an answer that came `now`. The pause is short only while
     /// this node `is_nearly_there`, with no obstacle: an obstacle lasts for seconds at least, and often until an operator
     /// removes it.
@@ -115,14 +115,14 @@ impl<M: StateMachine> Newcomer<M> {
         mut shutdown: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<bool, ReplicaError> {
         let clock = self.setup.surroundings.clock.clone();
-        let others = self.belonging.founding(|founding| founding.others().collect::<Vec<_>>());
+        let others = self.membership_state.founding(|founding| founding.others().collect::<Vec<_>>());
         let mut questions: FuturesUnordered<BoxFuture<Answer>> = FuturesUnordered::new();
         questions.extend(others.unwrap_or_default().into_iter().map(|node| self.ask_after(node, 0)));
         let mut notice = Box::pin(clock.sleep(ms(NOTICE_EVERY_MS)));
-        let mut pace = Pace::default();
+        let mut backoff = Backoff::default();
         let (place, identities) = loop {
-            if !self.belonging.joins()
-                && let Some(place) = self.belonging.founding(|founding| founding.founds()).flatten()
+            if !self.membership_state.joins()
+                && let Some(place) = self.membership_state.founding(|founding| founding.founds()).flatten()
             {
                 let members = place.membership.voters.len();
                 tracing::info!(target: "eraft::node", node = %self.id(), members, "bootstrapping the group");
@@ -137,9 +137,9 @@ impl<M: StateMachine> Newcomer<M> {
                         break found;
                     }
                     let is_nearly_there = self
-                        .belonging
+                        .membership_state
                         .founding(|founding| founding.has_met_all() && founding.obstacles().is_empty());
-                    let pause_ms = pace.next_ms(pause_ms, is_nearly_there == Some(true), clock.now());
+                    let pause_ms = backoff.next_ms(pause_ms, is_nearly_there == Some(true), clock.now());
                     questions.push(self.ask_after(node, pause_ms));
                 }
                 event = self.inbox.recv() => match event {
@@ -152,13 +152,13 @@ impl<M: StateMachine> Newcomer<M> {
                 }
             }
         };
-        self.belonging.decide();
+        self.membership_state.decide();
         // The identity is written first, so that no member exists without it.
         file::write(&*self.setup.volume, pb::GroupRecord { identities: Some(identities), fenced_by: None })
             .await?;
-        self.belonging.fencing.set(identities);
+        self.membership_state.fencing.set(identities);
         self.opened.join(place).await?;
-        self.belonging.belongs_as(&self.opened.raft);
+        self.membership_state.belongs_as(&self.opened.raft);
         Ok(true)
     }
 
@@ -170,7 +170,7 @@ impl<M: StateMachine> Newcomer<M> {
     /// its ID after the upgrade instead.
     fn new_identities(&self, place: &Place) -> pb::Identities {
         let surroundings = &self.setup.surroundings;
-        let is_upgraded = self.belonging.all_know_identities(&place.membership)
+        let is_upgraded = self.membership_state.all_know_identities(&place.membership)
             && !surroundings.buggify.forces(Point::BootstrapWithoutId);
         if is_upgraded { adopt::draw(surroundings, self.id()) } else { pb::Identities::default() }
     }
@@ -181,14 +181,15 @@ impl<M: StateMachine> Newcomer<M> {
         match answer {
             Ok((standing, identities)) => {
                 if let Standing::Member { membership, .. } = &standing {
-                    self.belonging.found().clone_from(membership);
+                    self.membership_state.found().clone_from(membership);
                 }
-                let place = self.belonging.founding(|founding| founding.answered(node, standing)).flatten();
+                let place =
+                    self.membership_state.founding(|founding| founding.answered(node, standing)).flatten();
                 place.map(|place| (place, identities))
             }
             Err(Unanswered { reason, refuses }) => {
                 self.silence.insert(node, reason);
-                self.belonging.founding(|founding| match refuses {
+                self.membership_state.founding(|founding| match refuses {
                     true => founding.refused(node),
                     false => founding.silent(node),
                 });
@@ -223,9 +224,9 @@ impl<M: StateMachine> Newcomer<M> {
 
     /// Describes for operators why this node has no group yet, and what to do about it.
     fn waiting(&self) -> String {
-        let (own, found) = (self.belonging.own_address(), self.belonging.found().clone());
+        let (own, found) = (self.membership_state.own_address(), self.membership_state.found().clone());
         let in_words = |founding: &mut Founding| in_words(founding, &self.silence, &found, &own);
-        self.belonging.founding(in_words).unwrap_or_default()
+        self.membership_state.founding(in_words).unwrap_or_default()
     }
 
     /// Asks `node` after a pause. The pause ends early if a question comes from a node that this one has not met yet.
@@ -235,14 +236,14 @@ impl<M: StateMachine> Newcomer<M> {
             to: node,
             address: identity.nodes.get(&node).copied(),
             route: Route { from: Party::Node(identity.id), to: Party::Node(node), channel: Channel::Peer },
-            belonging: self.belonging.clone(),
+            membership_state: self.membership_state.clone(),
             options: options.clone(),
             surroundings: surroundings.clone(),
         };
         Box::pin(async move {
             tokio::select! {
                 biased;
-                () = question.belonging.stirred() => {}
+                () = question.membership_state.stirred() => {}
                 () = question.surroundings.clock.sleep(ms(pause_ms)) => {}
             }
             (node, pause_ms, question.ask().await)
@@ -336,21 +337,21 @@ struct Question {
     to: NodeId,
     address: Option<std::net::SocketAddr>,
     route: Route,
-    belonging: Arc<Belonging>,
+    membership_state: Arc<MembershipState>,
     options: Options,
     surroundings: Surroundings,
 }
 
 impl Question {
     async fn ask(&self) -> Reply {
-        let newcomer = self.belonging.founding(|founding| founding.newcomer().clone());
+        let newcomer = self.membership_state.founding(|founding| founding.newcomer().clone());
         let newcomer = newcomer.ok_or("this node already belongs to a group")?;
         let address = self.address.ok_or("its address is unknown")?;
         let Surroundings { link, clock, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
         let mut split = |content| splitter.split(&pb::Batch { content: Some(content) });
-        let hello = split(Content::Hello(self.belonging.hello(self.to)));
-        let question = pb::Newcomer { address: self.belonging.own_address(), ..(&newcomer).into() };
+        let hello = split(Content::Hello(self.membership_state.hello(self.to)));
+        let question = pb::Newcomer { address: self.membership_state.own_address(), ..(&newcomer).into() };
         let question = split(Content::Newcomer(question));
         let (frames, receiver) = mpsc::channel(question.len());
         for frame in question {
@@ -439,11 +440,11 @@ mod tests {
     /// Each question is a connection. With a replaced disk that was 4 to 8% of a simulated run.
     #[test]
     fn questions_are_frequent_only_while_nodes_are_about_to_agree() {
-        let (mut pace, at) = (Pace::default(), |ms_after| Moment::default().after(ms(ms_after)));
-        assert_eq!([20, 40, 500].map(|pause_ms| pace.next_ms(pause_ms, false, at(0))), [40, 80, 500]);
-        assert_eq!((pace.next_ms(500, true, at(10)), pace.next_ms(20, true, at(AGREE_MS))), (20, 20));
-        assert_eq!(pace.next_ms(20, true, at(AGREE_MS + 10)), 40, "one of them cannot reach the others");
-        assert_eq!((pace.next_ms(40, false, at(5_000)), pace.next_ms(80, true, at(5_100))), (80, 20));
+        let (mut backoff, at) = (Backoff::default(), |ms_after| Moment::default().after(ms(ms_after)));
+        assert_eq!([20, 40, 500].map(|pause_ms| backoff.next_ms(pause_ms, false, at(0))), [40, 80, 500]);
+        assert_eq!((backoff.next_ms(500, true, at(10)), backoff.next_ms(20, true, at(AGREE_MS))), (20, 20));
+        assert_eq!(backoff.next_ms(20, true, at(AGREE_MS + 10)), 40, "one of them cannot reach the others");
+        assert_eq!((backoff.next_ms(40, false, at(5_000)), backoff.next_ms(80, true, at(5_100))), (80, 20));
     }
 
     #[test]

@@ -13,8 +13,8 @@ const BURST: Duration = Duration::from_secs(1);
 /// Once this many clients are known, those with their full allowance left are forgotten.
 const CLIENTS_MIN: usize = 4096;
 
-/// The pace of all clients of a node.
-pub(crate) struct Pace {
+/// Limits the request rate of each client of a node.
+pub(crate) struct RateLimiter {
     /// The time that one request uses up.
     each: Duration,
     used: Mutex<Used>,
@@ -28,7 +28,7 @@ struct Used {
     clients_max: usize,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(crate) fn new(per_second_max: NonZeroU32) -> Self {
         let used = Used { until: BTreeMap::new(), clients_max: CLIENTS_MIN };
         Self { each: Duration::from_secs(1) / per_second_max.get(), used: Mutex::new(used) }
@@ -59,20 +59,20 @@ mod tests {
 
     #[test]
     fn a_client_has_its_requests_each_second_and_takes_none_of_others() {
-        let pace = Pace::new(NonZeroU32::new(10).unwrap());
+        let rate_limiter = RateLimiter::new(NonZeroU32::new(10).unwrap());
         let at = |ms| Moment(Duration::from_millis(ms));
-        let count = |client, now| (0..100).filter(|_| pace.allows(client, now)).count();
+        let count = |client, now| (0..100).filter(|_| rate_limiter.allows(client, now)).count();
         assert_eq!((count("anna", at(0)), count("otto", at(0))), (10, 10));
         assert_eq!((count("anna", at(500)), count("anna", at(1500)), count("anna", at(9000))), (5, 10, 10));
     }
 
     #[test]
     fn many_clients_are_looked_through_only_once_they_have_doubled() {
-        let pace = Pace::new(NonZeroU32::new(1).unwrap());
+        let rate_limiter = RateLimiter::new(NonZeroU32::new(1).unwrap());
         let begun = |first: usize, count: usize, seconds| {
             let now = Moment(Duration::from_secs(seconds));
-            assert!((first..first + count).all(|client| pace.allows(&client.to_string(), now)));
-            pace.used.lock().unwrap().until.len()
+            assert!((first..first + count).all(|client| rate_limiter.allows(&client.to_string(), now)));
+            rate_limiter.used.lock().unwrap().until.len()
         };
         assert_eq!(begun(0, CLIENTS_MIN + 1, 0), CLIENTS_MIN + 1, "all have used up something");
         assert_eq!(begun(0, 1, 10), CLIENTS_MIN + 1, "the others are idle, and stay for now");

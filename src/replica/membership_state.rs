@@ -31,7 +31,7 @@ use crate::types::{NodeId, StoreId, Term};
 use notices::has_come;
 
 /// What a node knows about its group; see the module.
-pub(super) struct Belonging {
+pub(super) struct MembershipState {
     identity: Identity,
     /// Whether an operator adds this node to a group, so that it was not given the list of members.
     joins: bool,
@@ -93,7 +93,7 @@ struct Known {
 /// one.
 pub(super) type Records = (BTreeMap<NodeId, MemberRecord>, Option<NodeId>);
 
-impl Belonging {
+impl MembershipState {
     /// A member of a group. `joins` says whether an operator has added it.
     pub fn member(identity: Identity, store: StoreId, raft: &Raft, joins: bool) -> Self {
         Self::at(identity, store, Place::Group(Known::of(raft)), joins, raft.config().mutants)
@@ -282,7 +282,7 @@ impl Belonging {
         self.removed.load(Ordering::Relaxed)
     }
 
-    /// As [`Belonging::hello`], but the receiver refuses unless it has the data directory that the group has recorded
+    /// As [`MembershipState::hello`], but the receiver refuses unless it has the data directory that the group has recorded
     /// for `to`.
     pub fn hello_to_member(&self, to: NodeId) -> pb::Hello {
         pb::Hello { to_store: self.store_of(to).0, ..self.hello(to) }
@@ -497,5 +497,5 @@ impl Known {
 }
 
 #[cfg(test)]
-#[path = "belonging_tests.rs"]
+#[path = "membership_state_tests.rs"]
 mod tests;

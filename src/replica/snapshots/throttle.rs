@@ -80,8 +80,8 @@ struct Pause {
     end: Reading,
 }
 
-/// The pace of one stream.
-pub(super) struct Pace {
+/// The throttle of one stream.
+pub(super) struct Throttle {
     load: Arc<Load>,
     /// The log's room when the stream began, in bytes, and the pairs that were left to send.
     first: (u64, u64),
@@ -95,8 +95,8 @@ pub(super) struct Pace {
     weighed: f64,
 }
 
-impl Pace {
-    /// The pace of a stream that has `pairs_left` to send.
+impl Throttle {
+    /// The throttle of a stream that has `pairs_left` to send.
     pub fn new(load: Arc<Load>, pairs_left: u64) -> Self {
         let first = (load.log_room_bytes(), pairs_left);
         Self { load, first, sent_bytes: 0, pause: None, lost_seconds: 0.0, weighed: 0.0 }
@@ -202,14 +202,14 @@ mod tests {
         /// `alone`, and so many `beside` a stretch. Returns how long the stream paused.
         fn send(&self, alone: u64, beside: u64) -> Duration {
             self.pass(Duration::ZERO, alone);
-            let (mut pace, mut paused) = (Pace::new(self.load.clone(), CHUNKS), Duration::ZERO);
+            let (mut throttle, mut paused) = (Throttle::new(self.load.clone(), CHUNKS), Duration::ZERO);
             for left in (0..CHUNKS).rev() {
                 self.pass(CHUNK_TIME, beside);
-                let pause = pace.sent(CHUNK_BYTES, left, || self.now.get());
+                let pause = throttle.sent(CHUNK_BYTES, left, || self.now.get());
                 if !pause.is_zero() {
                     for _ in 0..2 {
                         self.pass(pause / 2, alone);
-                        pace.rested(self.now.get());
+                        throttle.rested(self.now.get());
                     }
                     paused += pause;
                 }
@@ -262,10 +262,10 @@ mod tests {
     fn a_small_state_goes_at_once_and_no_clock_is_read() {
         let load = Arc::<Load>::default();
         load.tell(0, LOG_ROOM_BYTES);
-        let mut pace = Pace::new(load.clone(), 8);
+        let mut throttle = Throttle::new(load.clone(), 8);
         for left in (1..8).rev() {
             load.tell(1_000 * left, LOG_ROOM_BYTES);
-            assert_eq!(pace.sent(CHUNK_BYTES, left, || unreachable!("it is small")), Duration::ZERO);
+            assert_eq!(throttle.sent(CHUNK_BYTES, left, || unreachable!("it is small")), Duration::ZERO);
         }
     }
 }
