@@ -541,3 +541,25 @@ fn registry_gives_the_number_of_a_group_that_left_to_a_new_group_but_not_to_its_
         !controllers.claim((7, 0), pb::Claim::Register) && controllers.claim((8, 0), pb::Claim::Register)
     );
 }
+
+/// Refusals are stored in session records, so their text is part of the replicated state.
+#[test]
+fn empty_and_oversized_change_refusal_texts_are_stable() {
+    let mut controllers = Controllers::new();
+    controllers.sequence += 1;
+    let empty = mutation::Operation::Change(pb::Change { change: None });
+    let did = controllers.execute(controllers.sequence, empty);
+    assert_eq!(did, Did::Refused("the command holds no change".into()));
+
+    let padding = "a".repeat(240);
+    let group = |group: u64| pb::Group {
+        group,
+        addresses: (1..=15).map(|node| format!("g{group}-{node}-{padding}:1")).collect(),
+    };
+    let oversized = Of::Join(pb::Groups { groups: (1..=300).map(group).collect() });
+    let refusal = controllers.change(oversized).unwrap_err();
+    let bytes = refusal
+        .strip_prefix("the config would have ")
+        .and_then(|rest| rest.strip_suffix(" bytes; at most 1048576 are allowed"));
+    assert!(bytes.is_some_and(|bytes| bytes.parse::<usize>().is_ok()), "{refusal}");
+}
