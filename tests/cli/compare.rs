@@ -113,7 +113,7 @@ fn a_changed_value_of_a_follower_is_found_and_mended_with_a_snapshot() {
     group.run(&["compare"]).failed(5, &["n3 of kv"]);
     group.is_mended();
     let status = group.run(&["status"]);
-    assert!(status.err.contains("n3: at entry"), "{status:?}");
+    assert!(status.err.contains("n3: consistency check at entry"), "{status:?}");
     group.stop(3);
     assert_eq!(data("verify", &group.data(3)).code, Some(0));
 }
@@ -139,7 +139,7 @@ fn the_replicas_are_compared_in_the_background() {
     group.change_a_value(2);
     group.nodes[1] = group.node(2);
     let begun = Instant::now();
-    while !group.run(&["status"]).err.contains("n2: at entry") {
+    while !group.run(&["status"]).err.contains("n2: consistency check at entry") {
         assert!(begun.elapsed() < PATIENCE, "nobody has found it");
     }
 }

@@ -264,7 +264,7 @@ mod exam {
         assert!(refused.contains(".log: corrupt at byte") && refused.contains("follows"), "{refused}");
         let ignored = opened_after(flip, Mutants::with(MutantId::DiskChecksumIgnored)).await;
         assert_ne!(ignored, Ok(3));
-        assert!(ignored.as_ref().err().is_none_or(|error| !error.contains(".log: damaged")), "{ignored:?}");
+        assert!(ignored.as_ref().err().is_none_or(|error| !error.contains(".log: corrupt")), "{ignored:?}");
     }
 
     #[tokio::test]
