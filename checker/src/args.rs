@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
+use clap::error::ContextValue;
 use clap::{
     ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, ValueHint, value_parser,
 };
 use eraft_checker::check::{STEPS_MAX_DEFAULT, TIME_IS_UP};
 use eraft_checker::generate::Shape;
+use eraft_checker::text::escaped;
 use eraft_checker::{Format, ModelKind, OnlineOptions, Options, Source, Value};
 
 const EXAMPLES: &str = "\
@@ -226,7 +228,16 @@ pub enum Output {
 impl Args {
     /// The arguments of this process; if they are wrong, or ask for help, it ends here.
     pub fn of_process() -> Args {
-        let matches = Args::command_with_environment().get_matches();
+        let matches = Args::command_with_environment().try_get_matches().unwrap_or_else(|error| {
+            // Clap quotes a rejected argument verbatim.
+            let is_unsafe =
+                |value: &ContextValue| matches!(value, ContextValue::String(text) if escaped(text) != *text);
+            if !error.context().any(|(_, value)| is_unsafe(value)) {
+                error.exit();
+            }
+            eprintln!("{}", escaped(error.to_string().trim_end()));
+            std::process::exit(error.exit_code())
+        });
         Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 

@@ -9,6 +9,7 @@ use crate::engine::words::{name, when};
 use crate::engine::{Contradiction, OperationOf, Violation};
 use crate::history::{Failed, History, Operation, Position};
 use crate::model::{Class, Content, Model, Reveal};
+use crate::models::register::{RegisterOp, RegisterRet};
 use crate::report::{Evidence, Report, Role, Verdict, counted};
 use crate::sorted::by_rank;
 use crate::value::Value;
@@ -357,5 +358,20 @@ pub(crate) fn suspect_initial<M: Model>(report: &mut Report, model: &M, history:
 pub(crate) fn hint_at_initial(report: &mut Report) {
     if let Some(reason) = &mut report.reason {
         reason.push_str("; if that value was there from the start, name it with --initial");
+    }
+}
+
+/// Explains why Knossos may accept this history, if the violation involves a register read that returned nil.
+pub(crate) fn explain_nil_read(report: &mut Report, history: &History<RegisterOp, RegisterRet>) {
+    let involved =
+        report.core.iter().filter(|evidence| matches!(evidence.role, Role::Unplaceable | Role::Conflict));
+    let mut involved = involved.filter_map(|evidence| evidence.find(&history.operations));
+    let has_nil_read =
+        involved.any(|number| history.operations[number].ret() == Some(&RegisterRet::Value(None)));
+    if let Some(reason) = report.reason.as_mut().filter(|_| has_nil_read) {
+        reason.push_str(
+            "; note: here a read of nil means that the register was never written, whereas Knossos treats nil as an unknown \
+             result and accepts it in any state; if the result is unknown, record the read as :info or :fail",
+        );
     }
 }

@@ -157,6 +157,8 @@ mod read;
 pub mod recorder;
 pub mod report;
 mod sorted;
+#[doc(hidden)] // shared with the `eraft-check` binary
+pub mod text;
 pub mod value;
 mod verify;
 

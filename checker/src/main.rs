@@ -14,6 +14,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use eraft_checker::text::escaped;
 use eraft_checker::{AnyHistory, Format, Guess, Report, Verdict};
 use same_file::Handle;
 
@@ -62,7 +63,7 @@ fn run(args: &Args) -> u8 {
         return exit::MALFORMED;
     }
     if let Some(message) = overwritten(args) {
-        eprintln!("eraft-check: {message}");
+        note(&message);
         return exit::MALFORMED;
     }
     if let Some(witness) = &args.verify {
@@ -84,14 +85,14 @@ fn run(args: &Args) -> u8 {
                 // The verdict is printed even if the other files cannot be written.
                 let extras = read.as_ref().map(|(history, _)| write_extras(history, &report, file, args));
                 if let Some(Err(message)) = extras {
-                    eprintln!("eraft-check: {message}");
+                    note(&message);
                     codes.push(exit::MALFORMED);
                 }
                 let guess = read.and_then(|(_, guess)| guess);
                 checked.push(Checked::new(file, report, seconds, guess));
             }
             Err(message) => {
-                eprintln!("eraft-check: {message}");
+                note(&message);
                 codes.push(exit::MALFORMED);
                 refused.push(Refused { file: file.clone(), message });
             }
@@ -110,14 +111,15 @@ fn run(args: &Args) -> u8 {
     worst.into_iter().find(|code| codes.contains(code)).unwrap_or(exit::LINEARIZABLE)
 }
 
-/// What a folder of Jepsen's store keeps the history in; the folder of a test has one for its last run.
-const IN_FOLDER: [&str; 2] = ["history.edn", "latest/history.edn"];
+/// The file names that are tried in a directory, in order of preference.
+const FILE_NAMES: [&str; 6] =
+    ["history.edn", "history.edn.gz", "history.jsonl", "history.jsonl.gz", "history.json", "history.json.gz"];
 
-/// The file that is meant: of a folder the history in it, if there is one.
+/// Resolves a directory to the history file in it, or in its `latest` subdirectory, where Jepsen links a test's last run.
 fn history_in(file: String) -> String {
-    let folder = Path::new(&file);
-    let inside = || IN_FOLDER.iter().map(|name| folder.join(name)).find(|path| path.is_file());
-    let found = if folder.is_dir() { inside() } else { None };
+    let folders = [Path::new(&file).to_owned(), Path::new(&file).join("latest")];
+    let mut paths = folders.iter().flat_map(|folder| FILE_NAMES.map(|name| folder.join(name)));
+    let found = if folders[0].is_dir() { paths.find(|path| path.is_file()) } else { None };
     found.and_then(|path| path.into_os_string().into_string().ok()).unwrap_or(file)
 }
 
@@ -132,14 +134,24 @@ fn check_file(file: &str, args: &Args) -> Result<(Read, Report), String> {
     Ok((read, report))
 }
 
-/// Refuses an empty history, because a recorder that recorded nothing should not look like a success. If the user names
-/// the format, an empty history is accepted.
+/// Rejects a history in which no operation completed successfully. Such a history is trivially linearizable, and a broken
+/// recorder or an unreachable cluster must not look like a pass. An explicit `--format` accepts it.
 fn not_empty<H>(file: &str, args: &Args, checked: (H, Report)) -> Result<(H, Report), String> {
-    let report = &checked.1;
-    if report.operations + report.failed == 0 && args.format == Format::Auto {
-        return Err(format!(
-            "{file}: not a single operation was recorded; name the format (--format) if that is expected"
-        ));
+    let Report { operations, unknown, failed, .. } = checked.1;
+    if operations > unknown {
+        return Ok(checked);
+    }
+    let problem = match unknown + failed {
+        0 => "the history contains no operations".to_owned(),
+        _ => format!(
+            "no operation succeeded ({failed} failed, {unknown} with unknown outcome), so nothing was checked"
+        ),
+    };
+    if args.format == Format::Auto {
+        return Err(format!("{file}: {problem}; if this is expected, specify the format with --format"));
+    }
+    if unknown + failed > 0 {
+        note(&format!("{file}: warning: {problem}"));
     }
     Ok(checked)
 }
@@ -210,8 +222,9 @@ fn not_written(target: &Path, reason: &str) -> String {
     format!("{}: not written: {reason}", target.display())
 }
 
+/// Prints a diagnostic to standard error, with control characters escaped.
 fn note(message: &str) {
-    eprintln!("eraft-check: {message}");
+    let _ = writeln!(io::stderr(), "eraft-check: {}", escaped(message));
 }
 
 fn follow_file(file: &str, args: &Args) -> Result<Report, String> {
@@ -227,7 +240,8 @@ fn open(file: &str) -> Result<Box<dyn BufRead>, String> {
         "-" => Box::new(io::stdin().lock()),
         _ if Path::new(file).is_dir() => {
             return Err(format!(
-                "{file}: a folder without history.edn: name the file that holds the history"
+                "{file}: the directory contains none of {}; specify the history file",
+                FILE_NAMES.join(", ")
             ));
         }
         _ => {
@@ -262,11 +276,11 @@ fn verify(file: &str, witness: &Path, args: &Args) -> u8 {
     });
     match verified {
         Ok(()) => {
-            println!("{file}: linearizable, as {shown} proves");
+            println!("{}", escaped(&format!("{file}: linearizable, as {shown} proves")));
             exit::LINEARIZABLE
         }
         Err(message) => {
-            eprintln!("eraft-check: {message}");
+            note(&message);
             exit::MALFORMED
         }
     }

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_HORIZONTAL_ONLY;
 use eraft_checker::html::escape;
+use eraft_checker::text::escaped;
 use eraft_checker::{Guess, Report, Verdict};
 use serde::Serialize;
 
@@ -66,19 +67,19 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
         Output::Plain => {
             for one in checked {
                 let Checked { file, report, seconds, .. } = one;
-                let guessed = one.guessed("; ");
+                let (file, guessed) = (escaped(file), one.guessed("; "));
                 writeln!(out, "{file}: {report}, {seconds:.3} s{guessed}{}", report.explanation())?;
             }
         }
         Output::Table if checked.is_empty() => {}
         Output::Table => {
             for guessed in checked.iter().filter(|checked| checked.model.is_some()) {
-                writeln!(out, "{}{}", guessed.file, guessed.guessed(": "))?;
+                writeln!(out, "{}{}", escaped(&guessed.file), guessed.guessed(": "))?;
             }
             writeln!(out, "{}", table(checked))?;
             for Checked { file, report, .. } in checked {
                 if report.verdict != Verdict::Linearizable {
-                    writeln!(out, "\n{file}: {}{}", report.verdict, report.explanation())?;
+                    writeln!(out, "\n{}: {}{}", escaped(file), report.verdict, report.explanation())?;
                 }
             }
         }
@@ -116,7 +117,7 @@ impl fmt::Display for Junit<'_> {
         writeln!(f, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
         writeln!(f, "<testsuites {totals}>\n  <testsuite name=\"eraft-check\" {totals}>")?;
         let mut case = |file: &str, seconds: f64, wrong: Option<(&str, &str, &str)>| {
-            let name = xml(file);
+            let name = xml(&escaped(file));
             write!(f, r#"    <testcase classname="linearizability" name="{name}" time="{seconds:.3}""#)?;
             let Some((element, kind, text)) = wrong else { return writeln!(f, "/>") };
             let text = xml(text.trim());
@@ -139,7 +140,7 @@ impl fmt::Display for Junit<'_> {
             )?;
         }
         for Refused { file, message } in *refused {
-            case(file, 0.0, Some(("error", "unreadable", message)))?;
+            case(file, 0.0, Some(("error", "unreadable", &escaped(message))))?;
         }
         writeln!(f, "  </testsuite>\n</testsuites>")
     }
@@ -158,7 +159,7 @@ fn command_text(text: &str) -> String {
 
 /// The same in a property, which ends earlier.
 fn command_property(text: &str) -> String {
-    command_text(text).replace(':', "%3A").replace(',', "%2C")
+    command_text(&escaped(text)).replace(':', "%3A").replace(',', "%2C")
 }
 
 impl fmt::Display for Github<'_> {
@@ -167,7 +168,7 @@ impl fmt::Display for Github<'_> {
             let (level, title) = match report.verdict {
                 Verdict::Linearizable => {
                     // What begins with two colons would be a command.
-                    writeln!(f, "linearizable: {}", command_text(file))?;
+                    writeln!(f, "linearizable: {}", command_text(&escaped(file)))?;
                     continue;
                 }
                 Verdict::Violation => ("error", "not linearizable"),
@@ -180,7 +181,7 @@ impl fmt::Display for Github<'_> {
         }
         for Refused { file, message } in self.refused {
             let name = command_property(file);
-            writeln!(f, "::error file={name},title=no history::{}", command_text(message))?;
+            writeln!(f, "::error file={name},title=no history::{}", command_text(&escaped(message)))?;
         }
         Ok(())
     }
@@ -192,7 +193,7 @@ fn table(checked: &[Checked]) -> Table {
     table.set_header(["history", "verdict", "operations", "unknown", "partitions", "steps", "seconds"]);
     for Checked { file, report, seconds, .. } in checked {
         table.add_row([
-            file.clone(),
+            escaped(file).into_owned(),
             report.verdict.to_string(),
             report.operations.to_string(),
             report.unknown.to_string(),

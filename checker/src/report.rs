@@ -158,7 +158,7 @@ impl Report {
     pub fn explanation(&self) -> String {
         let reason = self.reason.iter().cloned();
         let evidence = self.core.iter().map(Evidence::to_string);
-        reason.chain(evidence).map(|line| format!("\n  {line}")).collect()
+        reason.chain(evidence).map(|line| format!("\n  {}", crate::text::escaped(&line))).collect()
     }
 }
 

@@ -476,3 +476,47 @@ fn whoever_writes_line_by_line_learns_of_a_violation_at_once() {
     assert_eq!(status.code(), Some(1));
     drop(recorder);
 }
+
+#[test]
+fn history_without_a_successful_operation_is_not_a_pass() {
+    let files = Files::new();
+    let invocations = LEGAL.lines().take(3).collect::<Vec<_>>().join("\n");
+    std::fs::write(files.path("unanswered"), invocations + "\n{\"process\":1,\"type\":\"fail\"}\n").unwrap();
+    for (args, code) in [(&[][..], 2), (&["--follow"], 2), (&["--format", "jsonl"], 0)] {
+        let output = files.run(&[args, &["unanswered"]].concat());
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(
+            stderr(&output).contains("no operation succeeded (1 failed, 1 with unknown outcome)"),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn directory_resolves_to_a_compressed_history() {
+    let files = Files::new();
+    std::fs::create_dir_all(files.path("store/latest")).unwrap();
+    let file = std::fs::File::create(files.path("store/latest/history.edn.gz")).unwrap();
+    let mut file = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+    file.write_all(b"[0 :invoke :read nil]\n[0 :ok :read nil]\n").unwrap();
+    file.finish().unwrap();
+    for folder in ["store", "store/latest"] {
+        let output = files.run(&[folder]);
+        assert!(stdout(&output).starts_with("store/latest/history.edn.gz: linearizable"), "{output:?}");
+    }
+}
+
+#[test]
+fn every_output_format_escapes_control_characters() {
+    let files = Files::new();
+    let field = format!("{LEGAL}{}\n", r#"{"process":1,"type":"invoke","\u001b[2J\n::notice::x":1}"#);
+    let inputs =
+        [("a\u{1b}\n::notice::", LEGAL), ("b\u{1b}\n::notice::", STALE), ("c\u{1b}\n::notice::", &field)];
+    inputs.iter().for_each(|(name, content)| std::fs::write(files.path(name), content).unwrap());
+    for format in ["plain", "table", "json", "junit", "github", "x\n::notice::"] {
+        let output = files.run(&[&["-o", format][..], &inputs.map(|(name, _)| name)].concat());
+        let printed = format!("{}{}", stdout(&output), stderr(&output));
+        assert!(!printed.contains('\u{1b}') && !printed.contains("\n::notice::"), "{format}: {printed}");
+        assert!(printed.contains(r"\n::notice::"), "{format}: {printed}");
+    }
+}

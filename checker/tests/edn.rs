@@ -457,3 +457,52 @@ fn other_fields_do_not_become_part_of_a_key() {
     let error = read(&plain).unwrap_err();
     assert_eq!((error.line, error.message.contains("--format jepsen-edn")), (2, true), "{error}");
 }
+
+#[test]
+fn counter_read_of_nil_is_zero() {
+    let read = |value: &str| format!("[0 :invoke :read [3 nil]]\n[0 :ok :read [3 {value}]]\n");
+    let add = "[1 :invoke :add [3 2]]\n[1 :ok :add [3 2]]\n";
+    assert_eq!(verdict(&[&read("nil"), add, &read("2")].concat()), Verdict::Linearizable);
+    assert_eq!(verdict(&[add, &read("2"), &read("nil")].concat()), Verdict::Violation);
+}
+
+#[test]
+fn set_read_of_nil_is_empty() {
+    let (read, add) = ("[0 :invoke :read nil]\n[0 :ok :read nil]\n", "[1 :invoke :add 2]\n[1 :ok :add 2]\n");
+    assert_eq!(verdict(&[read, add].concat()), Verdict::Linearizable);
+    assert_eq!(verdict(&[add, read].concat()), Verdict::Violation);
+}
+
+#[test]
+fn elle_history_is_recognized_without_f() {
+    let history = "{:type :invoke, :process 0, :value [[:append 5 1]]}
+                   {:type :ok, :process 0, :value [[:append 5 1]]}
+                   {:type :info, :process :nemesis, :value :kill}
+                   {:type :invoke, :process 2, :value [[:append 5 2]]}
+                   {:type :info, :process 2}
+                   {:type :invoke, :process 1, :f nil, :value [[:r 5 nil]]}
+                   {:type :ok, :process 1, :f nil, :value [[:r 5 [1]]]}";
+    assert_eq!(verdict(history), Verdict::Linearizable);
+    assert_eq!(verdict(&history.replace("[1]", "[2]")), Verdict::Violation);
+    let error = read(&history.replace("[:append 5 1]", "[:append 5 1] [:r 6 nil]")).unwrap_err();
+    assert!(error.message.contains("Elle"), "{error}");
+}
+
+#[test]
+fn violation_mentions_knossos_only_for_a_read_of_nil() {
+    let reason = |text: &str| read(text).unwrap().check(&Options::default()).reason.unwrap();
+    let lost = "[0 :invoke :write 1]\n[0 :ok :write 1]\n[0 :invoke :read nil]\n[0 :ok :read nil]\n";
+    assert!(reason(lost).contains("Knossos treats nil as an unknown result"));
+    assert!(reason(&STALE.replace(":value 1, :time 60", ":value nil, :time 60")).contains("Knossos"));
+    assert!(!reason(STALE).contains("Knossos"));
+}
+
+#[test]
+fn reader_errors_quote_an_excerpt() {
+    let long = "x".repeat(100_000);
+    for text in [format!("{{:type :{long}}}"), format!("{{:type 1{long}}}"), format!("[0 :invoke :{long} 1]")]
+    {
+        let message = read(&text).unwrap_err().message;
+        assert!(message.contains("xxx") && message.len() < 1000, "{message:.300}");
+    }
+}

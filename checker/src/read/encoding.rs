@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Cursor, Read};
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::read::lines::Malformed;
+use crate::read::lines::{Malformed, TEXT_BYTES_MAX};
 
 /// The number of first bytes that are looked at to tell the encoding and the kind of line ends.
 const SAMPLE_BYTES_MAX: usize = 1 << 12;
@@ -46,11 +46,18 @@ fn begun<'r>(mut reader: Box<dyn BufRead + 'r>) -> Result<(Vec<u8>, Box<dyn BufR
     Ok((first.clone(), Box::new(Cursor::new(first).chain(reader))))
 }
 
+/// Reads the whole input, which can be a thousand times the size of its gzip file.
+fn read_all(reader: impl Read, limit: usize) -> Result<Vec<u8>, Malformed> {
+    let mut bytes = Vec::new();
+    reader.take(limit as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() > limit { Err(Malformed::too_large(1, limit)) } else { Ok(bytes) }
+}
+
 fn unreadable(error: std::io::Error) -> Malformed {
     Malformed::new(1, 1, format!("cannot be read: {error}"))
 }
 
-fn as_utf8<'r>(first: &[u8], mut reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn BufRead + 'r>, Malformed> {
+fn as_utf8<'r>(first: &[u8], reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn BufRead + 'r>, Malformed> {
     if let Some((_, message)) = REFUSED.iter().find(|(signature, _)| first.starts_with(signature)) {
         return Err(Malformed::new(1, 1, *message));
     }
@@ -60,8 +67,7 @@ fn as_utf8<'r>(first: &[u8], mut reader: Box<dyn BufRead + 'r>) -> Result<Box<dy
         [0xfe, 0xff, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
         _ => return with_line_feeds(first, reader),
     };
-    let mut bytes = Vec::new();
-    reader.read_to_end(&mut bytes).map_err(unreadable)?;
+    let bytes = read_all(reader, TEXT_BYTES_MAX)?;
     let mut text = String::with_capacity(bytes.len() / 2);
     let (pairs, rest) = bytes.as_chunks::<2>();
     let wrong = |text: &str| {
@@ -77,13 +83,12 @@ fn as_utf8<'r>(first: &[u8], mut reader: Box<dyn BufRead + 'r>) -> Result<Box<dy
 /// The same text, where lines end as other programs expect it: some write a carriage return alone.
 fn with_line_feeds<'r>(
     first: &[u8],
-    mut reader: Box<dyn BufRead + 'r>,
+    reader: Box<dyn BufRead + 'r>,
 ) -> Result<Box<dyn BufRead + 'r>, Malformed> {
     if first.contains(&b'\n') || !first.contains(&b'\r') {
         return Ok(reader);
     }
-    let mut bytes = Vec::new();
-    reader.read_to_end(&mut bytes).map_err(unreadable)?;
+    let mut bytes = read_all(reader, TEXT_BYTES_MAX)?;
     if !bytes.contains(&b'\n') {
         bytes.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
@@ -159,5 +164,11 @@ mod tests {
         assert_eq!((error.line, error.column), (2, 2), "{error}");
         assert_eq!(text_of(&[&torn[..7], &[0]].concat()).as_deref(), Ok("\u{feff}a\nb"));
         assert!(text_of(&torn[..7]).is_err(), "half of the last character");
+    }
+
+    #[test]
+    fn read_all_stops_at_the_size_limit() {
+        assert_eq!(read_all(&b"abc"[..], 3), Ok(b"abc".to_vec()));
+        assert!(read_all(std::io::repeat(b'a'), 1024).unwrap_err().message.contains("size limit of 1 KiB"));
     }
 }

@@ -32,13 +32,15 @@ pub(crate) fn objects(text: &str, line: usize) -> Result<Vec<Line>, Malformed> {
         Malformed::new(line + begins + error.line() - 1, column + error.column(), message)
     };
     let mut objects = Vec::new();
-    // The line of the last object, and where it begins.
-    let (mut number, mut at) = (line, 0);
+    // The previous object's line number, its offset, and the offset of its line. Only the text between two objects is
+    // searched for line breaks, so an array on one line takes linear time.
+    let (mut number, mut at, mut line_start) = (line, 0, 0);
     let mut add = |object: &str| {
         let begins = offset(text, object);
         number += text[at..begins].matches('\n').count();
+        line_start = text[at..begins].rfind('\n').map_or(line_start, |end| at + end + 1);
         at = begins;
-        let before = begins - text[..begins].rfind('\n').map_or(0, |end| end + 1);
+        let before = begins - line_start;
         objects.push(Line { number, before, text: object.to_owned(), ended: true });
     };
     for value in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {

@@ -2,8 +2,13 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
+use crate::report::sized;
+
 /// The longest line that is read: more than any recorder writes, and less than the machine's memory.
 const LINE_BYTES_MAX: usize = 64 << 20;
+
+/// The size limit of a history, after decompression, in a format whose whole text must be in memory to be parsed.
+pub(crate) const TEXT_BYTES_MAX: usize = 2 << 30;
 
 /// A history that cannot be read. It never becomes a verdict.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +24,17 @@ pub struct Malformed {
 
 impl Malformed {
     pub(crate) fn new(line: usize, column: usize, message: impl Into<String>) -> Malformed {
-        Malformed { line, column: column.max(1), message: message.into() }
+        Malformed { line, column: column.max(1), message: crate::text::message(&message.into()) }
+    }
+
+    /// The error for a history that passes the size limit of `limit` bytes at `line`.
+    pub(crate) fn too_large(line: usize, limit: usize) -> Malformed {
+        let message = format!(
+            "the history exceeds the size limit of {} for its format; convert it to UTF-8 JSON Lines, which are read line \
+             by line",
+            sized(limit)
+        );
+        Malformed::new(line, 1, message)
     }
 }
 
@@ -110,10 +125,13 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Everything from the next line on, and the number of that line.
-    pub(crate) fn rest(&mut self) -> Result<(String, usize), Malformed> {
+    pub(crate) fn rest(&mut self, limit: usize) -> Result<(String, usize), Malformed> {
         let first = self.peek()?.map_or(1, |line| line.number);
         let (mut text, mut number) = (String::new(), first);
         while let Some(line) = self.next()? {
+            if text.len() + (line.number - number) + line.text.len() > limit {
+                return Err(Malformed::too_large(line.number, limit));
+            }
             // Blank lines were left out, but count.
             text.extend(std::iter::repeat_n('\n', line.number - number));
             number = line.number;
@@ -163,7 +181,10 @@ impl<R: BufRead> Lines<R> {
                 return Err(Malformed::new(
                     number,
                     1,
-                    format!("the line is longer than {LINE_BYTES_MAX} bytes"),
+                    format!(
+                        "the line exceeds the size limit of {}; write one event per line",
+                        sized(LINE_BYTES_MAX)
+                    ),
                 ));
             }
             let mut text = String::from_utf8(bytes).map_err(|error| {
@@ -202,8 +223,8 @@ mod tests {
     #[test]
     fn the_rest_keeps_its_line_numbers() {
         let mut lines = Lines::new("\na\n\nb\nc\n".as_bytes());
-        assert_eq!(lines.rest(), Ok(("a\n\nb\nc".to_owned(), 2)));
-        assert_eq!(lines.rest(), Ok((String::new(), 1)));
+        assert_eq!(lines.rest(TEXT_BYTES_MAX), Ok(("a\n\nb\nc".to_owned(), 2)));
+        assert_eq!(lines.rest(TEXT_BYTES_MAX), Ok((String::new(), 1)));
     }
 
     #[test]
@@ -213,5 +234,12 @@ mod tests {
         lines.next().unwrap();
         let error = lines.next().unwrap_err();
         assert_eq!((error.line, error.column), (2, 3));
+    }
+
+    #[test]
+    fn rest_stops_at_the_size_limit() {
+        let rest = |limit| Lines::new("ab\n\ncd\n".as_bytes()).rest(limit);
+        assert!(rest(6).is_ok());
+        assert_eq!(rest(5), Err(Malformed::too_large(3, 5)));
     }
 }

@@ -23,7 +23,7 @@ use std::io::{self, BufRead, Read, Write};
 
 use crate::check::minimize::minimize;
 use crate::check::{Options, check, linearize};
-use crate::evidence::{suspect_failed, suspect_initial};
+use crate::evidence::{explain_nil_read, suspect_failed, suspect_initial};
 use crate::history::History;
 use crate::models::ModelKind;
 use crate::models::bank::{Bank, BankOp, BankRet};
@@ -134,14 +134,18 @@ impl AnyHistory {
 
     /// Says whether it is linearizable.
     pub fn check(&self, options: &Options) -> Report {
-        each!(self, model, history => {
+        let mut report = each!(self, model, history => {
             let mut report = check(model, history, options);
             let is_explained = suspect_failed(&mut report, model, history);
             if !is_explained && matches!(self, AnyHistory::Kv(..) | AnyHistory::Register(..)) {
                 suspect_initial(&mut report, model, history);
             }
             report
-        })
+        });
+        if let AnyHistory::Register(_, history) = self {
+            explain_nil_read(&mut report, history);
+        }
+        report
     }
 
     /// Draws it, with what a check found; see [`picture()`].

@@ -21,7 +21,7 @@ use crate::models::set::{Set, WholeSet};
 use crate::online::OnlineOptions;
 use crate::read::encoding::decoded;
 use crate::read::header::{NO_HEADER, Subject, read_header};
-use crate::read::lines::{Line, Lines, Malformed};
+use crate::read::lines::{Line, Lines, Malformed, TEXT_BYTES_MAX};
 use crate::read::{AnyHistory, Format, jepsen, jepsen_edn, json, jsonl, porcupine};
 use crate::report::Report;
 use crate::value::Value;
@@ -70,7 +70,7 @@ impl Source {
                 Ok((history, guess(ModelKind::CasRegister, "the log of Jepsen's etcd test")))
             }
             Format::JepsenEdn => {
-                let (text, line) = lines.rest()?;
+                let (text, line) = lines.rest(TEXT_BYTES_MAX)?;
                 if json::recognises(&text) {
                     self.read_json(&text, line)
                 } else {

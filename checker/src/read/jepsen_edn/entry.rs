@@ -94,8 +94,17 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         || kind.place.malformed(format!("expected :invoke, :ok, :fail or :info, not {}", shown(kind)));
     let kind_of = kind_of(kind).ok_or_else(no_kind)?;
     let process = must("process")?;
-    let request = must("f")?;
     let value = field("value")?;
+    // Elle does not need :f, so its histories often omit it. A :fail or :info may omit the transaction too.
+    let named_request = field("f")?.filter(|request| request.datum != Datum::Nil);
+    let implied = Form { place, datum: Datum::Keyword("txn".to_owned()) };
+    let unnamed = Form { place, datum: Datum::Text(String::new()) };
+    let request = match named_request {
+        Some(request) => request,
+        None if value.is_some_and(has_micro_operations) => &implied,
+        None if matches!(kind_of, EventType::Fail | EventType::Info) => &unnamed,
+        None => must("f")?,
+    };
     let time = match field("time")?.filter(|time| time.datum != Datum::Nil) {
         // It is for people only; what was made by hand may have -1.
         Some(time) => {
@@ -137,7 +146,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
     };
     // What did not happen, or may not have, has a value that says why at most.
     match kind_of {
-        EventType::Fail | EventType::Info if is_transaction => told.request = None,
+        EventType::Fail | EventType::Info if is_transaction || named_request.is_none() => told.request = None,
         EventType::Fail | EventType::Info => {}
         EventType::Invoke | EventType::Ok if is_transaction => {
             let (request, key, value) = only_operation(value, places)?;
@@ -148,6 +157,12 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         }
     }
     Ok(Entry::Event(told))
+}
+
+/// Whether `value` is a list of micro-operations, such as `[[:append 1 2] [:r 1 nil]]`.
+fn has_micro_operations(value: &Form) -> bool {
+    let is_micro_operation = |form: &Form| matches!(&form.datum, Datum::Vector(parts) if parts.len() == 3 && word(&parts[0]).is_some());
+    matches!(&value.datum, Datum::Vector(operations) if operations.iter().all(is_micro_operation))
 }
 
 /// Whether these are the parts of a tuple. An answer without a value may end before it.
@@ -225,7 +240,7 @@ fn natural(form: &Form) -> Option<u64> {
 fn note(process: &str, request: &Form, value: Option<&Form>, time: Option<u64>, place: Place) -> Entry {
     let mut text = shown(request);
     if let Some(value) = value.filter(|value| value.datum != Datum::Nil) {
-        text = format!("{text} {}", shown(value));
+        text = format!("{text} {}", shown(value)).trim_start().to_owned();
     }
     let mut content = serde_json::json!({ "type": "note", "lane": process, "text": text });
     if let Some(time) = time {

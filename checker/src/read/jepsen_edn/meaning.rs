@@ -151,6 +151,9 @@ impl Meaning {
             // A delete has nothing to say.
             (_, "delete") if is_nil => {}
             (ModelKind::Counter, "add") => event.amount = Some(whole(&value)?),
+            // A counter or set that is stored under a key reads as nil until the first add creates the key.
+            (ModelKind::Counter, "read") if is_nil => event.sum = Some(0),
+            (ModelKind::WholeSet, "read") if is_nil => event.elements = Some(Vec::new()),
             (ModelKind::Counter, "read") => event.sum = Some(whole(&value)?),
             (ModelKind::WholeSet, "read") => event.elements = Some(self.elements(&value)?),
             (ModelKind::ListAppend, "read") if is_nil => event.list = Some(Vec::new()),
