@@ -60,6 +60,8 @@ use crate::process::panics;
 use crate::process::shutdown::{exit_on_signals_as_init, outlive_file_limit};
 use failure::{Code, Failure};
 use output::{Format, Output};
+#[cfg(feature = "mutants")]
+pub use planted::main_with_mutants;
 
 const EXAMPLES: &str = "Examples:
   eraft up                                      start a sharded cluster on this machine

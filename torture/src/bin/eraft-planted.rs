@@ -1,8 +1,8 @@
-//! The `eraft` binary with mutants compiled in. The `ERAFT_MUTANT` environment variable enables one.
+//! The `eraft` command line for mutation testing: unlike `eraft`, it activates the mutant that `ERAFT_MUTANT` names.
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
-    eraft::cli::main()
+    eraft::cli::main_with_mutants()
 }
 
 #[cfg(madsim)]
