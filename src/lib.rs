@@ -64,6 +64,8 @@ pub mod replica;
 pub mod service;
 pub mod storage;
 pub mod types;
+#[doc(hidden)] // shared with the simulator and the torture tool
+pub mod untrusted;
 
 #[doc(hidden)]
 pub use old_names::*;

@@ -99,7 +99,7 @@ type Layers = &'static [&'static [&'static str]];
 
 /// The layers of `src/`.
 const LAYERS: Layers = &[
-    &["types", "mutants", "addresses", "proto", "fencing"],
+    &["types", "mutants", "addresses", "proto", "fencing", "untrusted"],
     &["raft"],
     &["machine"],
     &["env"],

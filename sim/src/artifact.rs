@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use eraft::untrusted::{self, excerpt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -21,6 +22,8 @@ use crate::trace::{Record, TRACE_VERSION};
 pub const ARTIFACT_FORMAT: u32 = 1;
 /// Lines of the history that an artifact holds.
 const HISTORY_LINES_MAX: usize = 400;
+/// The size limit of an artifact file. Most are below 1 MB, but the plan lists every operation of every client.
+const FILE_BYTES_MAX: usize = 1 << 30;
 
 /// What built the simulator that ran the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -302,7 +305,7 @@ impl Artifact {
     /// Reads an artifact.
     pub fn read(path: &Path) -> Result<Self, ArtifactError> {
         let file = path.display();
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        let text = read_text(path).map_err(|error| {
             let place = scenario::elsewhere(path).filter(|_| !path.exists());
             let place =
                 place.map_or_else(String::new, |place| format!("; did you mean {}?", place.display()));
@@ -332,11 +335,21 @@ impl Artifact {
         }
         let mut artifact: Self = serde_json::from_str(text).map_err(at)?;
         artifact.plan.configuration.check().map_err(|why| format!(": {why}"))?;
+        scenario::check_repeats(&artifact.plan.steps).map_err(|why| format!(": steps: {why}"))?;
         let written: Value = serde_json::from_str(text).map_err(at)?;
         let understood = serde_json::to_value(&artifact.plan).map_err(at)?;
         ignored(&written["plan"], &understood, "", &mut artifact.unknown);
         Ok(artifact)
     }
+}
+
+/// Reads an artifact file. An oversized regular file is rejected without being read.
+fn read_text(path: &Path) -> std::io::Result<String> {
+    let file = File::open(path)?;
+    if file.metadata()?.len() > FILE_BYTES_MAX as u64 {
+        return Err(untrusted::too_large("the file", FILE_BYTES_MAX));
+    }
+    untrusted::read_text(file, FILE_BYTES_MAX)
 }
 
 /// Adds to `found` the settings that are in `written` and not in `understood`, the same artifact as this build writes
@@ -360,7 +373,7 @@ fn ignored(written: &Value, understood: &Value, name: &str, found: &mut Vec<Stri
                 match understood.get(key) {
                     Some(known) => ignored(value, known, &name, found),
                     None if says_nothing(value) => {}
-                    None => found.push(format!("{name} = {value}")),
+                    None => found.push(excerpt(&format!("{name} = {value}"))),
                 }
             }
         }
@@ -432,5 +445,22 @@ mod tests {
         ignored(&written, &understood, "", &mut found);
         found.sort();
         assert_eq!(found, ["cluster.nodez = 5", "faults[1].colour = \"red\"", "weather = {\"rain\":true}"]);
+    }
+
+    #[test]
+    fn artifact_read_rejects_an_oversized_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(FILE_BYTES_MAX as u64 + 1).unwrap();
+        let error = Artifact::read(file.path()).unwrap_err().to_string();
+        assert!(error.ends_with("size limit of 1 GiB"), "{error}");
+    }
+
+    #[test]
+    fn artifact_parse_rejects_an_endless_repeat() {
+        let mut found = artifact();
+        found.plan.steps = vec![scenario::Step::Repeat { times: u64::MAX, steps: Vec::new() }];
+        assert!(
+            Artifact::parse(&found.text().unwrap()).unwrap_err().starts_with(": steps: `repeat` would run")
+        );
     }
 }

@@ -8,8 +8,9 @@
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::fmt;
-use std::io::{BufRead, BufWriter, Read, Write};
+use std::io::{BufRead, BufWriter, Write};
 
+use bincode::Options as _;
 use serde::{Deserialize, Serialize};
 
 pub use crate::digest::TRACE_VERSION;
@@ -236,8 +237,8 @@ impl<R: BufRead> Reader<R> {
             return Ok(None);
         }
         // The limit bounds what a damaged length makes bincode allocate.
-        let limited = self.source.by_ref().take(RECORD_BYTES_MAX);
-        let record = bincode::deserialize_from(limited).map_err(|error| damaged(error.to_string()))?;
+        let format = bincode::options().with_fixint_encoding().with_limit(RECORD_BYTES_MAX);
+        let record = format.deserialize_from(&mut self.source).map_err(|error| damaged(error.to_string()))?;
         self.records += 1;
         Ok(Some(record))
     }
@@ -386,5 +387,11 @@ mod tests {
         let (node, kind, text) = ("n2".to_owned(), "applied".to_owned(), String::new());
         let last = Record { at_ns: 1_000, node, kind, payload: b"ab".to_vec(), text };
         assert_eq!((recorder.tail().count(), recorder.tail().last()), (TAIL_RECORDS_MAX, Some(&last)));
+    }
+
+    #[test]
+    fn reader_rejects_a_corrupt_length_without_allocating_it() {
+        let bytes = [&trace(&[]).0[..], &0_u64.to_le_bytes(), &(1_u64 << 60).to_le_bytes()].concat();
+        assert!(matches!(Reader::new(&bytes[..]).unwrap().read(), Err(TraceError::Damaged { .. })));
     }
 }

@@ -137,8 +137,11 @@ impl Place {
 
     /// Reads the CA from the directory.
     fn authority(&self) -> Result<Pair, Failure> {
+        const PEM_BYTES_MAX: usize = 16 << 20;
         let read = |path: PathBuf| {
-            fs::read_to_string(&path).map_err(|error| {
+            let text =
+                fs::File::open(&path).and_then(|file| crate::untrusted::read_text(file, PEM_BYTES_MAX));
+            text.map_err(|error| {
                 let out = self.out.display();
                 Failure::usage(format!(
                     "{}: {error}; create a CA first with `eraft cert ca --out {out}`",

@@ -4,6 +4,7 @@
 //! value. A value from the file replaces the flag's default. The environment counts more, and the command line most.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error as _;
 use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
@@ -24,9 +25,14 @@ use super::{Cli, with_environment};
 use crate::process::logging::{self, LEVELS, PARTS};
 use crate::proto::admin;
 use crate::types::NodeId;
+use crate::untrusted::{self, excerpt};
 
 /// The flag that names the file. The file itself cannot set it.
 const CONFIG: &str = "config";
+
+/// The size limit of a config file. A file with every setting and its documentation is about 10 KB, and the TOML parser
+/// needs about a hundred times a file's size in memory.
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The flags of `eraft` itself that a node's file may set.
 const COMMON: [&str; 2] = ["log-level", "log-format"];
@@ -173,7 +179,11 @@ fn flags(command: &Command) -> BTreeMap<String, Arg> {
 /// Reads and checks a file.
 fn read(file: &Path, command: &Command) -> Result<Values, Failure> {
     let shown = file.display();
-    let text = fs::read_to_string(file).map_err(|error| match error.kind() {
+    let text = fs::File::open(file).and_then(|file| untrusted::read_text(file, FILE_BYTES_MAX));
+    let text = text.map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => {
+            Failure::usage(format!("reading {shown}: {error}; check that this is the config file"))
+        }
         ErrorKind::InvalidData => Failure::usage(format!("{shown} is no text in UTF-8; save it as such")),
         _ => Failure::from_io(format!("reading {shown}"), &error),
     })?;
@@ -185,7 +195,7 @@ fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
     let text = text.trim_start_matches('\u{feff}');
     let table: toml::Table = toml::from_str(text).map_err(|error| {
         let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-        let hint = text.lines().nth(line - 1).and_then(without_quotes).unwrap_or_default();
+        let hint = text.lines().nth(line - 1).and_then(syntax_hint).unwrap_or_default();
         (line, error.message().replace('\n', " ") + &hint)
     })?;
     let known = flags(command);
@@ -198,12 +208,12 @@ fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
                 Some(near) => format!("; did you mean `{near}`?"),
                 None => "; `eraft config example` lists them all".to_owned(),
             };
-            return Err((line, format!("there is no setting `{key}`{hint}")));
+            return Err((line, format!("there is no setting `{}`{hint}", excerpt(&key))));
         };
         let value = written(&value).ok_or_else(|| {
             (line, format!("{key}: a text, a number or a list of texts is expected, like {long} = \"…\""))
         })?;
-        check(flag, &value).map_err(|reason| (line, format!("{key}: {reason}")))?;
+        check(flag, &value).map_err(|reason| (line, format!("{key}: {}", untrusted::message(&reason))))?;
         if values.insert(long, value).is_some() {
             return Err((line, format!("`{key}` is there twice, once with - and once with _")));
         }
@@ -211,13 +221,19 @@ fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
     Ok(values)
 }
 
-/// Says so if a line sets a text that has no quotes.
-fn without_quotes(line: &str) -> Option<String> {
+/// Suggests a fix for a line that is not valid TOML: a value that is nested too deeply, or a string without quotes.
+fn syntax_hint(line: &str) -> Option<String> {
     let (key, value) = line.split_once('=')?;
     let (key, value) = (key.trim(), value.split('#').next()?.trim());
+    if value.chars().filter(|character| !character.is_whitespace()).take(2).eq(['[', '[']) {
+        return Some(
+            "; the value is nested too deeply: expected a string, a number or a list of strings".to_owned(),
+        );
+    }
     let is_wrong = |value: &str| toml::from_str::<toml::Table>(&format!("value = {value}")).is_err();
     let quoted = format!("\"{}\"", value.trim_matches(['"', '\'']));
-    (is_wrong(value) && !is_wrong(&quoted)).then(|| format!("; a text has quotes: {key} = {quoted}"))
+    (is_wrong(value) && !is_wrong(&quoted))
+        .then(|| format!("; a text has quotes: {} = {}", excerpt(key), excerpt(&quoted)))
 }
 
 /// Returns the line on which `key` is set.
@@ -256,7 +272,10 @@ fn check(flag: &Arg, value: &str) -> Result<(), String> {
     match command.try_get_matches_from([format!("--{long}={value}")]) {
         Ok(_) => Ok(()),
         Err(error) => {
-            let text = error.to_string();
+            if let Some(reason) = error.source() {
+                return Err(reason.to_string());
+            }
+            let text = error.to_string().replace(&format!("'{value}'"), &format!("'{}'", excerpt(value)));
             let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
             Err(first.split_once(": ").map_or(first, |(_, reason)| reason).to_owned())
         }

@@ -44,6 +44,9 @@ const NO_NODE: (&str, &str) = (
 /// The least likeness (Jaro-Winkler, from 0 to 1) of a name that is suggested; the same bound as clap's.
 const LIKENESS_MIN: f64 = 0.7;
 
+/// A longer word is not a typo of any name, and comparing it with all of them would be slow.
+const TYPO_BYTES_MAX: usize = 256;
+
 /// The reason why a command failed.
 #[derive(Debug)]
 pub(super) struct Failure {
@@ -65,7 +68,7 @@ impl Failure {
     pub(super) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             let message = self.message.replace(NO_NODE.0, NO_NODE.1);
-            last_words(&(message + &self.variables()));
+            last_words(&crate::untrusted::message(&(message + &self.variables())));
         }
         ExitCode::from(self.code as u8)
     }
@@ -126,6 +129,9 @@ fn named_command(all: &clap::Command) -> &clap::Command {
 /// Returns the most similar of `names`, if one is similar enough to `word`, whatever its letter case. A name that is one slip of
 /// the fingers away always is: the measure of likeness alone misses that in short words, as in `gte` for `get`.
 pub(super) fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    if word.len() > TYPO_BYTES_MAX {
+        return None;
+    }
     let word = word.to_lowercase();
     let likeness = |name| {
         let is_slip = strsim::osa_distance(&word, name) <= 1;

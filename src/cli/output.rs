@@ -7,6 +7,7 @@ use serde::Serialize;
 use shlex::try_quote;
 
 use super::failure::{Code, Failure};
+use crate::untrusted::{escaped, escaped_lines};
 
 /// The form of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -23,7 +24,7 @@ pub(super) enum Format {
 /// Writes a line for people to standard error.
 pub(super) fn note(text: &str) {
     // If standard error is closed, there is no reader to tell.
-    let _ = writeln!(std::io::stderr(), "{}", text.replace('\n', " "));
+    let _ = writeln!(std::io::stderr(), "{}", escaped(text));
 }
 
 /// Joins the words of a command so that a shell takes each as it is.
@@ -63,11 +64,17 @@ impl Output {
     pub(super) fn json(self, value: &impl Serialize) -> Result<(), Failure> {
         let text = serde_json::to_string(value)
             .map_err(|error| Failure::new(Code::Internal, format!("making JSON: {error}")))?;
-        self.line(&text)
+        self.bytes(format!("{text}\n").as_bytes())
     }
 
+    /// Prints one line. Control characters in `text`, including line breaks, are escaped.
     pub(super) fn line(self, text: &str) -> Result<(), Failure> {
-        self.bytes(format!("{text}\n").as_bytes())
+        self.bytes(format!("{}\n", escaped(text)).as_bytes())
+    }
+
+    /// Prints text that has several lines. The caller must pass any input in `text` through [`escaped`] first.
+    pub(super) fn lines(self, text: &str) -> Result<(), Failure> {
+        self.bytes(format!("{}\n", escaped_lines(text)).as_bytes())
     }
 
     /// Prints bytes as they are. A reader that has gone away (`eraft … | head -1`) is no failure.
@@ -87,6 +94,8 @@ impl Output {
 
     /// Prints rows under a header: as a table at a terminal, otherwise as columns separated by tabs.
     pub(super) fn rows(self, header: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
+        let rows =
+            rows.into_iter().map(|row| row.iter().map(|cell| escaped(cell).into_owned()).collect::<Vec<_>>());
         if self.format != Format::Table {
             let header = header.iter().map(|name| (*name).to_owned()).collect();
             let lines = std::iter::once(header).chain(rows).map(|row: Vec<String>| row.join("\t") + "\n");
@@ -96,7 +105,7 @@ impl Output {
         table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(header);
         table.add_rows(rows);
-        self.line(&table.trim_fmt())
+        self.lines(&table.trim_fmt())
     }
 }
 

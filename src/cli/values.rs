@@ -1,7 +1,8 @@
 //! Parses the values on command lines: addresses, durations, sizes, and any bytes.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::fs::File;
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -9,11 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::failure::Failure;
+use super::failure::{Code, Failure};
 use crate::addresses::{Addresses, AddressesError};
 use crate::client::look_up;
 use crate::env::names::{dialable, written};
+use crate::machine::kv::VALUE_BYTES_CEILING;
 use crate::types::{GroupId, NodeId};
+use crate::untrusted::{self, excerpt};
 
 /// The pause between two look-ups of a name that has no address yet.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
@@ -146,7 +149,7 @@ pub(super) fn parse_hex(text: &str) -> Result<Bytes, String> {
         digits.and_then(|digits| u8::from_str_radix(digits, 16).ok())
     };
     let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-    bytes.map(Bytes::from).ok_or_else(|| format!("{text:?} is not hexadecimal"))
+    bytes.map(Bytes::from).ok_or_else(|| format!("\"{}\" is not hexadecimal", excerpt(text)))
 }
 
 /// Formats bytes as hexadecimal digits.
@@ -202,18 +205,21 @@ impl ValueSource {
             (None, None) => {
                 Err(Failure::usage("no VALUE: give one, or - for standard input, or --file PATH"))
             }
-            (Some("-"), None) => {
-                let mut value = Vec::new();
-                let read = std::io::stdin().lock().read_to_end(&mut value);
-                read.map_err(|error| Failure::from_io("reading the value from standard input", &error))?;
-                Ok(value.into())
-            }
+            (Some("-"), None) => read_value(Ok(std::io::stdin().lock()), "standard input"),
             (Some(text), None) => argument("VALUE", text, self.hex),
-            (None, Some(path)) => std::fs::read(path).map(Bytes::from).map_err(|error| {
-                Failure::from_io(format_args!("reading the value from {}", path.display()), &error)
-            }),
+            (None, Some(path)) => read_value(File::open(path), path.display()),
         }
     }
+}
+
+/// Reads a value from `input`, and stops at the largest size that any cluster can be configured to accept.
+fn read_value(input: io::Result<impl io::Read>, name: impl std::fmt::Display) -> Result<Bytes, Failure> {
+    let value = input.and_then(|input| untrusted::read(input, VALUE_BYTES_CEILING));
+    value.map(Bytes::from).map_err(|error| {
+        // The exit code is the same as when the cluster rejects an oversized value.
+        let code = if error.kind() == io::ErrorKind::FileTooLarge { Code::Refused } else { Code::Usage };
+        Failure::new(code, format!("reading the value from {name}: {error}"))
+    })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ mod observer;
 use std::io::IsTerminal as _;
 use std::sync::OnceLock;
 
-use tracing_subscriber::fmt::format::{DefaultFields, JsonFields, format};
+use tracing_subscriber::fmt::format::{JsonFields, format};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -80,7 +80,7 @@ pub fn start_to(file: Option<LogFile>, level: &str, log_format: LogFormat) -> Re
     let layer = match log_format {
         LogFormat::Text => {
             let format = lines::OfNode { inner: format, is_json: false };
-            layer.fmt_fields(DefaultFields::new()).event_format(format).boxed()
+            layer.fmt_fields(lines::EscapedFields).event_format(format).boxed()
         }
         LogFormat::Json => {
             let format = lines::OfNode { inner: format.json(), is_json: true };

@@ -39,7 +39,7 @@ impl Write for Log {
 /// Writes one line that explains why the process exits, unless the reader is blocked.
 pub fn last_words(words: &str) {
     if takes_more(io::stderr(), LAST_PATIENCE) {
-        let _ = writeln!(io::stderr(), "eraft: {}", words.replace('\n', " "));
+        let _ = writeln!(io::stderr(), "eraft: {}", crate::untrusted::escaped(words));
     }
 }
 

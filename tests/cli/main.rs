@@ -40,6 +40,7 @@ mod supervisor;
 mod support;
 mod tls;
 mod unknown;
+mod untrusted;
 mod up;
 mod usage;
 mod watched;

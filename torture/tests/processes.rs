@@ -108,3 +108,35 @@ fn a_node_that_has_joined_comes_back_after_a_loss_of_power() {
         assert_eq!(said["faults"][fault], 1, "{said:#}");
     }
 }
+
+#[test]
+fn run_rejects_an_endless_repeat() {
+    let text = r#"steps = [{ do = "repeat", times = 1000000, steps = [{ do = "repeat", times = 1000000, steps = [] }] }]"#;
+    let (output, ..) = run(text, &[]);
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+}
+
+#[test]
+fn run_escapes_control_characters_in_errors() {
+    let (misspelt, ..) = run("", &["--a\nb"]);
+    let (unknown, ..) = run("name = \"x\"", &["--only", "a\u{1b}\nb"]);
+    assert!(String::from_utf8_lossy(&misspelt.stderr).contains(r"--a\nb"), "{misspelt:?}");
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains(r"a\u{1b}\nb"), "{unknown:?}");
+}
+
+#[test]
+fn run_rejects_a_mutant_for_the_plain_binary() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    fs::write(home.path().join("short.toml"), SCENARIO).expect("a scenario");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_eraft-torture"));
+    command.current_dir(home.path()).args([
+        "run",
+        "short.toml",
+        "--mutant",
+        "kv.no_dedup",
+        "--eraft",
+        "./eraft",
+    ]);
+    let output = command.output().expect("the binary starts");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("use `eraft-planted`"), "{output:?}");
+}

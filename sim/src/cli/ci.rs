@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
+use eraft::untrusted::escaped_lines;
 use eraft_checker::html::escape;
 
 use super::Failure;
@@ -11,7 +12,14 @@ use crate::outcome::Verdict;
 
 /// Escapes `text` for XML, without the characters that XML cannot hold.
 fn xml(text: &str) -> String {
-    escape(&text.chars().filter(|c| !c.is_control() || matches!(c, '\n' | '\t')).collect::<String>())
+    escape(
+        &text
+            .chars()
+            .filter(|c| {
+                !matches!(c, '\u{fffe}' | '\u{ffff}') && (!c.is_control() || matches!(c, '\n' | '\t'))
+            })
+            .collect::<String>(),
+    )
 }
 
 /// Writes a JUnit file with a suite for each scenario: a case for each run that did not pass, and one case for all that
@@ -82,7 +90,7 @@ pub(super) fn summary(path: &Path, summary: &Summary) -> Result<(), Failure> {
 /// Prints an annotation of a run that did not pass.
 pub(super) fn github(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
     // Escapes the characters that have a meaning in a workflow command.
-    let plain = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
+    let plain = |text: &str| escaped_lines(text).replace('%', "%25").replace('\n', "%0A");
     let property = |text: &str| plain(text).replace(':', "%3A").replace(',', "%2C");
     let (oracle, message) =
         line.violation.as_ref().map_or(("", ""), |found| (found.oracle.as_str(), found.message.as_str()));
@@ -156,5 +164,13 @@ mod tests {
             "::error file=scenarios/swarm/kv.toml,title=a<b seed 2%3A fail raft.vote_once::100%25 of n1%0Avoted%0Acargo sim \
              replay artifacts/x.json%0Acargo sim run a.toml --seed 2\n"
         );
+    }
+
+    #[test]
+    fn github_annotation_escapes_control_characters() {
+        let mut out = Vec::new();
+        let line = Line { scenario: "a\u{1b}[2J\r".to_owned(), ..run(2, None).line };
+        github(&mut out, &line).unwrap();
+        assert!(String::from_utf8(out).unwrap().contains(r"title=a\u{1b}[2J\r seed 2"));
     }
 }

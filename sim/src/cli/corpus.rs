@@ -138,7 +138,6 @@ impl Arguments {
         if self.is_json() {
             return output::json(out, &entry);
         }
-        writeln!(out, "{words}")?;
-        Ok(())
+        output::line(out, words)
     }
 }

@@ -77,15 +77,15 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     };
     writeln!(out, "event {} differs", found.record)?;
     for record in &found.before {
-        writeln!(out, "  {record}")?;
+        output::line(out, format!("  {record}"))?;
     }
     for (mark, path, records) in [('-', paths[0], &found.left), ('+', paths[1], &found.right)] {
-        writeln!(out, "{mark} {}", path.display())?;
+        output::line(out, format!("{mark} {}", path.display()))?;
         if records.is_empty() {
             writeln!(out, "{mark} (end of trace)")?;
         }
         for record in records {
-            writeln!(out, "{mark} {record}")?;
+            output::line(out, format!("{mark} {record}"))?;
         }
     }
     Ok(1)

@@ -64,7 +64,8 @@ pub(super) fn execute(
     }
     writeln!(
         out,
-        "{html}: {} messages, {} operations, {} bytes",
+        "{}: {} messages, {} operations, {} bytes",
+        eraft::untrusted::escaped(&html.to_string()),
         drawing.messages,
         drawing.operations,
         drawing.page.len()

@@ -166,9 +166,12 @@ impl<W: Write> Desk<'_, W> {
         let status = status(state);
         if watch.bar.is_hidden() && self.said.elapsed() >= STATUS_EVERY {
             self.said = Instant::now();
-            writeln!(Stream(std::io::stderr()), "eraft-sim: {} runs, {status}", state.summary().runs)?;
+            super::output::line(
+                &mut Stream(std::io::stderr()),
+                format!("eraft-sim: {} runs, {status}", state.summary().runs),
+            )?;
         }
-        watch.bar.set_message(status);
+        watch.bar.set_message(eraft::untrusted::escaped(&status).into_owned());
         Ok(())
     }
 

@@ -257,7 +257,7 @@ pub(super) fn execute(
                  rename that file to {results} and use --resume"
             )
         };
-        writeln!(Stream(std::io::stderr()), "eraft-sim: {what}")?;
+        output::line(&mut Stream(std::io::stderr()), format!("eraft-sim: {what}"))?;
     }
     let mut writer = Writer::create(&campaign.out, &Head::of(&campaign), &campaign.done)?;
     let mut runs = campaign.done.clone();

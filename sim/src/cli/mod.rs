@@ -27,6 +27,7 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use eraft::mutants::{CATALOGUE, Layer, Mutant};
+use eraft::untrusted;
 
 use crate::artifact::{Artifact, ArtifactError, RunRequest};
 use crate::failure::Failure;
@@ -129,14 +130,18 @@ pub fn main(simulate: Simulate) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { 2 } else { 0 };
-            let _ = error.print();
+            let _ = untrusted::print_usage(&error);
             return ExitCode::from(code);
         }
     };
     if let Some(level) = &cli.log_level
         && let Err(error) = log(level)
     {
-        let _ = writeln!(std::io::stderr(), "eraft-sim: --log-level {level}: {error}");
+        let _ = writeln!(
+            std::io::stderr(),
+            "eraft-sim: {}",
+            untrusted::message(&format!("--log-level {level}: {error}"))
+        );
         return ExitCode::from(2);
     }
     let mut out = output::Stream(std::io::stdout().lock());
@@ -146,7 +151,7 @@ pub fn main(simulate: Simulate) -> ExitCode {
     match result {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            let _ = writeln!(std::io::stderr(), "eraft-sim: {}", failure.message);
+            let _ = writeln!(std::io::stderr(), "eraft-sim: {}", untrusted::message(&failure.message));
             ExitCode::from(failure.code)
         }
     }

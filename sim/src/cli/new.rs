@@ -88,8 +88,9 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
         .map_err(|error| Failure::usage(format!("{}: {error}", schema_path.display())))?;
     let path = path.display().to_string();
     let word = shell_word(&path);
-    writeln!(out, "created {path}\nrun it once:    cargo sim run {word}")?;
-    writeln!(out, "run many seeds: cargo sim fuzz {word} --seeds 0..100")?;
+    super::output::line(out, format!("created {path}"))?;
+    super::output::line(out, format!("run it once:    cargo sim run {word}"))?;
+    super::output::line(out, format!("run many seeds: cargo sim fuzz {word} --seeds 0..100"))?;
     writeln!(
         out,
         "{SCHEMA_FILE} in the same directory enables completion and validation in editors with Taplo (Even Better TOML)"

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
+use eraft::untrusted::escaped;
 use serde::Serialize;
 
 use super::Failure;
@@ -55,6 +56,11 @@ pub(super) fn json(out: &mut impl Write, value: &impl Serialize) -> Result<(), F
     Ok(())
 }
 
+/// Prints one line that may contain input, with control characters escaped.
+pub(super) fn line(out: &mut impl Write, text: impl std::fmt::Display) -> Result<(), Failure> {
+    Ok(writeln!(out, "{}", escaped(&text.to_string()))?)
+}
+
 /// Rows of two or more columns: a table, or tab-separated.
 pub(super) fn rows(
     out: &mut impl Write,
@@ -62,6 +68,7 @@ pub(super) fn rows(
     header: &[&str],
     rows: &[Vec<String>],
 ) -> Result<(), Failure> {
+    let rows = rows.iter().map(|row| row.iter().map(|cell| escaped(cell)).collect::<Vec<_>>());
     if output == Output::Table {
         let mut table = Table::new();
         table
@@ -84,7 +91,7 @@ pub(super) fn rows(
 pub(super) fn facts(out: &mut impl Write, facts: &[(&str, String)]) -> Result<(), Failure> {
     let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, value) in facts {
-        writeln!(out, "{name:<width$}  {value}")?;
+        writeln!(out, "{name:<width$}  {}", escaped(value))?;
     }
     Ok(())
 }
@@ -93,4 +100,21 @@ pub(super) fn facts(out: &mut impl Write, facts: &[(&str, String)]) -> Result<()
 pub(super) fn counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> String {
     let words: Vec<String> = counts.into_iter().map(|(id, count)| format!("{id} {count}")).collect();
     if words.is_empty() { "none".to_owned() } else { words.join(", ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printers_escape_control_characters() {
+        let (mut out, text) = (Vec::new(), "a\u{1b}\t\nb".to_owned());
+        line(&mut out, &text).unwrap();
+        facts(&mut out, &[("scenario", text.clone())]).unwrap();
+        for output in [Output::Plain, Output::Table] {
+            rows(&mut out, output, &["name"], &[vec![text.clone()]]).unwrap();
+        }
+        let out = String::from_utf8(out).unwrap();
+        assert_eq!(out.matches(r"a\u{1b}\t\nb").count(), 4, "{out}");
+    }
 }

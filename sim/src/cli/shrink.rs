@@ -196,7 +196,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
     )?;
     writeln!(out)?;
     for sentence in &report.schedule {
-        writeln!(out, "{sentence}")?;
+        output::line(out, sentence)?;
     }
     Ok(())
 }

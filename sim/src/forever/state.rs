@@ -108,11 +108,16 @@ impl State {
         out.join(FILE)
     }
 
+    /// The size limit of a state file.
+    const BYTES_MAX: usize = 1 << 30;
+
     /// Reads the state of the campaign `head` from `out`. Returns `None` if there is no state file.
     pub fn read(out: &Path, head: &Head) -> Result<Option<Self>, StateError> {
         let path = Self::path(out);
         let wrong = |why: String| StateError(format!("{}: {why}", path.display()));
-        let text = match std::fs::read_to_string(&path) {
+        let text = match std::fs::File::open(&path)
+            .and_then(|file| eraft::untrusted::read_text(file, Self::BYTES_MAX))
+        {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             text => text.map_err(|error| wrong(error.to_string()))?,
         };

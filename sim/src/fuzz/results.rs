@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::io::{BufReader, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use eraft::untrusted;
 use serde::{Deserialize, Serialize};
 
 use super::lock::{is_written, lock};
@@ -17,6 +18,8 @@ use crate::outcome::Outcome;
 
 /// The version of the file's form.
 const FORMAT: u32 = 1;
+/// The size limit of one line, which describes one run in a few KB.
+const LINE_BYTES_MAX: usize = 64 << 20;
 /// The last line of a campaign that was not interrupted.
 const OVER: &str = "{\"campaign\":\"over\"}";
 
@@ -175,7 +178,7 @@ pub fn read(path: &Path) -> Result<(Head, Vec<Run>, bool), ResultsError> {
     let wrong = |line: usize, why: String| ResultsError(format!("{}:{line}: {why}", path.display()));
     let file = File::open(path).map_err(|error| ResultsError(format!("{}: {error}", path.display())))?;
     let mut lines = Vec::new();
-    for (number, line) in (1..).zip(BufReader::new(file).lines()) {
+    for (number, line) in (1..).zip(untrusted::lines(BufReader::new(file), LINE_BYTES_MAX)) {
         lines.push(line.map_err(|error| wrong(number, error.to_string()))?);
     }
     let first = lines.first().ok_or_else(|| wrong(1, "empty".to_owned()))?;
@@ -200,7 +203,7 @@ pub fn keep_interrupted(directory: &Path, shard: (u64, u64)) -> Result<Option<Pa
     let Ok(file) = File::open(&path) else { return Ok(None) };
     // Line by line: a campaign may have a hundred thousand runs.
     let (mut count, mut last) = (0, String::new());
-    for line in BufReader::new(file).lines().map_while(Result::ok) {
+    for line in untrusted::lines(BufReader::new(file), LINE_BYTES_MAX).map_while(Result::ok) {
         (count, last) = (count + 1, line);
     }
     // A single line is just the header. A running campaign keeps writing to its file after the rename.

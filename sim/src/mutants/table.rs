@@ -12,6 +12,8 @@ use super::{Ingredient, Stage};
 
 /// The page's description of the method. Its links are relative to `docs/`.
 const HOW: &str = include_str!("page.md");
+/// The size limit of the table's file, which has one line for each mutant.
+const TABLE_BYTES_MAX: usize = 4 << 20;
 
 /// One mutant at one stage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -109,7 +111,7 @@ impl Table {
     /// Reads the table from `path`; returns an empty one if there is no such file.
     pub fn read(path: &Path) -> Result<Self, TableError> {
         let named = |error: String| TableError(format!("{}: {error}", path.display()));
-        match std::fs::read_to_string(path) {
+        match std::fs::File::open(path).and_then(|file| eraft::untrusted::read_text(file, TABLE_BYTES_MAX)) {
             Ok(text) => toml::from_str(&text).map_err(|error| named(error.to_string().replace('\n', " "))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(named(error.to_string())),

@@ -7,6 +7,8 @@ const SIMILARITY_MIN: f64 = 0.75;
 const EDITS: usize = 2;
 /// The similarity of a part to the whole name, as `kill` to `node.kill`: just below that of equal words.
 const OF_A_PART: f64 = 0.99;
+/// Longer words get no suggestion, because comparing them takes quadratic time.
+const TYPO_BYTES_MAX: usize = 256;
 
 /// `, did you mean …?`, if one of `known` is close to `word`.
 pub(crate) fn suggestion<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) -> String {
@@ -27,6 +29,9 @@ pub(super) fn nearest_or_all(word: &str, known: &[&str]) -> String {
 
 /// How probably `name` was meant by `word`; `None` if it was not.
 fn similarity(word: &str, name: &str) -> Option<f64> {
+    if word.len().max(name.len()) > TYPO_BYTES_MAX {
+        return None;
+    }
     let (word, name) = (word.to_lowercase(), name.to_lowercase());
     // `kill` for `node.kill`, and `safety` for `safety_ms`.
     let word = word.trim_matches(['*', '.']);

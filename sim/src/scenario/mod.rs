@@ -49,6 +49,7 @@ pub use reader::ScenarioError;
 pub use schema::schema;
 pub use setting::{Number, Setting};
 pub use step::{Loss, Spread, Step};
+pub(crate) use steps::check_repeats;
 pub use target::{Present, Target};
 pub use text::read as read_text;
 #[cfg_attr(

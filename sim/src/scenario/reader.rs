@@ -6,6 +6,7 @@
 use std::fmt;
 use std::ops::{Range, RangeInclusive};
 
+use eraft::untrusted::{self, excerpt};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -56,13 +57,20 @@ impl Source<'_> {
             file: self.file.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
-            key: key.to_owned(),
-            message: message.into(),
+            key: excerpt(key),
+            message: untrusted::message(&message.into()),
         }
     }
 
     /// The text as a table.
     pub(super) fn parse(&self) -> Result<Spanned<DeTable<'_>>, ScenarioError> {
+        if self.text.len() > text::BYTES_MAX {
+            return Err(self.error(
+                0..0,
+                "",
+                untrusted::too_large("the scenario", text::BYTES_MAX).to_string(),
+            ));
+        }
         DeTable::parse(self.text).map_err(|error| {
             let span = error.span().unwrap_or(0..0);
             let message = error.message().replace('\n', "; ");
@@ -116,7 +124,11 @@ impl<'t> Section<'t> {
         if hint.is_empty() {
             hint = format!("; known here: {}", keys.join(", "));
         }
-        Err(self.source.error(key.span(), &self.path_of(name), format!("unknown key `{name}`{hint}")))
+        Err(self.source.error(
+            key.span(),
+            &self.path_of(name),
+            format!("unknown key `{}`{hint}", excerpt(name)),
+        ))
     }
 
     /// A hint that names the tables which have the key `name`, for a key that was written into another table or above all of
@@ -278,7 +290,8 @@ impl<'t> Section<'t> {
             Some((_, meaning)) => Ok(Some(meaning.clone())),
             None => {
                 let known: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-                Err(self.error(key, format!("unknown value `{text}`{}", nearest_or_all(text, &known))))
+                Err(self
+                    .error(key, format!("unknown value `{}`{}", excerpt(text), nearest_or_all(text, &known))))
             }
         }
     }
@@ -306,9 +319,9 @@ impl<'t> Section<'t> {
 
 fn described(value: &DeValue<'_>) -> String {
     match value {
-        DeValue::String(text) => format!("the text \"{text}\""),
-        DeValue::Integer(number) => format!("the number {}", number.as_str()),
-        DeValue::Float(number) => format!("the number {}", number.as_str()),
+        DeValue::String(text) => format!("the text \"{}\"", excerpt(text)),
+        DeValue::Integer(number) => format!("the number {}", excerpt(number.as_str())),
+        DeValue::Float(number) => format!("the number {}", excerpt(number.as_str())),
         DeValue::Boolean(flag) => format!("{flag}"),
         DeValue::Datetime(_) => "a date".to_owned(),
         DeValue::Array(_) => "a list".to_owned(),

@@ -22,6 +22,12 @@ const PLACEMENT_WORDS: [&str; 5] = ["operate", "placement", "placed", "history",
 /// Words that need a cluster without controllers.
 const ALONE_WORDS: [&str; 4] = ["takes_deletes", "takes_all", "turn_bit", "compare"];
 
+/// The maximum number of times that one step runs: the product of `times` over all the `repeat` steps around it.
+const ROUNDS_MAX: u64 = 1_000_000;
+
+/// The maximum number of steps that a script executes in total.
+const EXECUTED_MAX: u64 = 100_000_000;
+
 /// The names that steps may refer to.
 pub(super) struct Scope {
     /// The scenario's cluster.
@@ -34,7 +40,38 @@ pub(super) struct Scope {
 
 /// Reads `steps` of a scenario with this cluster.
 pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Vec<Step>, ScenarioError> {
-    read_list(root, &mut Scope { cluster: cluster.clone(), names: BTreeSet::new(), clients: BTreeSet::new() })
+    let mut scope = Scope { cluster: cluster.clone(), names: BTreeSet::new(), clients: BTreeSet::new() };
+    let steps = read_list(root, &mut scope)?;
+    check_repeats(&steps).map_err(|reason| root.error("steps", reason))?;
+    Ok(steps)
+}
+
+/// Rejects a script that repeats too much. Some steps take no simulated time, so no time limit would end such a run.
+pub(crate) fn check_repeats(steps: &[Step]) -> Result<(), String> {
+    /// Counts the steps that are executed when `steps` runs `rounds` times.
+    fn executed(steps: &[Step], rounds: u64) -> Result<u64, String> {
+        if rounds > ROUNDS_MAX {
+            return Err(format!(
+                "`repeat` would run its steps {rounds} times, and the limit is {ROUNDS_MAX}; lower `times` (the counts of \
+                 nested repeats multiply)"
+            ));
+        }
+        let count = |step: &Step| match step {
+            Step::Repeat { times, steps } => {
+                // A round costs time even if it has no steps.
+                let inner = rounds.saturating_mul(*times);
+                Ok(executed(steps, inner)?.max(inner).max(rounds))
+            }
+            _ => Ok(rounds),
+        };
+        steps.iter().map(count).sum()
+    }
+    match executed(steps, 1)? {
+        ..=EXECUTED_MAX => Ok(()),
+        count => {
+            Err(format!("the script would run {count} steps, and the limit is {EXECUTED_MAX}; lower `times`"))
+        }
+    }
 }
 
 fn read_list(section: &Section<'_>, scope: &mut Scope) -> Result<Vec<Step>, ScenarioError> {
@@ -278,5 +315,41 @@ impl Reader<'_, '_> {
     pub(super) fn groups(&self, key: &str) -> Result<BTreeSet<GroupId>, ScenarioError> {
         let texts = self.section.texts(key)?.ok_or_else(|| self.missing(key))?;
         texts.into_iter().map(|text| self.group_of(key, text)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::scenario::Scenario;
+
+    const MARK: &str = r#"{ do = "mark" },"#;
+
+    fn repeat(times: u64, steps: &str) -> String {
+        format!(r#"{{ do = "repeat", times = {times}, steps = [{steps}] }},"#)
+    }
+
+    fn parse(steps: &str) -> Result<(), String> {
+        Scenario::parse("s.toml", &format!("steps = [{steps}]")).map(drop).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn repeat_limit_applies_to_the_product_of_nested_counts() {
+        assert_eq!(parse(&repeat(1_000_000, &MARK.repeat(3))), Ok(()));
+        assert_eq!(parse(&repeat(1000, &repeat(1000, MARK))), Ok(()));
+        for steps in [MARK, ""] {
+            let error = parse(&repeat(1000, &repeat(1001, steps))).unwrap_err();
+            assert!(
+                error.starts_with("s.toml:1:9: steps: `repeat` would run its steps 1001000 times"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn repeat_limit_applies_to_the_whole_script() {
+        for steps in [MARK, ""] {
+            let error = parse(&repeat(1_000_000, steps).repeat(101)).unwrap_err();
+            assert!(error.contains("would run 101000000 steps"), "{error}");
+        }
     }
 }

@@ -3,14 +3,26 @@
 //! TOML is UTF-8. Windows also writes UTF-16, and a byte-order mark before both; older editors write a code page, which
 //! nothing in the file names: such a file is refused with the line, since a guess might change what it says.
 
+use std::fs::File;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use eraft::untrusted::{self, excerpt};
+
 use super::hint::plain;
+
+/// The size limit of a scenario file, enough for tens of thousands of generated faults. The TOML parser needs about a
+/// hundred times a file's size in memory.
+pub(super) const BYTES_MAX: usize = 4 << 20;
 
 /// Reads a scenario's file. The error names the file, and the line if there is one.
 pub fn read(path: &Path) -> Result<String, String> {
     let file = path.display();
-    let bytes = std::fs::read(path).map_err(|error| match elsewhere(path) {
+    let bytes = File::open(path).and_then(|file| untrusted::read(file, BYTES_MAX));
+    let bytes = bytes.map_err(|error| match elsewhere(path) {
+        _ if error.kind() == ErrorKind::FileTooLarge => {
+            format!("{file}: {error}; check that this is a scenario file")
+        }
         _ if path.is_dir() => {
             format!("{file}: a folder; name the files in it: {}", path.join("*.toml").display())
         }
@@ -97,7 +109,7 @@ pub(super) fn number(text: &str, place: usize) -> Option<String> {
     let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;
     let (key, value) = (key.trim(), value.trim());
     let number = plain(key, value, false).filter(|number| number != value)?;
-    Some(format!("write `{key} = {number}`"))
+    Some(format!("write `{} = {number}`", excerpt(key)))
 }
 
 fn line_at(text: &str, place: usize) -> Option<&str> {
@@ -168,5 +180,30 @@ mod tests {
         }
         let other = Scenario::parse("s.toml", "about = \"it’s\" x\n").unwrap_err().to_string();
         assert!(!other.contains("quotes, "), "{other}");
+    }
+
+    #[test]
+    fn read_rejects_an_oversized_scenario() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "#".repeat(BYTES_MAX + 1);
+        std::fs::write(&file, &text).unwrap();
+        assert!(read(file.path()).is_err_and(|error| error.contains("size limit of 4 MiB")));
+        // An artifact embeds the text of its scenario.
+        assert!(Scenario::parse("s.toml", &text).unwrap_err().message.contains("size limit of 4 MiB"));
+    }
+
+    #[test]
+    fn scenario_errors_quote_an_escaped_excerpt() {
+        let long = "x".repeat(100_000);
+        for (text, expected) in [
+            (format!("{long} = 1"), "xxx…`"),
+            (format!("cluster.nodes = \"{long}\""), "xxx…\""),
+            (format!("steps = [{{ do = \"{long}\" }}]"), "xxx…`"),
+            (format!("steps = [{{ do = \"crash\", nodes = \"{long}\" }}]"), "bytes omitted"),
+            (r#""a\u001b\nb" = 1"#.to_owned(), r"a\u{1b}\nb: "),
+        ] {
+            let error = Scenario::parse("s.toml", &text).unwrap_err().to_string();
+            assert!(error.contains(expected) && error.len() < 1500, "{expected}: {error:.300}");
+        }
     }
 }

@@ -37,6 +37,23 @@ fn what_is_wrong_is_told_with_its_line_and_a_remedy() {
 }
 
 #[test]
+fn config_errors_quote_an_escaped_excerpt() {
+    let long = "x".repeat(100_000);
+    for (text, expected) in [
+        (format!("db = {}{}", "[".repeat(3000), "]".repeat(3000)), "nested too deeply"),
+        (format!("db = {long}"), "quotes: db = \"xxx"),
+        (format!("{long} = 1"), "xxx…`"),
+        (format!("log-format = \"{long}\""), "xxx…'"),
+        (format!("cluster = \"1=a:1,{long}\""), "bytes omitted"),
+        (r#""a\u001b\nb" = 1"#.to_owned(), r"`a\u{1b}\nb`"),
+        (r#"log-format = "a\nb""#.to_owned(), r"'a\nb'"),
+    ] {
+        let (_, message) = read(&text).unwrap_err();
+        assert!(message.contains(expected) && message.len() < 1200, "{expected}: {message:.300}");
+    }
+}
+
+#[test]
 fn the_file_counts_less_than_the_command_line() {
     let values = read("id = 2\ncluster = \"a:1,b:1\"\nheartbeat = \"70ms\"").unwrap();
     let command = with_values(Cli::command(), &values);

@@ -139,7 +139,7 @@ impl Inspect {
             output.json(&verdict)?;
         } else {
             output.line(&verdict.summary)?;
-            verdict.findings.iter().try_for_each(|finding| output.line(&in_words(finding)))?;
+            verdict.findings.iter().try_for_each(|finding| output.lines(&in_words(finding)))?;
         }
         match found.silence() {
             Some(first) => {

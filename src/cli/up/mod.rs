@@ -238,11 +238,11 @@ impl Up {
         if let Some(first) = self.admin_port_base {
             ready.shown += &format!("; node status pages start at http://127.0.0.1:{first}/");
         }
-        output.line(&format!(
+        output.lines(&format!(
             "ready after {:.1} s: {}, data and logs in {}\nexport {}\nPress Ctrl-C to stop",
             took.as_secs_f64(),
             ready.shown,
-            self.data.display(),
+            crate::untrusted::escaped(&self.data.to_string_lossy()),
             ready.export
         ))
     }
@@ -274,5 +274,5 @@ fn count(number: usize, what: &str) -> String {
 /// Reports on standard error that a node has exited.
 fn report(ended: &Ended) {
     use std::io::Write as _;
-    let _ = writeln!(std::io::stderr(), "{ended}");
+    let _ = writeln!(std::io::stderr(), "{}", crate::untrusted::escaped_lines(&ended.to_string()));
 }

@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tracing::{Event, Subscriber};
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
@@ -33,6 +34,17 @@ pub fn name_node(node: NodeId, service: Service) {
 /// Includes `term` in all subsequent log lines.
 pub(super) fn name_term(term: u64) {
     TERM.store(term, Ordering::Relaxed);
+}
+
+/// Formats the fields of a text log line with control characters escaped. Fields can hold text from clients and peers.
+pub(super) struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&crate::untrusted::escaped(&text))
+    }
 }
 
 /// Adds the node, its group and its term to the lines of `inner`.
@@ -63,8 +75,7 @@ where
             let line = line.strip_suffix('}').unwrap_or(line);
             return writeln!(writer, "{line},\"node\":{node},\"group\":{group},\"term\":{term}}}");
         }
-        // An error message from another component may span several lines.
-        writer.write_str(&line.replace('\n', " "))?;
+        writer.write_str(line)?;
         let names = event.metadata().fields();
         for (name, value) in [("node", node), ("group", group), ("term", &term.to_string())] {
             if names.field(name).is_none() {
@@ -72,5 +83,22 @@ where
             }
         }
         writer.write_char('\n')
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn escaped_fields_keeps_an_event_on_one_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = tracing_subscriber::fmt().with_ansi(false).fmt_fields(EscapedFields);
+        let log = log.with_writer(Arc::new(file.reopen().unwrap())).finish();
+        tracing::subscriber::with_default(log, || tracing::error!(peer = %"a\u{1b}\r\nb", "rejected"));
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        assert!(text.ends_with("rejected peer=a\\u{1b}\\r\\nb\n"), "{text:?}");
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use eraft::mutants::MutantId;
+use eraft::untrusted;
 use eraft_sim::failure::Failure;
 
 /// The time for tasks to end after a command.
@@ -56,7 +57,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { 2 } else { 0 };
-            let _ = error.print();
+            let _ = untrusted::print_usage(&error);
             return ExitCode::from(code);
         }
     };
@@ -90,15 +91,26 @@ pub fn main() -> ExitCode {
     match result {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            let _ = writeln!(std::io::stderr(), "eraft-torture: {}", failure.message);
+            let _ = writeln!(std::io::stderr(), "eraft-torture: {}", untrusted::message(&failure.message));
             ExitCode::from(failure.code)
         }
     }
 }
 
+/// Prints a line to standard error, with control characters escaped.
+fn note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "{}", untrusted::escaped(text));
+}
+
 /// Finds the node binary: the given path, or else a binary next to this program. A mutant requires `eraft-planted`.
 fn program(asked: Option<&Path>, mutant: Option<MutantId>) -> Result<PathBuf, Failure> {
     if let Some(path) = asked {
+        if mutant.is_some() && path.ends_with("eraft") {
+            let path = path.display();
+            return Err(Failure::usage(format!(
+                "--eraft {path}: `eraft` ignores --mutant; use `eraft-planted`"
+            )));
+        }
         return match path.is_file() {
             true => Ok(path.to_owned()),
             false => Err(Failure::usage(format!("--eraft {}: no such file", path.display()))),

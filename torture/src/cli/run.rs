@@ -139,7 +139,7 @@ impl Summary {
         let mut out = std::io::stdout().lock();
         for (name, value) in facts {
             // A closed pipe is not an error.
-            let _ = writeln!(out, "{name:<13}  {value}");
+            let _ = writeln!(out, "{name:<13}  {}", eraft::untrusted::escaped(&value));
         }
     }
 }
@@ -257,7 +257,9 @@ impl Job {
                 return Ok((summary, round));
             }
             let Summary { scenario, operations, wall_seconds, .. } = &summary;
-            eprintln!("{scenario}, seed {seed}: pass, {operations} operations, {wall_seconds:.0} s");
+            super::note(&format!(
+                "{scenario}, seed {seed}: pass, {operations} operations, {wall_seconds:.0} s"
+            ));
             arena.recover().await.map_err(Failure::internal)?;
         }
         Err(Failure::internal("the seed range is exhausted"))
@@ -275,9 +277,12 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
         only: arguments.only.clone(),
     };
     let mut arena = job.arena()?;
-    arena.no_shim.iter().for_each(|why| eprintln!("disk and clock faults are unavailable: {why}"));
-    arena.shortfall.otherwise.iter().for_each(|fault| eprintln!("approximated: {fault}"));
-    arena.shortfall.missing.iter().for_each(|fault| eprintln!("not delivered: {fault}"));
+    arena
+        .no_shim
+        .iter()
+        .for_each(|why| super::note(&format!("disk and clock faults are unavailable: {why}")));
+    arena.shortfall.otherwise.iter().for_each(|fault| super::note(&format!("approximated: {fault}")));
+    arena.shortfall.missing.iter().for_each(|fault| super::note(&format!("not delivered: {fault}")));
     if arguments.strict && !arena.shortfall.missing.is_empty() {
         return Err(Failure {
             code: 1,

@@ -1,10 +1,11 @@
 //! The `shell` command, for interactive fault injection.
 
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use eraft::untrusted;
 use eraft_sim::scenario::Scenario;
 use eraft_sim::scenario::places::Place;
 use eraft_sim::schedule::Plan;
@@ -16,6 +17,9 @@ use crate::shell::{HELP, Line, Shell, Wanted, find, with_links};
 
 /// As many controllers as `eraft up` starts.
 const CTRLERS: u64 = 3;
+
+/// The size limit of one command line.
+const LINE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n\nCommands are read from standard input, so a drill can be scripted:\n  \
@@ -75,11 +79,11 @@ impl Arguments {
 }
 
 /// The lines of standard input.
-fn lines() -> mpsc::Receiver<String> {
+fn lines() -> mpsc::Receiver<std::io::Result<String>> {
     let (sender, receiver) = mpsc::channel(1);
     // A thread, because a read from a terminal cannot be given up.
     std::thread::spawn(move || {
-        for line in std::io::stdin().lock().lines().map_while(Result::ok) {
+        for line in untrusted::lines(std::io::stdin().lock(), LINE_BYTES_MAX) {
             if sender.blocking_send(line).is_err() {
                 return;
             }
@@ -90,7 +94,7 @@ fn lines() -> mpsc::Receiver<String> {
 
 /// Prints a line; a closed pipe is not an error.
 fn say(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
+    let _ = writeln!(std::io::stdout(), "{}", untrusted::escaped_lines(text));
 }
 
 pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
@@ -106,6 +110,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
             let _ = write!(std::io::stdout(), "> ").and_then(|()| std::io::stdout().flush());
         }
         let Some(text) = lines.recv().await else { return Ok(code) };
+        let text = text.map_err(|error| Failure::usage(format!("reading standard input: {error}")))?;
         let line = Line::parse(&text);
         if line == Ok(Line::Quit) {
             return Ok(code);
@@ -118,7 +123,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
             Ok(said) if said.is_empty() => {}
             Ok(said) => say(&said),
             Err(why) => {
-                say(&why);
+                say(&untrusted::message(&why));
                 // An error fails a scripted drill, but not an interactive session.
                 code = if is_typed { 0 } else { 2 };
             }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use eraft::untrusted::{escaped, escaped_lines};
 use eraft_sim::fuzz::Source;
 use eraft_sim::outcome::Verdict;
 use eraft_sim::schedule::Plan;
@@ -176,7 +177,7 @@ async fn show(board: Arc<Board>) {
     let is_terminal = std::io::stderr().is_terminal();
     loop {
         sleep(if is_terminal { SAY_EVERY.0 } else { SAY_EVERY.1 }).await;
-        let line = board.line();
+        let line = escaped(&board.line()).into_owned();
         match is_terminal {
             true => say(&line.chars().take(LINE_MAX).collect::<String>()),
             false => say(&(line + "\n")),
@@ -188,7 +189,7 @@ async fn show(board: Arc<Board>) {
 fn say(text: &str) {
     let mut out = std::io::stderr().lock();
     let clear = if out.is_terminal() { "\r\x1b[K" } else { "" };
-    let _ = write!(out, "{clear}{text}").and_then(|()| out.flush());
+    let _ = write!(out, "{clear}{}", escaped_lines(text)).and_then(|()| out.flush());
 }
 
 /// All that the scenarios have in common.
@@ -285,11 +286,13 @@ fn table(names: &[&str], all: &[Soaked]) -> String {
         format!("{:<width$}  {:>7}  {:>10}  {:>6}  verdict\n", "scenario", "minutes", "operations", "faults");
     for (name, soaked) in names.iter().zip(all) {
         let (minutes, words) = (soaked.seconds / 60.0, soaked.words());
+        let (name, words) = (escaped(name), escaped(&words));
         let Soaked { operations, faults, .. } = soaked;
         text += &format!("{name:<width$}  {minutes:>7.1}  {operations:>10}  {faults:>6}  {words}\n");
     }
     for (name, soaked) in names.iter().zip(all).filter(|(_, soaked)| !soaked.again.is_empty()) {
-        text += &format!("{name}: {}\nrerun: {}\n", soaked.message, soaked.again);
+        text +=
+            &format!("{}: {}\nrerun: {}\n", escaped(name), escaped(&soaked.message), escaped(&soaked.again));
     }
     text
 }
@@ -323,7 +326,7 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
                 now.done += 1;
             });
             if soaked.verdict != Some(Verdict::Pass) {
-                say(&format!("{name}: {}\n", soaked.words()));
+                say(&format!("{}: {}\n", escaped(name), escaped(&soaked.words())));
             }
             (place, soaked)
         })

@@ -114,7 +114,7 @@ async fn run(cells: &[Cell<'_>], table: &Arguments) -> Result<Vec<Seen>, Failure
         let (seen, was_kept) = seen?;
         done += 1;
         let took = if was_kept { "cached".to_owned() } else { format!("{seconds} s") };
-        eprintln!("{done} of {}: {}: {} ({took})", cells.len(), cells[place].name(), seen.words);
+        super::note(&format!("{done} of {}: {}: {} ({took})", cells.len(), cells[place].name(), seen.words));
         all[place] = Some(seen);
     }
     Ok(all.into_iter().flatten().collect())
@@ -122,6 +122,7 @@ async fn run(cells: &[Cell<'_>], table: &Arguments) -> Result<Vec<Seen>, Failure
 
 /// Prints a row; a closed pipe is not an error.
 fn print(row: &[&str], is_markdown: bool) {
+    let row: Vec<_> = row.iter().map(|cell| eraft::untrusted::escaped(cell)).collect();
     let line = match is_markdown {
         true => format!("| {} |", row.join(" | ")),
         false => row.join("\t"),
