@@ -15,27 +15,27 @@ use eraft_checker::text::escaped;
 use eraft_checker::{Format, ModelKind, OnlineOptions, Options, Source, Value};
 
 const EXAMPLES: &str = "\
-From a Jepsen history to the reason:
+Check a Jepsen history:
   eraft-check store/my-test/latest --html why.html
-  prints the answer that nothing explains, and what contradicts it; why.html shows it
+  prints the operations that violate linearizability, and writes an HTML timeline to why.html
 
 More examples:
-  eraft-check history.jsonl                    one history, which names its model
-  tail -n +1 -f run.jsonl | eraft-check --follow -   while it is being recorded
-  eraft-check -o json runs/*.jsonl             a line of JSON for each
-  eraft-check --initial 0 history.edn          every register was 0 before the first operation
-  eraft-check --model register - < log.jsonl   standard input, without a header
-  eraft-check --minimize core.jsonl etcd.log   the violation alone, as a small history
+  eraft-check history.jsonl                    check a history whose header names the model
+  tail -n +1 -f run.jsonl | eraft-check --follow -   check a history while it is being recorded
+  eraft-check -o json runs/*.jsonl             print one JSON object per file
+  eraft-check --initial 0 history.edn          set the initial value of every register to 0
+  eraft-check --model register - < log.jsonl   read a history without a header from standard input
+  eraft-check --minimize core.jsonl etcd.log   write a minimal history that shows the violation
   eraft-check generate --operations 100000 > random.jsonl
   eraft-check --timeout 5s --memory 512MiB big.jsonl
   eraft-check completion bash > /etc/bash_completion.d/eraft-check
 
 Exit codes:
   0  every history is linearizable
-  1  some history is not
-  2  some history cannot be read, or the command line is wrong
-  5  some history is undecided: out of time, memory or steps
-  70 an error of this program";
+  1  at least one history is not linearizable
+  2  a history is unreadable or has no successful operation, or the command line is invalid
+  5  a history is undecided, because the time, memory or step limit was reached
+  70 internal error";
 
 /// Says whether recorded histories are linearizable.
 #[derive(Debug, Parser)]
@@ -207,7 +207,7 @@ const GENERATED_OPERATIONS_MAX: usize = 100_000_000;
 
 fn parse_count(text: &str) -> Result<usize, String> {
     let count = text.replace('_', "").parse().ok().filter(|count| *count <= GENERATED_OPERATIONS_MAX);
-    count.ok_or_else(|| format!("expected a number up to {GENERATED_OPERATIONS_MAX}"))
+    count.ok_or_else(|| format!("expected a number no greater than {GENERATED_OPERATIONS_MAX}"))
 }
 
 /// How verdicts are printed.
@@ -270,14 +270,14 @@ impl Args {
     pub fn remedy(&self, reason: &str) -> String {
         let option = if reason.contains(TIME_IS_UP) {
             format!("--timeout {}s", (self.timeout.as_secs() + 1).saturating_mul(MORE_TIME))
-        } else if reason.contains("the memory budget") {
+        } else if reason.contains("the memory limit") {
             format!("--memory {}MiB", (self.memory >> 20).max(1).saturating_mul(MORE_MEMORY))
-        } else if let Some(steps) = self.steps.filter(|_| reason.contains("the budget")) {
-            format!("--steps {}, or none", steps.saturating_mul(MORE_STEPS))
+        } else if let Some(steps) = self.steps.filter(|_| reason.contains("the step limit")) {
+            format!("--steps {}, or omit --steps", steps.saturating_mul(MORE_STEPS))
         } else {
             return String::new();
         };
-        format!("; more may decide it: {option}")
+        format!("; retry with a higher limit: {option}")
     }
 
     /// What following may cost.
@@ -328,7 +328,7 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     });
     milliseconds
         .map(Duration::from_millis)
-        .ok_or_else(|| "expected a time such as 500ms, 60s or 5m".to_owned())
+        .ok_or_else(|| "expected a duration such as 500ms, 60s or 5m".to_owned())
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {

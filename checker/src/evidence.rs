@@ -65,11 +65,11 @@ fn tell_contradiction<M: Model>(
     let prefix = before.as_ref().map(|(prefix, _)| *prefix);
     let before = match prefix {
         None => String::new(),
-        Some(0) => "; no operation had returned before".to_owned(),
-        Some(1) => "; the operation that had returned before can be explained".to_owned(),
-        Some(prefix) => format!("; the {prefix} operations that had returned before can be ordered"),
+        Some(0) => "; no operation had completed earlier".to_owned(),
+        Some(1) => "; the history is linearizable up to the first completed operation".to_owned(),
+        Some(prefix) => format!("; the first {prefix} completed operations are linearizable"),
     };
-    report.reason = Some(format!("{name}: {sentence}{before}"));
+    report.reason = Some(format!("{name}: not linearizable: {sentence}{before}"));
     report.prefix = prefix;
     report.partition = Some(name);
 }
@@ -110,17 +110,17 @@ fn reason<M: Model>(model: &M, partition: &str, violation: &Violation<'_, M>, st
         violation.core.iter().copied().filter(|other| *other != violation.operation).collect();
     let core = match (violation.core.len(), others.len()) {
         (0, _) => String::new(),
-        (_, 0) => "; it is impossible by itself".to_owned(),
+        (_, 0) => "; this result is impossible regardless of the other operations".to_owned(),
         (_, few) if few < NAMED_MAX => {
-            format!("; it has no place in any order together with {}", listed(model, &others))
+            format!("; it conflicts with {}", listed(model, &others))
         }
-        (_, many) => format!("; it has no place in any order together with the {many} others that are told"),
+        (_, many) => format!("; it conflicts with the {many} other operations listed"),
     };
     if !violation.is_first {
         let before = counted(violation.prefix, "operation");
         let name = name(model, violation.operation);
         return format!(
-            "{partition}: no order explains {name} and the {before} that had returned before{core}"
+            "{partition}: not linearizable: no valid order exists for {name} and the {before} that completed earlier{core}"
         );
     }
     let impossible = impossible(model, partition, violation.prefix, violation.operation);
@@ -156,11 +156,11 @@ pub(crate) fn tell_of<'a, M: Model>(
 /// A sentence that says that the answers of some operations leave no order.
 fn together<M: Model>(model: &M, operations: &[&OperationOf<M>]) -> String {
     match operations.len() {
-        1 => format!("no order explains {}", listed(model, operations)),
+        1 => format!("no valid order exists for {}", listed(model, operations)),
         few if few <= NAMED_MAX => {
-            format!("no order explains all of these: {}", listed(model, operations))
+            format!("no valid order exists for these operations: {}", listed(model, operations))
         }
-        many => format!("no order explains all of the {many} operations that are told"),
+        many => format!("no valid order exists for the {many} operations listed"),
     }
 }
 
@@ -171,13 +171,19 @@ pub(crate) fn impossible<M: Model>(
     prefix: usize,
     operation: &OperationOf<M>,
 ) -> String {
-    let before = match prefix {
-        0 => "the first operation to return is".to_owned(),
-        1 => "the first operation to return can be explained, but then comes".to_owned(),
-        _ => format!("the first {} to return can be ordered, but then comes", counted(prefix, "operation")),
+    let position = match prefix {
+        0 => "for the first completed operation".to_owned(),
+        1 => "after the first completed operation".to_owned(),
+        _ => format!("after the first {prefix} completed operations"),
     };
-    let name = name(model, operation);
-    format!("{partition}: {before} {name}, which no state explains that is possible by then, such as")
+    let mut name = name(model, operation);
+    // Keys and values may contain an arrow too, so the result is located by the length of the request.
+    if let Some(request) = model.describe(&operation.op, None).strip_suffix(" -> unknown")
+        && let Some(result) = name.strip_prefix(&format!("{request} -> "))
+    {
+        name = format!("{request} returned {result}");
+    }
+    format!("{partition}: not linearizable: {name}, which is impossible {position}; possible values include")
 }
 
 /// The operation that no order explains.
@@ -320,7 +326,7 @@ pub(crate) fn suspect_failed<M: Model>(
     let request = request.strip_suffix(" -> unknown").unwrap_or(&request);
     let when = when(failed.invoked, Some(failed.returned));
     reason.push_str(&format!(
-        "; process {} had asked for that and was told that it failed: {request}{when}",
+        "; the value matches a request of process {} that was recorded as failed: {request}{when}",
         failed.process
     ));
     true
@@ -357,7 +363,7 @@ pub(crate) fn suspect_initial<M: Model>(report: &mut Report, model: &M, history:
 /// The first answers of all may show what was there before the history began.
 pub(crate) fn hint_at_initial(report: &mut Report) {
     if let Some(reason) = &mut report.reason {
-        reason.push_str("; if that value was there from the start, name it with --initial");
+        reason.push_str("; if this is the initial value, specify it with --initial");
     }
 }
 

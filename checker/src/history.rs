@@ -134,9 +134,7 @@ pub struct History<O, R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Misfit {
     /// The process has an open operation already.
-    #[error(
-        "process {process} invokes an operation, but the one that it invoked at line {line} is still open"
-    )]
+    #[error("process {process} invokes an operation while its operation from line {line} is still pending")]
     StillOpen {
         /// The process.
         process: u64,
@@ -144,7 +142,7 @@ pub enum Misfit {
         line: usize,
     },
     /// The process has no open operation.
-    #[error("process {process} completes an operation, but it has none open")]
+    #[error("process {process} completes an operation, but has no pending operation")]
     NothingOpen {
         /// The process.
         process: u64,

@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     let mut args = Args::of_process();
     args.histories = args.histories.into_iter().map(history_in).collect();
     let code = panic::catch_unwind(AssertUnwindSafe(|| run(&args))).unwrap_or_else(|_| {
-        eprintln!("eraft-check: an internal error (above); nothing was found out about the history");
+        eprintln!("eraft-check: internal error (see above); the history was not checked");
         exit::INTERNAL
     });
     ExitCode::from(code)
@@ -59,7 +59,7 @@ fn run(args: &Args) -> u8 {
     }
     let single = [&args.html, &args.minimize, &args.witness, &args.verify];
     if args.histories.len() > 1 && single.iter().any(|file| file.is_some()) {
-        eprintln!("eraft-check: --html, --minimize, --witness and --verify take one history");
+        eprintln!("eraft-check: --html, --minimize, --witness and --verify accept only one history");
         return exit::MALFORMED;
     }
     if let Some(message) = overwritten(args) {
@@ -163,8 +163,14 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
         let wanted = report.verdict == Verdict::Violation;
         match wanted.then(|| history.minimize(&args.options())).flatten() {
             Some(small) => write_file(target, |out| small.write(out))?,
-            None if wanted => return Err(not_written(target, "no small violation was found in time")),
-            None => note(&not_written(target, &format!("the verdict on {file} is {}", report.verdict))),
+            None if wanted => {
+                return Err(not_written(
+                    target,
+                    "minimization did not finish within the limits; increase \
+                 --timeout",
+                ));
+            }
+            None => note(&not_written(target, &format!("the verdict for {file} is {}", report.verdict))),
         }
     }
     if let Some(target) = &args.witness {
@@ -173,8 +179,14 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
         let found = wanted && history.write_witness(&args.options(), &mut witness).unwrap_or(false);
         match found {
             true => write_file(target, |out| out.write_all(&witness))?,
-            false if wanted => return Err(not_written(target, "no order was found in time")),
-            false => note(&not_written(target, &format!("the verdict on {file} is {}", report.verdict))),
+            false if wanted => {
+                return Err(not_written(
+                    target,
+                    "no linearization was found within the limits; increase \
+                 --timeout",
+                ));
+            }
+            false => note(&not_written(target, &format!("the verdict for {file} is {}", report.verdict))),
         }
     }
     if let Some(target) = &args.html {
@@ -195,13 +207,17 @@ fn overwritten(args: &Args) -> Option<String> {
     written.iter().enumerate().find_map(|(number, target)| {
         let shown = target.display();
         if *target == Path::new("-") {
-            return Some("-: expected the name of a file; standard output has the verdict".to_owned());
+            return Some(
+                "-: expected a file name, because standard output is reserved for the verdict".to_owned(),
+            );
         }
         if args.histories.iter().any(|history| is_read(target, history)) {
-            return Some(format!("{shown}: it holds the history, which would be overwritten"));
+            return Some(format!(
+                "{shown}: refusing to overwrite the input history; choose another output file"
+            ));
         }
         let is_twice = written[..number].iter().any(|other| is_same(target, other));
-        is_twice.then(|| format!("{shown}: two options would write this file"))
+        is_twice.then(|| format!("{shown}: two options name the same output file"))
     })
 }
 
@@ -229,7 +245,7 @@ fn note(message: &str) {
 
 fn follow_file(file: &str, args: &Args) -> Result<Report, String> {
     if !matches!(args.format, Format::Auto | Format::Jsonl) {
-        return Err(format!("{file}: --follow reads JSON Lines only"));
+        return Err(format!("{file}: --follow supports only the JSON Lines format"));
     }
     let report = args.source().follow(&mut open(file)?, args.online_options());
     report.map_err(|malformed| format!("{file}:{malformed}"))
@@ -245,7 +261,8 @@ fn open(file: &str) -> Result<Box<dyn BufRead>, String> {
             ));
         }
         _ => {
-            let opened = File::open(file).map_err(|error| format!("{file}: cannot be opened: {error}"))?;
+            let opened =
+                File::open(file).map_err(|error| format!("{file}: cannot open the file: {error}"))?;
             Box::new(BufReader::new(opened))
         }
     })
@@ -264,19 +281,20 @@ fn write_file(
         write(&mut out)?;
         out.flush()
     });
-    written.map_err(|error| format!("{}: cannot be written: {error}", target.display()))
+    written.map_err(|error| format!("{}: cannot write the file: {error}", target.display()))
 }
 
 /// Verifies a witness: it proves the history linearizable, or it proves nothing.
 fn verify(file: &str, witness: &Path, args: &Args) -> u8 {
     let shown = witness.display();
     let verified = read_file(file, args).and_then(|(history, _)| {
-        let reader = File::open(witness).map_err(|error| format!("{shown}: cannot be opened: {error}"))?;
+        let reader =
+            File::open(witness).map_err(|error| format!("{shown}: cannot open the file: {error}"))?;
         history.verify_witness(BufReader::new(reader)).map_err(|flaw| format!("{shown}: {flaw}"))
     });
     match verified {
         Ok(()) => {
-            println!("{}", escaped(&format!("{file}: linearizable, as {shown} proves")));
+            println!("{}", escaped(&format!("{file}: linearizable, verified with the witness {shown}")));
             exit::LINEARIZABLE
         }
         Err(message) => {

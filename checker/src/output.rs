@@ -181,7 +181,7 @@ impl fmt::Display for Github<'_> {
         }
         for Refused { file, message } in self.refused {
             let name = command_property(file);
-            writeln!(f, "::error file={name},title=no history::{}", command_text(&escaped(message)))?;
+            writeln!(f, "::error file={name},title=unreadable history::{}", command_text(&escaped(message)))?;
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ struct Record<O, R> {
 }
 
 /// A pending operation. Dropping it records an unknown outcome.
-#[must_use = "say how it ended: ok, failed or unknown"]
+#[must_use = "record the outcome with ok, failed or unknown"]
 pub struct Call<O, R> {
     recorder: Recorder<O, R>,
     process: u64,
@@ -150,8 +150,8 @@ impl<O, R> Recorder<O, R> {
         let name = name_of_test();
         let page = picture(model, &history, &report, &name, options);
         let drawn = match leave(&name, &page) {
-            Ok(file) => format!("the picture is {}", file.display()),
-            Err(error) => format!("no picture could be written: {error}"),
+            Ok(file) => format!("the HTML timeline is at {}", file.display()),
+            Err(error) => format!("cannot write the HTML timeline: {error}"),
         };
         panic!("{report}{}\n  {drawn}", report.explanation());
     }
@@ -285,7 +285,7 @@ mod tests {
         let message = *failure.unwrap_err().downcast::<String>().unwrap();
         assert!(message.starts_with("violation: 2 operations"), "{message}");
         assert!(message.contains("read -> nil") && !message.contains("line 0"), "{message}");
-        let (_, file) = message.split_once("the picture is ").unwrap();
+        let (_, file) = message.split_once("the HTML timeline is at ").unwrap();
         assert!(file.ends_with("a_violation_is_told_and_drawn.html"), "{file}");
         assert!(fs::read_to_string(file).unwrap().contains("<html"));
     }

@@ -225,7 +225,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let Some((name, digits)) = map.next_entry::<String, String>()? else {
-            return Err(de::Error::custom("an empty object, expected a string or {\"hex\":\"…\"}"));
+            return Err(de::Error::custom("found an empty object, expected a string or {\"hex\":\"…\"}"));
         };
         if name != "hex" {
             return Err(de::Error::unknown_field(&name, &["hex"]));

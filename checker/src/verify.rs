@@ -16,19 +16,19 @@ pub enum Flaw {
     #[error("operation {0} does not exist")]
     Absent(usize),
     /// The operation appears more than once.
-    #[error("operation {0} is there twice")]
+    #[error("operation {0} appears twice in the witness")]
     Twice(usize),
     /// The operation completed but does not appear in any order.
-    #[error("operation {0} returned, but is missing")]
+    #[error("operation {0} completed, but is missing from the witness")]
     Missing(usize),
     /// The operation appears in the order of a different partition.
-    #[error("operation {0} is in an order of another partition")]
+    #[error("operation {0} is listed under the wrong partition")]
     Partition(usize),
     /// The operation returned before an operation that precedes it in the order was invoked.
-    #[error("operation {0} had returned before one that comes before it was invoked")]
+    #[error("operation {0} is ordered after an operation that was invoked after it returned")]
     RealTime(usize),
     /// The model does not allow the operation's result at its position.
-    #[error("operation {0} cannot have answered that in the state that the order leads to")]
+    #[error("operation {0} has a result that is impossible at its position in the witness")]
     Illegal(usize),
 }
 

@@ -104,13 +104,13 @@ fn exit_codes() {
 fn what_is_undecided_names_the_option_that_may_decide_it() {
     let files = Files::new();
     for (limit, remedy) in [
-        (["--steps", "1"], "--steps 100, or none"),
+        (["--steps", "1"], "--steps 100, or omit --steps"),
         (["--memory", "1B"], "--memory 4MiB"),
         (["--timeout", "0s"], "--timeout 10s"),
     ] {
         let said = files.run(&[&limit[..], &["legal"]].concat());
         let output = stdout(&said);
-        assert!(output.contains(&format!("; more may decide it: {remedy}")), "{output}");
+        assert!(output.contains(&format!("; retry with a higher limit: {remedy}")), "{output}");
     }
 }
 
@@ -144,9 +144,9 @@ fn json_is_a_line_for_each_file() {
             {"role": "conflict", "process": 1, "operation": "put \"a\" \"1\" -> ok", "invoked_line": 2, "returned_line": 3},
             {"role": "conflict", "process": 1, "operation": "put \"a\" \"2\" -> ok", "invoked_line": 4, "returned_line": 6},
         ],
-        "reason": "\"a\": put \"a\" \"2\" -> ok (process 1, lines 4-6) was invoked and returned before get \"a\" -> \"1\" \
-                   (process 2, lines 7-8) was invoked, which shows that nothing else had come since put \"a\" \"1\" -> ok \
-                   (process 1, lines 2-3) returned; the 2 operations that had returned before can be ordered",
+        "reason": "\"a\": not linearizable: put \"a\" \"2\" -> ok (process 1, lines 4-6) completed before get \"a\" -> \"1\" \
+                   (process 2, lines 7-8) was invoked, yet the latter observed no change since the earlier put \"a\" \"1\" -> ok \
+                   (process 1, lines 2-3); the first 2 completed operations are linearizable",
         "seconds": null,
     });
     assert_eq!(lines.next(), Some(stale));
@@ -189,7 +189,8 @@ fn people_see_the_evidence() {
     let table = files.run(&["-o", "table", "legal", "stale"]);
     let text = stdout(&table);
     assert!(
-        text.contains("linearizable") && text.contains("\nstale: violation\n  \"a\": put \"a\" \"2\""),
+        text.contains("linearizable")
+            && text.contains("\nstale: violation\n  \"a\": not linearizable: put \"a\" \"2\""),
         "{text}"
     );
     assert!(!text.contains('\u{1b}'), "no colour in a pipe");
@@ -203,7 +204,7 @@ fn build_servers_have_forms_of_their_own() {
     for part in [
         r#"<testsuites tests="3" failures="1" errors="1""#,
         r#"name="legal" time="#,
-        r#"<failure type="violation" message="&quot;a&quot;: put &quot;a&quot; &quot;2&quot;"#,
+        r#"<failure type="violation" message="&quot;a&quot;: not linearizable: put &quot;a&quot; &quot;2&quot;"#,
         r#"<error type="unreadable" message="broken:2:13: EOF"#,
     ] {
         assert!(junit.contains(part), "{part}: {junit}");
@@ -211,8 +212,15 @@ fn build_servers_have_forms_of_their_own() {
     let github = output("github");
     let lines: Vec<&str> = github.lines().collect();
     assert_eq!((lines.len(), lines[0]), (3, "linearizable: legal"), "{github}");
-    assert!(lines[1].starts_with("::error file=stale,line=7,title=not linearizable::\"a\": put"), "{github}");
-    assert!(lines[2].starts_with("::error file=broken,title=no history::broken:2:13: EOF"), "{github}");
+    assert!(
+        lines[1]
+            .starts_with("::error file=stale,line=7,title=not linearizable::\"a\": not linearizable: put"),
+        "{github}"
+    );
+    assert!(
+        lines[2].starts_with("::error file=broken,title=unreadable history::broken:2:13: EOF"),
+        "{github}"
+    );
 }
 
 #[test]
@@ -244,7 +252,8 @@ fn standard_input_and_the_environment() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        stdout(&output).contains("read -> \\\"1\\\" (process 1, lines 1-2) shows what no operation"),
+        stdout(&output)
+            .contains("read -> \\\"1\\\" (process 1, lines 1-2) observed a value that no operation"),
         "{}",
         stdout(&output)
     );
@@ -262,7 +271,7 @@ fn every_flag_may_come_from_the_environment() {
     assert!(files.path("core").exists() && files.path("page").exists());
     assert_eq!(run(&[("ERAFT_WITNESS", "order")], &["legal"]).status.code(), Some(0));
     let verified = run(&[("ERAFT_VERIFY", "order")], &["legal"]);
-    assert!(stdout(&verified).contains("as order proves"), "{verified:?}");
+    assert!(stdout(&verified).contains("verified with the witness order"), "{verified:?}");
     // With `--follow` the rest of the file is not read, so the noise does not matter.
     std::fs::write(files.path("noisy"), format!("{STALE}noise\n")).unwrap();
     assert_eq!(run(&[("ERAFT_FOLLOW", "1")], &["noisy"]).status.code(), Some(1));
@@ -291,7 +300,7 @@ fn what_was_there_at_first_is_told_by_an_option() {
         text.starts_with("read.edn: violation: 1 operation (0 of unknown outcome), 1 partition, 1 step, "),
         "{text}"
     );
-    assert!(text.contains("no operation had returned before; if that value was there"), "{text}");
+    assert!(text.contains("no operation had completed earlier; if this is the initial value"), "{text}");
     assert_eq!(files.run(&["--initial", "-1", "read.edn"]).status.code(), Some(0));
     let json: serde_json::Value =
         serde_json::from_slice(&files.run(&["-o", "json", "read.edn"]).stdout).unwrap();
@@ -305,7 +314,7 @@ fn what_was_there_at_first_is_told_by_an_option() {
 fn a_budget_is_told_as_it_was_given() {
     let output = Files::new().run(&["--memory", "64B", "legal"]);
     assert_eq!(output.status.code(), Some(5), "{output:?}");
-    assert!(stdout(&output).contains("the memory budget of 64 B is spent"), "{output:?}");
+    assert!(stdout(&output).contains("the memory limit of 64 B was reached"), "{output:?}");
 }
 
 #[test]
@@ -318,12 +327,12 @@ fn a_violation_is_made_small_and_a_witness_is_verified() {
     assert_eq!(files.run(&["--witness", "order", "legal"]).status.code(), Some(0));
     let verified = files.run(&["--verify", "order", "legal"]);
     assert_eq!(verified.status.code(), Some(0), "{}", stderr(&verified));
-    assert_eq!(stdout(&verified), "legal: linearizable, as order proves\n");
+    assert_eq!(stdout(&verified), "legal: linearizable, verified with the witness order\n");
     std::fs::write(files.path("order"), "{\"format\":\"eraft-witness\",\"version\":1}\n[1,0]\n").unwrap();
     let refused = files.run(&["--verify", "order", "legal"]);
     assert_eq!((refused.status.code(), stdout(&refused)), (Some(2), ""));
     assert!(
-        stderr(&refused).contains("order: operation 1 cannot have answered that"),
+        stderr(&refused).contains("order: operation 1 has a result that is impossible"),
         "{}",
         stderr(&refused)
     );
@@ -342,7 +351,7 @@ fn what_there_is_not_is_not_written() {
         let (history, target) = (args[args.len() - 1], args[args.len() - 2]);
         let output = files.run(args);
         assert_eq!(output.status.code(), Some(code), "{args:?}: {}", stderr(&output));
-        let reason = format!("eraft-check: {target}: not written: the verdict on {history} is {verdict}\n");
+        let reason = format!("eraft-check: {target}: not written: the verdict for {history} is {verdict}\n");
         assert_eq!(stderr(&output), reason, "{args:?}");
         assert!(
             stdout(&output).starts_with(&format!("{history}: {verdict}")),
@@ -362,12 +371,12 @@ fn a_history_is_never_written_over() {
     let files = Files::new();
     std::fs::hard_link(files.path("stale"), files.path("linked")).unwrap();
     for (args, message) in [
-        (["--minimize", "stale", "stale"].as_slice(), "it holds the history"),
-        (&["--html", "./stale", "stale"], "it holds the history"),
-        (&["--minimize", "linked", "stale"], "it holds the history"),
-        (&["--html", "new", "--minimize", "new", "stale"], "two options would write this file"),
-        (&["--html", "./new", "--minimize", "new", "stale"], "two options would write this file"),
-        (&["--html", "-", "-"], "expected the name of a file"),
+        (["--minimize", "stale", "stale"].as_slice(), "refusing to overwrite the input history"),
+        (&["--html", "./stale", "stale"], "refusing to overwrite the input history"),
+        (&["--minimize", "linked", "stale"], "refusing to overwrite the input history"),
+        (&["--html", "new", "--minimize", "new", "stale"], "two options name the same output file"),
+        (&["--html", "./new", "--minimize", "new", "stale"], "two options name the same output file"),
+        (&["--html", "-", "-"], "expected a file name"),
     ] {
         let output = files.run(args);
         assert_eq!((output.status.code(), stdout(&output)), (Some(2), ""), "{args:?}");
@@ -377,7 +386,7 @@ fn a_history_is_never_written_over() {
     let mut command = command();
     let output =
         command.current_dir(files.0.path()).args(["--minimize", "linked", "-"]).stdin(history).output();
-    assert!(stderr(&output.unwrap()).contains("linked: it holds the history"));
+    assert!(stderr(&output.unwrap()).contains("linked: refusing to overwrite the input history"));
     assert_eq!(std::fs::read_to_string(files.path("stale")).unwrap(), STALE);
     assert!(!files.path("new").exists());
 }

@@ -115,25 +115,25 @@ fn what_failed_did_not_happen_and_what_is_unknown_may_have() {
 fn whatever_does_not_fit_is_refused_at_its_place() {
     let write = "{:process 0, :type :invoke, :f :write, :value 1}";
     for (line, column, message) in [
-        ("{:process 0, :type :ok, :f :write, :value 2}", 43, "the request's value is \"1\""),
-        ("{:process 0, :type :ok, :f :read, :value 1}", 28, "the open operation of process 0 is :write"),
+        ("{:process 0, :type :ok, :f :write, :value 2}", 43, "invocation, whose value is \"1\""),
+        ("{:process 0, :type :ok, :f :read, :value 1}", 28, "the pending operation of process 0 is :write"),
         ("{:process 0, :type :ok, :f :write, :value [5 1]}", 43, "process 0 is without a key"),
-        ("{:process 0, :type :ok, :f :write, :value \"1\"}", 43, "strings and other values"),
-        ("{:process 1, :type :ok, :f :write, :value 1}", 11, "none open"),
-        ("{:process 0, :type :invoke, :f :read, :value nil}", 11, "still open"),
-        ("{:process x, :type :ok, :f :write}", 11, "the number of a process"),
-        ("{:process 0, :type :done, :f :write}", 20, "expected :invoke, :ok, :fail or :info, not done"),
+        ("{:process 0, :type :ok, :f :write, :value \"1\"}", 43, "mixes string and non-string values"),
+        ("{:process 1, :type :ok, :f :write, :value 1}", 11, "no pending operation"),
+        ("{:process 0, :type :invoke, :f :read, :value nil}", 11, "still pending"),
+        ("{:process x, :type :ok, :f :write}", 11, "a process number"),
+        ("{:process 0, :type :done, :f :write}", 20, "expected :invoke, :ok, :fail or :info, found done"),
         ("{:process 0, :type :ok}", 1, "no :f"),
         ("{:process 0, :f :write}", 1, "no :type"),
         ("{:type :ok, :f :write}", 1, "no :process"),
-        ("{:process 0, :process 0, :type :ok, :f :write}", 14, "a second :process"),
+        ("{:process 0, :process 0, :type :ok, :f :write}", 14, "duplicate key :process"),
         ("{:process 0, :type :ok, :f :write, :value [1 2 3]}", 43, "expected nil, a number"),
-        ("{:process 0, :type :ok, :f :write, :time x}", 42, "expected nanoseconds"),
-        ("{:process 1, :type :invoke, :f :push, :value 1}", 32, "no model has the request :push"),
-        ("{:process 1, :type :invoke, :f :write, :value nil}", 47, "not null"),
-        ("{:process 1, :type :invoke, :f :write, :value [1 2]}", 47, "with a key, but"),
-        ("{:process 1, :type :invoke, :f :cas, :value 1}", 45, "needs \"expected\""),
-        ("{:process 0, :type :ok, :f :write", 34, "the file ends here"),
+        ("{:process 0, :type :ok, :f :write, :time x}", 42, "expected a time in nanoseconds"),
+        ("{:process 1, :type :invoke, :f :push, :value 1}", 32, "unsupported operation :push"),
+        ("{:process 1, :type :invoke, :f :write, :value nil}", 47, "non-null"),
+        ("{:process 1, :type :invoke, :f :write, :value [1 2]}", 47, "has a key, but"),
+        ("{:process 1, :type :invoke, :f :cas, :value 1}", 45, "requires \"expected\""),
+        ("{:process 0, :type :ok, :f :write", 34, "unexpected end of file"),
         ("[1 2]", 1, "expected a map"),
         ("12", 1, "expected a map"),
     ] {
@@ -142,17 +142,21 @@ fn whatever_does_not_fit_is_refused_at_its_place() {
         assert!(error.message.contains(message), "{line}: {error}");
     }
     for (text, place, message) in [
-        ("[\n{:process 0, :type :invoke, :f :read}\n", (2, 38), "expected ']' for line 1"),
-        ("[{:process 0, :type :invoke, :f :read}] 1", (1, 41), "nothing after the history"),
+        (
+            "[\n{:process 0, :type :invoke, :f :read}\n",
+            (2, 38),
+            "expected ']' to close the collection at line 1",
+        ),
+        ("[{:process 0, :type :invoke, :f :read}] 1", (1, 41), "after the end of the history"),
         (
             "{:type :invoke, :process 0, :f :read, :index 5}\n{:type :ok, :process 0, :f :read, :value 1, :index 4}",
             (2, 52),
-            "in their order",
+            "must be in order",
         ),
         (
             "{:type :invoke, :process 0, :f :read}\n{:type :ok, :process 0, :f :read}",
             (2, 1),
-            "needs a \"value\"",
+            "requires a \"value\"",
         ),
     ] {
         let error = read(text).expect_err(text);
@@ -166,8 +170,8 @@ fn the_model_may_be_named() {
     let cas = "{:process 0, :type :invoke, :f :cas, :value [1 2]}";
     let with = |model| read_history(cas.as_bytes(), Format::JepsenEdn, Some(model)).map(|_| ());
     assert_eq!(with(ModelKind::CasRegister), Ok(()));
-    assert!(with(ModelKind::Register).unwrap_err().message.contains("unknown request"));
-    assert!(with(ModelKind::Kv).unwrap_err().message.contains("needs a \"key\""));
+    assert!(with(ModelKind::Register).unwrap_err().message.contains("unknown operation"));
+    assert!(with(ModelKind::Kv).unwrap_err().message.contains("requires a \"key\""));
 }
 
 fn check_with(initial: &str, text: &str) -> Result<Report, Malformed> {
@@ -187,7 +191,7 @@ const BEGINS_AT_ZERO: &str = r#"
 
 #[test]
 fn a_register_may_begin_with_a_value() {
-    let hint = "if that value was there from the start, name it with --initial";
+    let hint = "if this is the initial value, specify it with --initial";
     let report = read(BEGINS_AT_ZERO).unwrap().check(&Options::default());
     assert_eq!(report.verdict, Verdict::Violation);
     assert!(report.reason.as_ref().unwrap().ends_with(hint), "{report:?}");
@@ -199,7 +203,7 @@ fn a_register_may_begin_with_a_value() {
     let stale = read(STALE).unwrap().check(&Options::default());
     assert!(!stale.reason.unwrap().contains(hint));
     let error = check_with("0", "{:type :invoke, :process 0, :f :add, :value 1}").unwrap_err();
-    assert!(error.message.contains("always begins empty"), "{error}");
+    assert!(error.message.contains("always starts empty"), "{error}");
 }
 
 /// What comes between the operations of any test: a nemesis, a failure, and a client that learns nothing.
@@ -308,7 +312,11 @@ fn impossible_answers_are_violations() {
 #[test]
 fn only_json_lines_are_followed() {
     let error = Source::default().follow(&mut STALE.as_bytes(), OnlineOptions::default()).unwrap_err();
-    assert_eq!((error.line, error.message.contains("only JSON Lines can be followed")), (2, true), "{error}");
+    assert_eq!(
+        (error.line, error.message.contains("--follow supports only the JSON Lines format")),
+        (2, true),
+        "{error}"
+    );
 }
 
 /// Porcupine's form is that of whole lines, which may be EDN with more fields otherwise.
@@ -353,27 +361,27 @@ fn workloads_that_do_not_fit_are_refused_at_their_place() {
         (
             "{:process 0, :type :invoke, :f :txn, :value [[:append 1 2] [:r 1 nil]]}",
             (1, 45),
-            "of 2 operations: that is for Elle",
+            "of 2 operations, but only single-operation transactions are supported; check this history with Elle",
         ),
         ("{:process 0, :type :invoke, :f :txn, :value [[:inc 1 2]]}", (1, 47), "expected :append, :r or :w"),
         ("{:process 0, :type :invoke, :f :txn, :value 5}", (1, 45), "expected a transaction"),
-        ("{:process 0, :type :invoke, :f :push, :value 5}", (1, 32), "no model has the request :push"),
+        ("{:process 0, :type :invoke, :f :push, :value 5}", (1, 32), "unsupported operation :push"),
         ("{:process 0, :type :invoke, :f :add, :value [1 [2 3]]}", (1, 48), "expected nil, a number"),
-        ("{:valid? false, :count 5}", (1, 1), "the result of a check"),
+        ("{:valid? false, :count 5}", (1, 1), "contains checker results"),
         (
             r#"[{"ClientId":0,"Input":{"Op":1},"Call":1,"Output":{},"Return":2}]"#,
             (1, 2),
-            "an operation of porcupine",
+            "a Porcupine Operation",
         ),
         ("{:process 0, :type :invoke, :f :transfer, :value {:from 0}}", (1, 1), "--initial"),
         (
             "{:process 0, :type :invoke, :f :add, :value 1}\n{:process 0, :type :ok, :f :add, :value 2}\n\
              {:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :read, :value 2}",
             (2, 41),
-            "the request is to add 1",
+            "which is `add 1`",
         ),
-        (&format!("{add}, :value 1}}"), (2, 28), "the open operation of process 0 is :add"),
-        (&format!("{add}, :value 1.5}}"), (2, 42), "expected a whole number"),
+        (&format!("{add}, :value 1}}"), (2, 28), "the pending operation of process 0 is :add"),
+        (&format!("{add}, :value 1.5}}"), (2, 42), "expected an integer"),
     ] {
         let error = read(text).expect_err(text);
         assert_eq!((error.line, error.column), place, "{text}: {error}");

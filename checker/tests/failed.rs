@@ -40,7 +40,10 @@ fn a_failed_operation_that_happened_is_named() {
         (failed(":append", "[1 \"b\"]"), read_as(":get", "[1 nil]", "[1 \"b\"]")),
     ] {
         let reason = reason(&read(&[failed, read_request].concat()));
-        assert!(reason.contains("process 2 had asked for that and was told that it failed: "), "{reason}");
+        assert!(
+            reason.contains("the value matches a request of process 2 that was recorded as failed: "),
+            "{reason}"
+        );
         assert!(reason.contains("\", lines 1-2"), "{reason}");
         assert!(!reason.contains("--initial"), "{reason}");
     }
@@ -89,7 +92,7 @@ fn a_failed_operation_that_explains_nothing_is_not_named() {
         [&stale.concat(), &covered.concat(), &missing.concat(), &put_together.concat(), removed, begun]
     {
         let reason = reason(&read(text));
-        assert!(!reason.contains("was told that it failed"), "{reason}");
+        assert!(!reason.contains("was recorded as failed"), "{reason}");
     }
 }
 
@@ -98,11 +101,14 @@ fn a_failed_operation_that_explains_nothing_is_not_named() {
 fn a_later_write_of_the_same_value_explains_nothing() {
     let reason =
         reason(&read(&[failed(":write", "2"), read_as(":read", "nil", "2"), ok(":write", "2")].concat()));
-    assert!(reason.contains("process 2 had asked for that and was told that it failed"), "{reason}");
+    assert!(
+        reason.contains("the value matches a request of process 2 that was recorded as failed"),
+        "{reason}"
+    );
     // Only what is appended is put together.
     let digits =
         [ok(":write", "1"), ok(":write", "2"), failed(":write", "12"), read_as(":read", "nil", "12")];
-    assert!(self::reason(&read(&digits.concat())).contains("was told that it failed"));
+    assert!(self::reason(&read(&digits.concat())).contains("was recorded as failed"));
     // Another operation may have written the same, so none is named; but the value was not there at first either.
     let open = "{:process 3, :type :invoke, :f :append, :value [1 \"a\"]}\n";
     let twice = [open, &failed(":append", "[1 \"a\"]"), &read_as(":get", "[1 nil]", "[1 \"aa\"]")].concat();
@@ -128,6 +134,9 @@ fn a_failed_operation_stays_with_the_violation() {
     one_line.minimize(&Options::default()).unwrap().write(&mut small).unwrap();
     for history in [read(text), one_line, read(std::str::from_utf8(&small).unwrap())] {
         let reason = reason(&history);
-        assert!(reason.contains("process 2 had asked for that and was told that it failed"), "{reason}");
+        assert!(
+            reason.contains("the value matches a request of process 2 that was recorded as failed"),
+            "{reason}"
+        );
     }
 }

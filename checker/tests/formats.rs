@@ -92,10 +92,10 @@ fn errors_say_where_and_what() {
     let put = r#"{"process":1,"type":"invoke","f":"put","key":"a","value":"1"}"#;
     let cases = [
         (r#"{"process":1,"type":"invoke","f":"put","key":"a""#, 48, "EOF while parsing"),
-        (r#"{"process":1,"type":"invoke","f":"put","key":"a"}"#, 1, "put needs a \"value\""),
-        (r#"{"process":1,"type":"invoke","f":"put","value":"1"}"#, 1, "put needs a \"key\""),
-        (r#"{"process":1,"type":"invoke","f":"swap","key":"a"}"#, 30, "unknown request \"swap\""),
-        (r#"{"process":1,"type":"invoke","key":"a"}"#, 1, "must say what is asked"),
+        (r#"{"process":1,"type":"invoke","f":"put","key":"a"}"#, 1, "put requires a non-null \"value\""),
+        (r#"{"process":1,"type":"invoke","f":"put","value":"1"}"#, 1, "put requires a \"key\""),
+        (r#"{"process":1,"type":"invoke","f":"swap","key":"a"}"#, 30, "unknown operation \"swap\""),
+        (r#"{"process":1,"type":"invoke","key":"a"}"#, 1, "requires the operation name"),
         (r#"{"process":1,"type":"begin","f":"get","key":"a"}"#, 27, "unknown variant `begin`"),
         (r#"{"process":-1,"type":"invoke","f":"get","key":"a"}"#, 13, "invalid value"),
         (r#"{"process":1,"type":"invoke","f":"get","key":"a","vaule":"1"}"#, 56, "unknown field `vaule`"),
@@ -103,11 +103,11 @@ fn errors_say_where_and_what() {
         (
             r#"{"process":1,"type":"invoke","f":"get","key":"a","swapped":true}"#,
             50,
-            "has no \"swapped\" here",
+            "does not accept \"swapped\" here",
         ),
-        (r#"{"process":1,"type":"ok","value":"1"}"#, 2, "it has none open"),
-        (r#"{"process":1,"type":"info"}"#, 2, "it has none open"),
-        (r#"{"format":"eraft-history","version":1}"#, 2, "a header that is not the first line"),
+        (r#"{"process":1,"type":"ok","value":"1"}"#, 2, "has no pending operation"),
+        (r#"{"process":1,"type":"info"}"#, 2, "has no pending operation"),
+        (r#"{"format":"eraft-history","version":1}"#, 2, "a header is allowed only on the first line"),
         ("[]", 1, "expected a JSON object"),
         ("nonsense", 1, "expected a JSON object"),
         ("{nonsense}", 2, "key must be a string"),
@@ -118,17 +118,17 @@ fn errors_say_where_and_what() {
         assert!(refused.2.contains(message), "{event}: {}", refused.2);
     }
     let after_put = [
-        (put, 2, "the one that it invoked at line 2 is still open"),
+        (put, 2, "its operation from line 2 is still pending"),
         (
             r#"{"process":1,"type":"ok","f":"get","value":"1"}"#,
             26,
-            "the open operation of process 1 is \"put\"",
+            "the pending operation of process 1 is \"put\"",
         ),
         (r#"{"process":1,"type":"ok","key":"b"}"#, 26, "is on key \"a\""),
-        (r#"{"process":1,"type":"ok","value":"2"}"#, 26, "the request's value is \"1\""),
-        (r#"{"process":1,"type":"fail","index":3}"#, 28, "only an ok or an info has an index"),
-        (r#"{"process":1,"type":"ok","error":"x"}"#, 26, "only a fail or an info has an error"),
-        (r#"{"process":2,"type":"ok"}"#, 2, "process 2 completes an operation, but it has none open"),
+        (r#"{"process":1,"type":"ok","value":"2"}"#, 26, "invocation, whose value is \"1\""),
+        (r#"{"process":1,"type":"fail","index":3}"#, 28, "\"index\" is allowed only in ok and info events"),
+        (r#"{"process":1,"type":"ok","error":"x"}"#, 26, "\"error\" is allowed only in fail and info events"),
+        (r#"{"process":2,"type":"ok"}"#, 2, "process 2 completes an operation, but has no pending operation"),
     ];
     for (event, column, message) in after_put {
         let refused = refused(&format!("{put}\n{event}"));
@@ -142,7 +142,7 @@ fn a_read_without_a_value_is_not_a_read_of_nothing() {
     let get = r#"{"process":1,"type":"invoke","f":"get","key":"a"}"#;
     let (line, _, message) = refused(&format!("{get}\n{}", r#"{"process":1,"type":"ok","f":"get"}"#));
     assert_eq!(line, 2);
-    assert!(message.contains("null says that there is none"), "{message}");
+    assert!(message.contains("use null for a missing value"), "{message}");
     let answered = format!("{HEADER}\n{get}\n{}", r#"{"process":1,"type":"ok","f":"get","value":null}"#);
     assert_eq!(kv(&answered).unwrap().operations[0].ret(), Some(&KvRet::Value(None)));
 }
@@ -154,7 +154,7 @@ fn the_header_and_the_request_must_agree() {
     assert_eq!(read(HEADER, Some(ModelKind::Kv)), Ok(()));
     let error = read(HEADER, Some(ModelKind::Register)).unwrap_err();
     assert_eq!((error.line, error.column), (1, 39));
-    assert!(error.message.contains("model kv, but register was asked for"), "{error}");
+    assert!(error.message.contains("model kv, but register was requested"), "{error}");
     for wrong in [
         r#"{"format":"eraft-history","version":2,"model":"kv"}"#,
         r#"{"format":"other","version":1,"model":"kv"}"#,
@@ -253,11 +253,11 @@ fn what_a_bank_cannot_be_asked_is_refused() {
     assert!(read_history(bank.as_bytes(), Format::Auto, None).is_ok());
     for (right, wrong, error) in [
         ("\"to\":2", "\"to\":3", "2:54: the bank has no account 3"),
-        ("\"amount\":4", "\"amount\":-4", "2:61: expected an amount that is not negative"),
-        ("{\"1\":6,", "{\"1\":6,\"1\":7,", "5:48: account 1 is there twice"),
-        ("\"2\":0", "\"2\":-1", "1:54: expected accounts that have zero or more at first"),
-        (",\"accounts\":{\"1\":10,\"2\":0}", "", "1:1: a history of model bank needs a header"),
-        ("\"bank\"", "\"set\"", "1:53: only a history of model bank has accounts"),
+        ("\"amount\":4", "\"amount\":-4", "2:61: the amount must not be negative"),
+        ("{\"1\":6,", "{\"1\":6,\"1\":7,", "5:48: duplicate account 1"),
+        ("\"2\":0", "\"2\":-1", "1:54: initial balances must not be negative"),
+        (",\"accounts\":{\"1\":10,\"2\":0}", "", "1:1: model bank requires the initial balances"),
+        ("\"bank\"", "\"set\"", "1:53: \"accounts\" is allowed only for model bank"),
     ] {
         let message = refused(&bank.replacen(right, wrong, 1));
         assert!(message.starts_with(error), "{message}");
@@ -265,7 +265,7 @@ fn what_a_bank_cannot_be_asked_is_refused() {
     // Without a header the balances at first are not known.
     let (_, events) = bank.split_once('\n').unwrap();
     let error = read_history(events.as_bytes(), Format::Auto, Some(ModelKind::Bank)).unwrap_err();
-    assert!(error.to_string().contains("what the accounts have at first"), "{error}");
+    assert!(error.to_string().contains("requires the initial balances"), "{error}");
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn other_formats_refuse_what_they_do_not_understand() {
     let array = r#"[{"process":0,"type":"invoke","f":"read"}, {"process":0,"type":"OK"}]"#;
     let error = read_history(array.as_bytes(), Format::Auto, None).unwrap_err();
     assert_eq!((error.line, error.column), (1, 44), "{error}");
-    assert!(error.message.ends_with("not OK"), "{error}");
+    assert!(error.message.ends_with("found OK"), "{error}");
     // What an editor leaves at the end of a line makes it no other format, in which a key would be missing at first.
     let padded = "{:process 1, :type :invoke, :f :get, :key \"a\", :value nil}  \n\
                   {:process 1, :type :ok, :f :get, :key \"a\", :value \"\"}  \n";
@@ -324,7 +324,7 @@ fn a_log_that_was_cut_has_no_verdict() {
         assert_eq!(error.line, 4, "{cut}: {error}");
     }
     let error = read(format!("{begins}{}", last.trim_end())).expect_err("a cut line");
-    assert_eq!((error.column, error.message.contains("may have been cut")), (last.len(), true), "{error}");
+    assert_eq!((error.column, error.message.contains("may be truncated")), (last.len(), true), "{error}");
 }
 
 /// Process, request, answer, index, and the ranks of the events.

@@ -200,13 +200,13 @@ fn forms_that_are_not_read_are_named() {
         (r#"{"valid?": true}"#, "check history.edn"),
         ("JEPSEN\u{0}\u{0}", "check history.edn"),
         (r#"[{"type":"invoke","process":0,"f":"txn","value":[["r",1,null],["r",2,null]]}]"#, "Elle"),
-        (r#"{"type":"invoke","process":"client a","f":"read"}"#, "expected the number of a process"),
-        ("{:type :invoke, :process 0, :f :drain, :value nil}", "write a :dequeue for each"),
+        (r#"{"type":"invoke","process":"client a","f":"read"}"#, "expected a process number"),
+        ("{:type :invoke, :process 0, :f :drain, :value nil}", "record one :dequeue for each"),
         (
             "{:type :invoke, :process 0, :f :write, :value [nil 5]}\n{:type :ok, :process 0, :f :write, :value 5}",
             "[version value]",
         ),
-        ("time,process,f\n1,2,read\n", "not a known format"),
+        ("time,process,f\n1,2,read\n", "unrecognized format"),
     ] {
         let error = read(text).expect_err(text);
         assert!(error.message.contains(message), "{text}: {error}");

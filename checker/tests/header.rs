@@ -67,7 +67,7 @@ fn registers_may_have_a_value_at_first_too() {
         }
         let source = Source { initial: Some("1".into()), ..Source::default() };
         let error = source.read(&mut text(model, told).as_bytes()).unwrap_err();
-        assert!(error.message.contains("something else than the header"), "{error}");
+        assert!(error.message.contains("conflicts with the header"), "{error}");
     }
 }
 

@@ -179,5 +179,5 @@ fn what_cannot_be_confirmed_is_undecided() {
     let undecided = verdict(true);
     assert_eq!(undecided.verdict, Verdict::Undecided);
     let reason = undecided.reason.unwrap();
-    assert!(reason.contains("if the hints of the model are right") && reason.contains("steps"), "{reason}");
+    assert!(reason.contains("using the model's hints") && reason.contains("steps"), "{reason}");
 }

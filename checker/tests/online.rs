@@ -337,7 +337,7 @@ fn appends_alone_are_followed_in_linear_time() {
             assert_eq!(report.verdict, expected, "{report:#?}");
             assert!(report.steps < 5 * family.operations as u64, "{report:#?}");
             let reason = report.reason.as_deref().unwrap_or_default();
-            assert_eq!(reason.contains("misses what"), stale, "{report:#?}");
+            assert_eq!(reason.contains("had returned a newer value"), stale, "{report:#?}");
         }
     }
 }
@@ -475,7 +475,7 @@ fn what_does_not_end_is_told() {
     }
     let report = online.report();
     assert_eq!(report.verdict, Verdict::Undecided);
-    assert!(report.reason.as_ref().is_some_and(|reason| reason.contains("does not end")), "{report:#?}");
+    assert!(report.reason.as_ref().is_some_and(|reason| reason.contains("has not completed")), "{report:#?}");
 }
 
 #[test]

@@ -175,7 +175,7 @@ fn a_hundred_thousand_operations_stay_small_and_the_same() {
 #[test]
 fn histories_without_anything_to_draw() {
     let empty = page("{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}\n", "empty");
-    assert!(empty.contains("<h1>Linearizable</h1>") && empty.contains("not a single operation"));
+    assert!(empty.contains("<h1>Linearizable</h1>") && empty.contains("contains no operations"));
     let options = Options { steps_max: 1, ..Options::default() };
     let text = hostile();
     let history = read_history(text.as_bytes(), Format::Auto, None).unwrap();
@@ -251,8 +251,8 @@ fn the_script_draws_and_obeys() {
     assert!(!dom.contains("<img") && !dom.contains("owned</title>"), "the history became markup");
     // The rows of the key, the core as buttons, and the guilty read selected.
     assert!(dom.contains("data-shown=\"4\"") && dom.contains("data-rows=\"3\""), "{dom:.400}");
-    assert!(dom.contains("<button class=\"unplaceable\"") && dom.contains("no state explains this answer"));
-    assert!(dom.contains("The operations that contradict each other</h2>"));
+    assert!(dom.contains("<button class=\"unplaceable\"") && dom.contains("this result is impossible"));
+    assert!(dom.contains("Conflicting operations</h2>"));
     // What made the state that was read too late, and what ended it.
     let when = between(&dom, "class=\"when\"", "</p>");
     assert!(when.contains("(process 1, line 3)") && when.contains("(process 1, line 6)"), "{when}");

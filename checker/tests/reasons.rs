@@ -115,10 +115,16 @@ fn assert_reason(name: &str, text: &str, report: &Report) {
     let lines: BTreeSet<usize> = report.core.iter().map(|evidence| evidence.invoked_line).collect();
     let all_told = verdict(&answered(text, &lines, true));
     assert_eq!(all_told, Verdict::Violation, "{name}: needs more{}\n{text}", report.explanation());
-    if reason.contains("that are told") {
+    if reason.contains("operations listed") {
         return;
     }
     for Evidence { process, operation, invoked_line, .. } in &report.core {
+        let in_words = operation.replacen(" -> ", " returned ", 1);
+        let operation = if reason.contains(&format!("{in_words} (process {process}, lines {invoked_line}-")) {
+            &in_words
+        } else {
+            operation
+        };
         let is_named = [format!("lines {invoked_line}-"), format!("line {invoked_line})")]
             .iter()
             .any(|place| reason.contains(&format!("{operation} (process {process}, {place}")));

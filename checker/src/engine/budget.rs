@@ -11,7 +11,7 @@ use crate::report::{counted, sized};
 const CLOCK_PERIOD: u64 = 1024;
 
 /// The reason given in a report when the search hit [`Options::timeout`](crate::Options::timeout).
-pub const TIME_IS_UP: &str = "the time is up";
+pub const TIME_IS_UP: &str = "the timeout expired";
 
 /// Selects which algorithms may be used. Tests check that the verdict does not depend on the choice.
 #[doc(hidden)]
@@ -50,17 +50,17 @@ impl std::fmt::Display for Exhausted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Exhausted::Steps(steps_max) => {
-                write!(f, "the budget of {} is spent", counted(*steps_max, "step"))
+                write!(f, "the step limit of {} was reached", counted(*steps_max, "step"))
             }
             Exhausted::Memory(bytes_max) => {
-                write!(f, "the memory budget of {} is spent", sized(*bytes_max))
+                write!(f, "the memory limit of {} was reached", sized(*bytes_max))
             }
             Exhausted::Time => f.write_str(TIME_IS_UP),
             Exhausted::Open { open_max } => {
-                write!(f, "more than {open_max} operations are open at the same time")
+                write!(f, "more than {open_max} operations are pending at the same time")
             }
-            Exhausted::Likely => f.write_str("no likely order explains it"),
-            Exhausted::Decided => f.write_str("another search has decided it"),
+            Exhausted::Likely => f.write_str("the heuristic search found no linearization"),
+            Exhausted::Decided => f.write_str("another search finished first"),
         }
     }
 }

@@ -54,7 +54,8 @@ pub use budget::Engine;
 const CONFIRM_STEPS_MAX: u64 = 50_000;
 
 /// Why there is no answer although no hint was used.
-const CONTRADICTORY: &str = "the model contradicts itself: its steps are not a function of their arguments";
+const CONTRADICTORY: &str =
+    "the model is not deterministic: a step gave different results for the same arguments";
 
 /// An operation of a model.
 pub(crate) type OperationOf<M> = Operation<<M as Model>::Op, <M as Model>::Ret>;
@@ -201,7 +202,7 @@ fn confirmed<'a, M: Model>(
     match attempt(model, part, Hints::Ignored, &mut small) {
         Ok(Answer::Linearizable(order)) => Answer::Linearizable(order),
         Ok(Answer::Undecided(reason)) => Answer::Undecided(format!(
-            "it is a violation if the hints of the model are right, which could not be confirmed: {reason}"
+            "a violation was found using the model's hints, but could not be confirmed without them: {reason}"
         )),
         Ok(Answer::Contradiction(_) | Answer::Violation(_) | Answer::Impossible) => answer,
         Err(WrongHint) => Answer::Undecided(CONTRADICTORY.to_owned()),
@@ -284,7 +285,7 @@ fn attempt<'a, M: Model>(
         Ok(found) => conclude(model, &focused, part, hints, found),
         Err(Failure::Exhausted { exhausted, returned }) => {
             let asked = part.iter().filter(|operation| operation.ret().is_some()).count();
-            let place = format!("the first {returned} of its {asked} returns are explained");
+            let place = format!("the first {returned} of {asked} completed operations are linearizable");
             Ok(Answer::Undecided(format!("{exhausted}; {place}")))
         }
         Err(Failure::WrongHint) => Err(WrongHint),

@@ -125,14 +125,14 @@ pub(crate) fn balances<'de, D: Deserializer<'de>>(
         type Value = BTreeMap<u32, i64>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("balances by account, as in {\"1\":10}")
+            f.write_str("balances by account, such as {\"1\":10}")
         }
 
         fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
             let mut balances = BTreeMap::new();
             while let Some((account, balance)) = map.next_entry::<u32, i64>()? {
                 if balances.insert(account, balance).is_some() {
-                    return Err(de::Error::custom(format!("account {account} is there twice")));
+                    return Err(de::Error::custom(format!("duplicate account {account}")));
                 }
             }
             Ok(balances)
@@ -214,46 +214,50 @@ impl Event {
 
     /// The request, which an `invoke` must name.
     pub fn request(&self) -> Result<&str, FieldError> {
-        self.f.as_deref().ok_or_else(|| FieldError::new("f", "an invoke must say what is asked, as \"f\""))
+        self.f
+            .as_deref()
+            .ok_or_else(|| FieldError::new("f", "an invoke event requires the operation name in \"f\""))
     }
 
     /// An error about a request that the model does not know.
     pub fn unknown_request(&self, known: &str) -> FieldError {
-        FieldError::new("f", format!("unknown request {:?}, expected one of {known}", self.name()))
+        FieldError::new("f", format!("unknown operation {:?}, expected one of {known}", self.name()))
     }
 
     /// The key, which must be given.
     pub fn key(&self) -> Result<Value, FieldError> {
-        self.key.clone().ok_or_else(|| FieldError::new("key", format!("{} needs a \"key\"", self.name())))
+        self.key.clone().ok_or_else(|| FieldError::new("key", format!("{} requires a \"key\"", self.name())))
     }
 
     /// The value, which must be given and not `null`.
     pub fn value(&self) -> Result<Value, FieldError> {
-        let message = || format!("{} needs a \"value\" that is not null", self.name());
+        let message = || format!("{} requires a non-null \"value\"", self.name());
         self.value.clone().flatten().ok_or_else(|| FieldError::new("value", message()))
     }
 
     /// The value that was read, which must be given.
     pub fn value_read(&self) -> Result<Option<Value>, FieldError> {
-        let message = || "the answer to a read needs a \"value\"; null says that there is none";
+        let message = || "the result of a read requires a \"value\"; use null for a missing value";
         self.value.clone().ok_or_else(|| FieldError::new("value", message()))
     }
 
     /// The expected value, which must be given.
     pub fn expected(&self) -> Result<Option<Value>, FieldError> {
-        let message = || format!("{} needs \"expected\"; null says that there must be none", self.name());
+        let message = || format!("{} requires \"expected\"; use null to expect a missing value", self.name());
         self.expected.clone().ok_or_else(|| FieldError::new("expected", message()))
     }
 
     /// Whether a compare-and-set found what it expected, which must be given.
     pub fn swapped(&self) -> Result<bool, FieldError> {
-        let message = "the answer to a cas needs \"swapped\": true or false";
+        let message = "the result of a cas requires \"swapped\": true or false";
         self.swapped.ok_or_else(|| FieldError::new("swapped", message))
     }
 
     /// A field that must be given.
     pub fn given<T: Clone>(&self, field: &'static str, value: &Option<T>) -> Result<T, FieldError> {
-        value.clone().ok_or_else(|| FieldError::new(field, format!("{} needs {field:?} here", self.name())))
+        value
+            .clone()
+            .ok_or_else(|| FieldError::new(field, format!("{} requires {field:?} here", self.name())))
     }
 
     /// Refuses all data fields but those in `allowed`.
@@ -281,7 +285,9 @@ impl Event {
             ("refused", self.refused.is_some()),
         ];
         match fields.iter().find(|(field, given)| *given && !allowed.contains(field)) {
-            Some((field, _)) => Err(FieldError::new(field, format!("{} has no {field:?} here", self.name()))),
+            Some((field, _)) => {
+                Err(FieldError::new(field, format!("{} does not accept {field:?} here", self.name())))
+            }
             None => Ok(()),
         }
     }
@@ -298,7 +304,7 @@ impl Event {
                 let asked = asked.map_or_else(|| "null".to_owned(), Value::to_string);
                 Err(FieldError::new(
                     field,
-                    format!("the request's {field} is {asked}; a completion may only repeat it"),
+                    format!("the completion does not match its invocation, whose {field} is {asked}"),
                 ))
             }
             _ => Ok(()),

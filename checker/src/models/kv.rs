@@ -357,7 +357,7 @@ impl Model for Kv {
             KvState::Missing => "missing".to_owned(),
             KvState::Value(value) => value.to_string(),
             KvState::Grown(bytes) => Value::new(bytes).to_string(),
-            KvState::Unobserved => "a value that nobody reads".to_owned(),
+            KvState::Unobserved => "a value that is never read".to_owned(),
         }
     }
 

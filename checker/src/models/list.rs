@@ -182,7 +182,7 @@ impl Model for ListAppend {
     fn describe_state(&self, state: &ListState) -> String {
         match state {
             ListState::Elements(elements) => shown_list(elements.iter()),
-            ListState::Unobserved => "a list that nobody reads".to_owned(),
+            ListState::Unobserved => "a list that is never read".to_owned(),
         }
     }
 

@@ -314,7 +314,9 @@ impl Wire for Controller {
 /// There is one object, so nothing has a key.
 pub(super) fn without_key(event: &Event) -> Result<(), FieldError> {
     match event.key {
-        Some(_) => Err(FieldError::new("key", "there is one object, without a key")),
+        Some(_) => {
+            Err(FieldError::new("key", "this history is of a single object, so \"key\" is not allowed"))
+        }
         None => Ok(()),
     }
 }

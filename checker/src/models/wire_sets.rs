@@ -167,7 +167,7 @@ impl Wire for Bank {
                 };
                 let amount = event.given("amount", &event.amount)?;
                 let amount = u64::try_from(amount)
-                    .map_err(|_| FieldError::new("amount", "expected an amount that is not negative"))?;
+                    .map_err(|_| FieldError::new("amount", "the amount must not be negative"))?;
                 Ok(BankOp::Transfer {
                     from: account("from", &event.from)?,
                     to: account("to", &event.to)?,

@@ -242,7 +242,8 @@ impl<M: Model> Online<M> {
         if !self.numbers.is_empty() && (key.is_none() || self.numbers.contains_key(&None)) {
             self.give_up(
                 &name,
-                "an operation touches the whole object and others only a part: check the recorded history",
+                "online checking cannot mix operations on the whole object with operations on one key; check the \
+                 complete history instead",
             );
             self.mixed = true;
         }
@@ -278,10 +279,12 @@ impl<M: Model> Online<M> {
         let Err(lost) = probed else { return };
         let name = stream.name.clone();
         let reason = match lost {
-            Lost::Waiting(events) => format!("{events} events wait for an operation that does not end"),
+            Lost::Waiting(events) => {
+                format!("{events} events are buffered behind an operation that has not completed")
+            }
             Lost::Stopped(Stop::Exhausted(exhausted)) => exhausted.to_string(),
             Lost::Stopped(Stop::WrongHint | Stop::Full) => {
-                "a hint of the model is wrong: check the recorded history".to_owned()
+                "the model gave an incorrect hint; check the complete history instead".to_owned()
             }
         };
         self.give_up(&name, &reason);

@@ -44,10 +44,11 @@ pub(crate) fn page(title: &str, report: &Report, columns: &Columns) -> String {
 fn reason(report: &Report) -> String {
     match &report.reason {
         Some(reason) => reason.clone(),
-        None if report.operations == 0 => "There is not a single operation in it.".to_owned(),
+        None if report.operations == 0 => "The history contains no operations that could have taken effect.".to_owned(),
+        None if report.operations == report.unknown => "No operation succeeded, so nothing was checked.".to_owned(),
         None => {
-            "Every answer is explained: each operation has an instant of its own, between its invocation and \
-                 its return, at which it took effect."
+            "Every completed operation has a linearization point between its invocation and its return that is \
+             consistent with its result."
                 .to_owned()
         }
     }

@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
                     self.at += 2;
                     self.descend(place)?;
                     if self.skip_blank()?.is_none() {
-                        return Err(place.malformed("nothing follows #_, which leaves out the next form"));
+                        return Err(place.malformed("expected a form after the discard marker #_"));
                     }
                     self.form()?;
                     self.depth -= 1;
@@ -137,20 +137,20 @@ impl<'a> Reader<'a> {
         let place = self.place();
         self.descend(place)?;
         let datum = match next {
-            None => return Err(place.malformed("the file ends here, expected a form")),
+            None => return Err(place.malformed("unexpected end of file: expected a form")),
             Some(b'"') => Datum::Text(self.text(place)?),
             Some(b'[') => Datum::Vector(self.sequence(place, b']')?),
             Some(b'(') => Datum::List(self.sequence(place, b')')?),
             Some(b'{') => {
                 let forms = self.sequence(place, b'}')?;
                 if !forms.len().is_multiple_of(2) {
-                    return Err(place.malformed("a map with a key that has no value"));
+                    return Err(place.malformed("the map has a key that has no value"));
                 }
                 Datum::Map(forms)
             }
             Some(b'#') => self.dispatch(place)?,
             Some(byte @ (b']' | b')' | b'}')) => {
-                return Err(place.malformed(format!("unexpected {:?}, which closes nothing", byte as char)));
+                return Err(place.malformed(format!("unmatched closing delimiter {:?}", byte as char)));
             }
             Some(_) => self.token(place)?,
         };
@@ -171,8 +171,10 @@ impl<'a> Reader<'a> {
                 Some(_) => forms.push(self.form()?),
                 None => {
                     let Place { line, column } = opened;
-                    let message =
-                        format!("the file ends here, expected {:?} for {line}:{column}", end as char);
+                    let message = format!(
+                        "unexpected end of file: expected {:?} to close the collection at {line}:{column}",
+                        end as char
+                    );
                     return Err(self.place().malformed(message));
                 }
             }
@@ -223,7 +225,7 @@ impl<'a> Reader<'a> {
             "nil" => Ok(Datum::Nil),
             _ => match word.strip_prefix(':') {
                 Some("") => {
-                    let message = "a colon without a name (JSON is read with one whole object a line)";
+                    let message = "expected a keyword name after the colon (if this is JSON, write one object per line)";
                     Err(place.malformed(message))
                 }
                 Some(name) => Ok(Datum::Keyword(name.to_owned())),
@@ -241,7 +243,7 @@ impl<'a> Reader<'a> {
         loop {
             let place = self.place();
             let Some(character) = self.text[self.at..].chars().next() else {
-                return Err(opened.malformed("a string that does not end"));
+                return Err(opened.malformed("unterminated string"));
             };
             match character {
                 '"' => {
@@ -282,7 +284,7 @@ impl<'a> Reader<'a> {
                 _ => self.advance(),
             }
         }
-        Err(opened.malformed("a regular expression that does not end"))
+        Err(opened.malformed("unterminated regular expression"))
     }
 
     fn escape(&mut self, place: Place) -> Result<char, Malformed> {
@@ -302,8 +304,7 @@ impl<'a> Reader<'a> {
                 let all_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
                 let code = u32::from_str_radix(digits, 16).ok().filter(|_| all_hex).ok_or_else(wrong)?;
                 self.at += 4;
-                char::from_u32(code)
-                    .ok_or_else(|| place.malformed("half of a surrogate pair, expected a character"))?
+                char::from_u32(code).ok_or_else(|| place.malformed("unpaired surrogate in a \\u escape"))?
             }
             _ => return Err(wrong()),
         };
@@ -359,19 +360,19 @@ mod tests {
     fn what_is_not_whole_has_a_place() {
         let (deep, dropped) = ("[".repeat(DEPTH_MAX + 2), "#_".repeat(1_000_000));
         for (text, line, column, message) in [
-            ("[1\n 2", 2, 3, "expected ']' for 1:1"),
+            ("[1\n 2", 2, 3, "expected ']' to close the collection at 1:1"),
             ("{:a 1 :b}", 1, 1, "a key that has no value"),
-            ("\n  \"ab", 2, 3, "does not end"),
-            ("[1 }", 1, 4, "closes nothing"),
+            ("\n  \"ab", 2, 3, "unterminated"),
+            ("[1 }", 1, 4, "unmatched closing"),
             ("\"a\\q\"", 1, 3, "unknown escape"),
             ("\"\\ud800\"", 1, 2, "surrogate"),
             ("\"\\u+123\"", 1, 2, "unknown escape"),
             ("1x", 1, 1, "not a number"),
             ("0xg", 1, 1, "not a number"),
-            ("#\"a\\\"", 1, 1, "does not end"),
-            ("[#_ ]", 1, 5, "closes nothing"),
-            ("#_", 1, 1, "nothing follows"),
-            (": a", 1, 1, "without a name"),
+            ("#\"a\\\"", 1, 1, "unterminated"),
+            ("[#_ ]", 1, 5, "unmatched closing"),
+            ("#_", 1, 1, "expected a form after"),
+            (": a", 1, 1, "expected a keyword name"),
             (deep.as_str(), 1, DEPTH_MAX + 1, "nested deeper"),
             (dropped.as_str(), 1, 2 * DEPTH_MAX + 1, "nested deeper"),
         ] {

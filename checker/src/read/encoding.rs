@@ -18,15 +18,12 @@ const GZIP: &[u8] = &[0x1f, 0x8b];
 const REFUSED: [(&[u8], &str); 5] = [
     (
         b"JEPSEN",
-        "this is test.jepsen, in which Jepsen keeps everything of a run: check history.edn, which is in the same folder",
+        "this is test.jepsen, Jepsen's binary record of a run; check history.edn in the same directory instead",
     ),
-    (b"PK\x03\x04", "a zip archive: unpack it, and check the history in it"),
-    (&[0x28, 0xb5, 0x2f, 0xfd], "packed with zstd, which is not read: unpack it first, or pack it with gzip"),
-    (
-        &[0xfd, b'7', b'z', b'X', b'Z'],
-        "packed with xz, which is not read: unpack it first, or pack it with gzip",
-    ),
-    (b"BZh", "packed with bzip2, which is not read: unpack it first, or pack it with gzip"),
+    (b"PK\x03\x04", "this is a zip archive; extract it and check the history inside"),
+    (&[0x28, 0xb5, 0x2f, 0xfd], "zstd compression is not supported; decompress the file, or use gzip"),
+    (&[0xfd, b'7', b'z', b'X', b'Z'], "xz compression is not supported; decompress the file, or use gzip"),
+    (b"BZh", "bzip2 compression is not supported; decompress the file, or use gzip"),
 ];
 
 /// The text of a file in UTF-8, whether it is that already, UTF-16 as PowerShell writes it, or one of these packed with gzip.
@@ -54,7 +51,7 @@ fn read_all(reader: impl Read, limit: usize) -> Result<Vec<u8>, Malformed> {
 }
 
 fn unreadable(error: std::io::Error) -> Malformed {
-    Malformed::new(1, 1, format!("cannot be read: {error}"))
+    Malformed::new(1, 1, format!("cannot read the input: {error}"))
 }
 
 fn as_utf8<'r>(first: &[u8], reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn BufRead + 'r>, Malformed> {
@@ -72,7 +69,7 @@ fn as_utf8<'r>(first: &[u8], reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn Bu
     let (pairs, rest) = bytes.as_chunks::<2>();
     let wrong = |text: &str| {
         let (line, column) = end_of(text);
-        Malformed::new(line, column, "not UTF-16, which the file begins as: half of a character")
+        Malformed::new(line, column, "invalid UTF-16: incomplete character")
     };
     for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         text.push(character.map_err(|_| wrong(&text))?);

@@ -19,13 +19,13 @@ use crate::value::Value;
 /// More shards than any controller has; each costs memory in every state.
 const SHARDS_MAX: usize = 1 << 16;
 
-pub(crate) const NO_HEADER: &str = "no header, so the model is not known: name it (--model), or expected \
+pub(crate) const NO_HEADER: &str = "no header, so the model is unknown; specify --model, or start the file with \
                          {\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}";
 
 /// The error for a bank's history that does not say what the accounts have at first.
-const BANK_HEADER: &str = "a history of model bank needs a header that says what the accounts have at first, as in \
+const BANK_HEADER: &str = "model bank requires the initial balances; give them in a header such as \
                            {\"format\":\"eraft-history\",\"version\":1,\"model\":\"bank\",\"accounts\":{\"1\":10,\"2\":0}}, \
-                           or --initial '{\"1\":10,\"2\":0}'";
+                           or with --initial '{\"1\":10,\"2\":0}'";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -75,35 +75,35 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
         None => Malformed::new(1, 1, message),
     };
     let no_model = match (&first, &found) {
-        (None, _) => "empty: expected a header or events",
+        (None, _) => "the input is empty; expected a header or events",
         (_, None) => NO_HEADER,
-        _ => "the header names no model: name it (--model)",
+        _ => "the header has no model; specify --model",
     };
     let header = found.unwrap_or_default();
     let model = match (header.model, source.model) {
         (Some(said), Some(asked)) if said != asked => {
             let message =
-                format!("the header says model {}, but {} was asked for", said.name(), asked.name());
+                format!("the header specifies model {}, but {} was requested", said.name(), asked.name());
             return Err(wrong("model", message));
         }
         (said, asked) => said.or(asked).ok_or_else(|| wrong("", no_model.to_owned()))?,
     };
     if header.initial.is_some() && !has_initial_value(model) {
-        let message = format!("a history of model {} has no initial value", model.name());
+        let message = format!("model {} does not support an initial value", model.name());
         return Err(wrong("initial", message));
     }
     if header.shards.is_some_and(|shards| shards > SHARDS_MAX) {
         return Err(wrong("shards", format!("expected at most {SHARDS_MAX} shards")));
     }
     if header.accounts.as_ref().is_some_and(|accounts| !is_solvent(accounts)) {
-        return Err(wrong("accounts", "expected accounts that have zero or more at first".to_owned()));
+        return Err(wrong("accounts", "initial balances must not be negative".to_owned()));
     }
-    let differs = |field: &str| wrong(field, "--initial says something else than the header".to_owned());
+    let differs = |field: &str| wrong(field, "--initial conflicts with the header".to_owned());
     let (initial, accounts) = if model == ModelKind::Bank {
         let accounts = one_of(header.accounts, source.accounts()?).ok_or_else(|| differs("accounts"))?;
         (None, accounts.ok_or_else(|| wrong("accounts", BANK_HEADER.to_owned()))?)
     } else if header.accounts.is_some() {
-        return Err(wrong("accounts", "only a history of model bank has accounts".to_owned()));
+        return Err(wrong("accounts", "\"accounts\" is allowed only for model bank".to_owned()));
     } else {
         let initial = one_of(header.initial, source.initial_value(model)?);
         (initial.ok_or_else(|| differs("initial"))?, BTreeMap::new())
@@ -124,8 +124,9 @@ fn header(first: &Line) -> Result<Option<Header>, Malformed> {
     let Probe { format: Some(format), version, .. } = parse(first)? else { return Ok(None) };
     let version = version.unwrap_or_default();
     if format != FORMAT_NAME || version != FORMAT_VERSION {
-        let message =
-            format!("format {format} version {version}, expected {FORMAT_NAME:?} version {FORMAT_VERSION}");
+        let message = format!(
+            "unsupported format {format} version {version}, expected {FORMAT_NAME:?} version {FORMAT_VERSION}"
+        );
         return Err(first.malformed(column_of(&first.text, "format"), message));
     }
     parse(first).map(Some)

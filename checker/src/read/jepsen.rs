@@ -22,7 +22,7 @@ const LEVELS: [&str; 5] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR"];
 
 /// What is wrong with a line that is neither an event nor prose.
 pub(crate) const PART: &str =
-    "part of an event, but not a whole log line, as in INFO  jepsen.util - 0 :invoke :read nil";
+    "incomplete event: expected a whole log line, such as INFO  jepsen.util - 0 :invoke :read nil";
 
 /// Whether a line looks like one of a log.
 pub(crate) fn recognises(text: &str) -> bool {
@@ -68,8 +68,7 @@ pub(crate) fn read<R: BufRead>(lines: &mut Lines<R>) -> Result<History<RegisterO
             return Err(line.malformed(1, PART));
         }
         if !line.ended {
-            let message =
-                "the file ends in this line, so it may have been cut; expected a line break behind it";
+            let message = "the last line has no line break, so it may be truncated";
             return Err(line.malformed(line.text.len() + 1, message));
         }
         let words: Vec<&str> = line.text.split_whitespace().collect();
@@ -88,7 +87,7 @@ fn add(builder: &mut Builder, line: &Line, words: &[&str]) -> Result<(), Malform
     };
     let (words, index) = without_index(words);
     let process = words.first().and_then(|word| word.parse::<u64>().ok());
-    let process = process.ok_or_else(|| malformed(0, "expected the number of a process"))?;
+    let process = process.ok_or_else(|| malformed(0, "expected a process number"))?;
     let number = line.number;
     let request = words.get(2).copied().unwrap_or_default();
     if !matches!(request, ":read" | ":write" | ":cas") {
@@ -101,9 +100,12 @@ fn add(builder: &mut Builder, line: &Line, words: &[&str]) -> Result<(), Malform
             let op = op(words).ok_or_else(|| malformed(3, "expected nil, a value, or [expected new]"))?;
             builder.invoke(process, op, number, None).map_err(misfit)
         }
-        ":ok" | ":fail" | ":info" if name(builder.open(process).map_err(misfit)?) != request => Err(
-            malformed(2, &format!("the open operation is {}", name(builder.open(process).map_err(misfit)?))),
-        ),
+        ":ok" | ":fail" | ":info" if name(builder.open(process).map_err(misfit)?) != request => {
+            Err(malformed(
+                2,
+                &format!("the pending operation is {}", name(builder.open(process).map_err(misfit)?)),
+            ))
+        }
         ":info" => builder.info(process).map_err(misfit),
         ":fail" if unknown => builder.info(process).map_err(misfit),
         ":fail" if request == ":cas" => {
@@ -113,7 +115,7 @@ fn add(builder: &mut Builder, line: &Line, words: &[&str]) -> Result<(), Malform
         ":ok" => {
             let asked = op(words).ok_or_else(|| malformed(3, "expected nil, a value, or [expected new]"))?;
             if request != ":read" && builder.open(process).map_err(misfit)? != &asked {
-                return Err(malformed(3, "not what the process asked for"));
+                return Err(malformed(3, "the completion does not match the process's invocation"));
             }
             let ret = match asked {
                 RegisterOp::Read { .. } => RegisterRet::Value(value(words[3])),

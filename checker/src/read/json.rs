@@ -106,8 +106,7 @@ impl<'de> Visitor<'de> for At {
 
     fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<Form, E> {
         if number.abs() >= EXACT_MAX {
-            let message =
-                format!("{number} is too large to be told from the next number: write it as a string");
+            let message = format!("{number} is too large to be represented exactly; write it as a string");
             return Err(E::custom(message));
         }
         self.form(Datum::Atom(number.to_string()))

@@ -199,7 +199,9 @@ fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<
 fn add_other<M: Wire>(sink: &mut impl Sink<M>, line: &Line, no_event: Malformed) -> Result<(), Malformed> {
     let probe: Probe = parse(line)?;
     if probe.format.is_some() {
-        return Err(line.malformed(column_of(&line.text, "format"), "a header that is not the first line"));
+        return Err(
+            line.malformed(column_of(&line.text, "format"), "a header is allowed only on the first line")
+        );
     }
     if probe.kind.as_ref().is_some_and(|kind| kind == "note") {
         sink.note(line.number, parse(line)?);
@@ -228,10 +230,10 @@ impl From<Misfit> for Problem {
 fn add<M: Wire>(model: &M, sink: &mut impl Sink<M>, event: &Event, line: usize) -> Result<(), Problem> {
     let process = event.process;
     if matches!(event.kind, EventType::Invoke | EventType::Fail) && event.index.is_some() {
-        return Err(FieldError::new("index", "only an ok or an info has an index").into());
+        return Err(FieldError::new("index", "\"index\" is allowed only in ok and info events").into());
     }
     if matches!(event.kind, EventType::Invoke | EventType::Ok) && event.error.is_some() {
-        return Err(FieldError::new("error", "only a fail or an info has an error").into());
+        return Err(FieldError::new("error", "\"error\" is allowed only in fail and info events").into());
     }
     match event.kind {
         EventType::Invoke => {
@@ -270,14 +272,14 @@ fn same_request<M: Wire>(model: &M, op: &M::Op, event: &Event) -> Result<(), Fie
         let name = asked.f.unwrap_or_default();
         return Err(FieldError::new(
             "f",
-            format!("the open operation of process {} is {name:?}", event.process),
+            format!("the pending operation of process {} is {name:?}", event.process),
         ));
     }
     if event.key.is_some() && event.key != asked.key {
         let key = asked.key.map_or_else(|| "without a key".to_owned(), |key| format!("on key {key}"));
         return Err(FieldError::new(
             "key",
-            format!("the open operation of process {} is {key}", event.process),
+            format!("the pending operation of process {} is {key}", event.process),
         ));
     }
     Ok(())

@@ -173,7 +173,7 @@ impl<R: BufRead> Lines<R> {
             self.number += 1;
             let number = self.number;
             self.read_line(&mut bytes)
-                .map_err(|error| Malformed::new(number, 1, format!("cannot be read: {error}")))?;
+                .map_err(|error| Malformed::new(number, 1, format!("cannot read the input: {error}")))?;
             if bytes.is_empty() {
                 return Ok(None);
             }
@@ -189,7 +189,11 @@ impl<R: BufRead> Lines<R> {
             }
             let mut text = String::from_utf8(bytes).map_err(|error| {
                 let column = error.utf8_error().valid_up_to() + 1;
-                Malformed::new(number, column, "not UTF-8; expected text (other bytes are written as hex)")
+                Malformed::new(
+                    number,
+                    column,
+                    "invalid UTF-8; write binary keys and values as {\"hex\":\"…\"}",
+                )
             })?;
             // What some editors put before the text.
             if number == 1 && text.starts_with('\u{feff}') {

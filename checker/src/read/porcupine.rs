@@ -36,8 +36,8 @@ fn add(builder: &mut HistoryBuilder<KvOp, KvRet>, line: &Line) -> Result<(), Mal
     let Fields { process, kind, request, key, value } = fields(&line.text).map_err(malformed)?;
     let misfit = |misfit: crate::history::Misfit| line.malformed(1, misfit.to_string());
     let must = |value: Option<Value>| {
-        let message = "expected a :value that is not nil, for in this format a key is \"\" at first; if nil stands for a \
-                       missing key, say --format jepsen-edn";
+        let message = ":value must not be nil, because every key starts as \"\" in this format; if nil means a missing \
+             key, use --format jepsen-edn";
         value.ok_or_else(|| line.malformed(1, message))
     };
     match kind {
@@ -59,7 +59,10 @@ fn add(builder: &mut HistoryBuilder<KvOp, KvRet>, line: &Line) -> Result<(), Mal
                 _ => (KvRet::Done, false),
             };
             if !fits {
-                return Err(line.malformed(1, format!("not what process {process} asked for")));
+                return Err(line.malformed(
+                    1,
+                    format!("the completion does not match the invocation of process {process}"),
+                ));
             }
             builder.ok(process, ret, None, line.number, None).map_err(misfit)
         }
@@ -82,7 +85,7 @@ fn fields(line: &str) -> Result<Fields<'_>, Unexpected> {
     };
     let must = |field: &str, is_known: bool, what: &str| {
         let message =
-            || format!("expected {what}; if this is EDN with other fields, say --format jepsen-edn");
+            || format!("expected {what}; if this is EDN with other fields, use --format jepsen-edn");
         if is_known { Ok(()) } else { Err((offset(line, field) + 1, message())) }
     };
     let process = until("{:process ", ", :type ")?;
@@ -91,18 +94,17 @@ fn fields(line: &str) -> Result<Fields<'_>, Unexpected> {
     let request = until("", ", :key \"")?;
     must(request, matches!(request, ":get" | ":put" | ":append"), ":get, :put or :append")?;
     let key = until("", "\", :value ")?;
-    must(key, !key.contains('"'), "a key without quotes in it")?;
+    must(key, !key.contains('"'), "a key that contains no quotes")?;
     let column = offset(line, rest) + 1;
     let value = rest.strip_suffix('}').ok_or_else(|| (column, "expected a value and }".to_owned()))?;
     let value = match value.strip_prefix('"').and_then(|value| value.strip_suffix('"')) {
         Some(text) if !text.contains('"') => Some(Value::from(text)),
         None if value == "nil" => None,
         _ => {
-            let message = "expected nil or a string without quotes in it, and nothing more; if this is EDN, \
-                           say --format jepsen-edn";
+            let message = "expected only nil or a string that contains no quotes; if this is EDN, use --format jepsen-edn";
             return Err((column, message.to_owned()));
         }
     };
-    let process = process.parse().map_err(|_| (11, "expected the number of a process".to_owned()))?;
+    let process = process.parse().map_err(|_| (11, "expected a process number".to_owned()))?;
     Ok(Fields { process, kind, request, key: Value::from(key), value })
 }

@@ -67,7 +67,7 @@ impl Source {
                 self.agrees(ModelKind::CasRegister)?;
                 let model = Register::with_cas().starting_with(self.initial.clone());
                 let history = AnyHistory::Register(model, jepsen::read(&mut lines)?);
-                Ok((history, guess(ModelKind::CasRegister, "the log of Jepsen's etcd test")))
+                Ok((history, guess(ModelKind::CasRegister, "the log format of Jepsen's etcd test")))
             }
             Format::JepsenEdn => {
                 let (text, line) = lines.rest(TEXT_BYTES_MAX)?;
@@ -81,7 +81,7 @@ impl Source {
                 self.agrees(ModelKind::Kv)?;
                 let initial = self.initial.clone().unwrap_or_else(|| Value::from(""));
                 let history = AnyHistory::Kv(Kv::starting_with(Some(initial)), porcupine::read(&mut lines)?);
-                Ok((history, guess(ModelKind::Kv, "the form of porcupine's test data")))
+                Ok((history, guess(ModelKind::Kv, "the format of Porcupine's test data")))
             }
         }
     }
@@ -157,9 +157,10 @@ impl Source {
         if let Some(first) = lines.peek()?
             && other_format(&first.text).is_some()
         {
-            return Err(
-                first.malformed(1, "only JSON Lines can be followed: check this file without --follow")
-            );
+            return Err(first.malformed(
+                1,
+                "--follow supports only the JSON Lines format; check this file without --follow",
+            ));
         }
         let Subject { model, shards, initial, accounts } = read_header(lines, self)?;
         let begins_empty = has_initial_value(model) && initial.is_none();
@@ -192,7 +193,11 @@ impl Source {
     fn agrees(&self, format: ModelKind) -> Result<(), Malformed> {
         match self.model {
             Some(asked) if asked != format => {
-                let message = format!("this format is of model {}, not {}", format.name(), asked.name());
+                let message = format!(
+                    "this format requires model {}, but {} was specified",
+                    format.name(),
+                    asked.name()
+                );
                 Err(Malformed::new(1, 1, message))
             }
             _ => Ok(()),
@@ -203,7 +208,10 @@ impl Source {
     pub(crate) fn initial_value(&self, model: ModelKind) -> Result<Option<Value>, Malformed> {
         match &self.initial {
             Some(_) if !has_initial_value(model) => {
-                let message = format!("--initial: a history of model {} always begins empty", model.name());
+                let message = format!(
+                    "--initial is not supported for model {}, which always starts empty",
+                    model.name()
+                );
                 Err(Malformed::new(1, 1, message))
             }
             initial => Ok(initial.clone()),
@@ -216,7 +224,8 @@ impl Source {
         let mut json = serde_json::Deserializer::from_slice(initial.as_bytes());
         let accounts = balances(&mut json).and_then(|accounts| json.end().map(|()| accounts));
         accounts.ok().filter(|accounts| accounts.as_ref().is_none_or(is_solvent)).ok_or_else(|| {
-            let message = "--initial: expected what every account of the bank has, as in {\"1\":10,\"2\":0}";
+            let message =
+                "--initial: expected the initial balance of every account, such as {\"1\":10,\"2\":0}";
             Malformed::new(1, 1, message)
         })
     }
@@ -266,7 +275,7 @@ fn is_keyed<R: BufRead>(lines: &mut Lines<R>) -> Result<bool, Malformed> {
 
 fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
     let Some(first) = lines.peek()?.cloned() else {
-        let message = "empty, so the format is not known: name it (--format) if nothing was recorded";
+        let message = "the input is empty; if this is expected, specify the format with --format";
         return Err(Malformed::new(1, 1, message));
     };
     if let Some(format) = other_format(&first.text) {
@@ -277,7 +286,8 @@ fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
         return Ok(if is_header(&first) { Format::Jsonl } else { Format::JepsenEdn });
     }
     if jepsen::is_for_people(&first.text) {
-        let message = "Jepsen writes this file for people: check history.edn, which is in the same folder";
+        let message =
+            "this is one of Jepsen's human-readable files; check history.edn in the same directory instead";
         return Err(first.malformed(1, message));
     }
     // What runs a test prints something before its log.
@@ -292,6 +302,6 @@ fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
     if is_log {
         return part.map_or(Ok(Format::JepsenLog), Err);
     }
-    let message = "not a known format: expected JSON objects, EDN maps or log lines (docs/HISTORIES.md has an example of each)";
+    let message = "unrecognized format: expected JSON objects, EDN maps or log lines (see docs/HISTORIES.md for examples)";
     Err(first.malformed(1, message))
 }

@@ -31,7 +31,8 @@ pub(crate) fn write(orders: &[Vec<usize>], out: &mut impl Write) -> io::Result<(
 pub(crate) fn read(reader: impl BufRead) -> Result<Vec<Vec<usize>>, Malformed> {
     let mut lines = Lines::new(reader);
     let expected = || format!("expected {{\"format\":\"{WITNESS_FORMAT}\",\"version\":{VERSION}}}");
-    let first = lines.next()?.ok_or_else(|| Malformed::new(1, 1, format!("empty: {}", expected())))?;
+    let first =
+        lines.next()?.ok_or_else(|| Malformed::new(1, 1, format!("the witness is empty; {}", expected())))?;
     let header: Option<Header> = serde_json::from_str(&first.text).ok();
     if !header.is_some_and(|header| header.format == WITNESS_FORMAT && header.version == VERSION) {
         return Err(first.malformed(1, expected()));

@@ -72,23 +72,26 @@ impl Why {
             if names.is_empty() {
                 String::new()
             } else {
-                format!("; the order shows in {}", names.join(" and "))
+                format!("; this order is observed by {}", names.join(" and "))
             }
         };
         match *self {
             Why::NeverWritten { read } => {
-                format!("{} shows what no operation can have written by the time it returned", name(read))
+                format!(
+                    "{} observed a value that no operation could have written before it returned",
+                    name(read)
+                )
             }
             Why::Apart { one, other } => {
                 let shown = part.get(one as usize);
                 let neither = match model.reveal(&shown.op, shown.ret()) {
-                    Reveal::Reads(Content::Set(_)) => "neither set has all elements of the other",
-                    _ => "neither content is the beginning of the other",
+                    Reveal::Reads(Content::Set(_)) => "neither set is a subset of the other",
+                    _ => "neither result is a prefix of the other",
                 };
                 format!("{} and {} contradict each other: {neither}", name(one), name(other))
             }
             Why::Twice { append, read } => {
-                format!("{} took effect twice, as {} shows", name(append), name(read))
+                format!("{} took effect twice, as observed by {}", name(append), name(read))
             }
             Why::Backwards { before, after, shown } => {
                 let of = |number: u32| part.get(number as usize);
@@ -99,28 +102,30 @@ impl Why {
                 match (reads(before), reads(after)) {
                     (false, true) => {
                         format!(
-                            "{second} shows the effect of {first}, which was invoked only after that read had returned{shown}"
+                            "{second} observed the effect of {first}, which was invoked only after the read had returned{shown}"
                         )
                     }
                     (false, false) => {
                         format!(
-                            "{first} took effect before {second}, which had returned before the first was invoked{shown}"
+                            "{first} took effect before {second}, although the latter returned before the former was \
+                             invoked{shown}"
                         )
                     }
                     (true, true) => {
                         format!(
-                            "{first} misses what {second} had shown, which had returned before the first was invoked{shown}"
+                            "{first} is stale: it was invoked after {second} had returned a newer value{shown}"
                         )
                     }
                     (true, false) => {
                         format!(
-                            "{first} misses the effect of {second}, which had returned before the first was invoked{shown}"
+                            "{first} is stale: it does not reflect {second}, which had returned before the read was \
+                             invoked{shown}"
                         )
                     }
                 }
             }
             Why::Around { one, other } if one.returned == NONE => format!(
-                "{} had returned before {} was invoked, which still shows the content at first{}",
+                "{} returned before {} was invoked, yet the latter still observed the initial state{}",
                 name(other.returned),
                 name(one.called),
                 shown_in(&[other.returned_shown, one.called_shown], &[other.returned, one.called]),
@@ -134,16 +139,15 @@ impl Why {
                 let (outer, inner) = if one.called == one.returned { (other, one) } else { (one, other) };
                 if inner.called == inner.returned {
                     return format!(
-                        "{} was invoked and returned before {} was invoked, which shows that nothing else had come since {} \
-                         returned{shown}",
+                        "{} completed before {} was invoked, yet the latter observed no change since the earlier {}{shown}",
                         name(inner.returned),
                         name(outer.called),
                         name(outer.returned),
                     );
                 }
                 format!(
-                    "each of two contents came before the other: {} had returned before {} was invoked, but {} had returned \
-                     before {} was invoked{shown}",
+                    "two values would each have to precede the other: {} returned before {} was invoked, but {} \
+                     returned before {} was invoked{shown}",
                     name(one.returned),
                     name(other.called),
                     name(other.returned),

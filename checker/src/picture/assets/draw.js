@@ -307,7 +307,7 @@ function makePainter(history, canvas, overview) {
     context.lineTo(x, bottom);
     context.stroke();
     context.font = LABEL;
-    const text = 'from here on, no order explains the answers';
+    const text = 'not linearizable from here on';
     const length = context.measureText(text).width + 14;
     const left = x + length + 4 > width ? x - length - 4 : x + 4;
     context.fillStyle = c.bad;
@@ -417,7 +417,7 @@ function makePainter(history, canvas, overview) {
     context.stroke();
     context.fillStyle = c.soft;
     scene.lanes.forEach(({ name }, number) => context.fillText(fitted(context, name, GUTTER - 16), 12, AXIS + number * LANE + LANE / 2 + 0.5));
-    if (scene.axisOf.gaps.length) context.fillText('events left out', 12, AXIS + scene.lanes.length * LANE + LANE / 2 + 0.5);
+    if (scene.axisOf.gaps.length) context.fillText('events hidden', 12, AXIS + scene.lanes.length * LANE + LANE / 2 + 0.5);
     context.save();
     context.beginPath();
     context.rect(0, head, GUTTER, foot - head);

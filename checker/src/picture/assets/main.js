@@ -347,6 +347,6 @@ function controls(app) {
 
 start().catch((error) => {
   say('failed', String(error));
-  const words = element('p', 'broken', `The picture cannot be drawn: ${error}. It needs a browser with DecompressionStream (2023 or later).`);
+  const words = element('p', 'broken', `Cannot draw the timeline: ${error}. This page requires a browser with DecompressionStream (2023 or later).`);
   document.querySelector('header').after(words);
 });

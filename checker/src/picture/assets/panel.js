@@ -1,10 +1,10 @@
 // Words about operations: the tooltip, the panel, the list of the core. All text becomes text nodes.
 
 const ROLES = {
-  unplaceable: 'no state explains this answer',
-  conflict: 'leaves no order, together with the others',
-  before: 'made the state before',
-  concurrent: 'open at the same time',
+  unplaceable: 'this result is impossible',
+  conflict: 'conflicts with the other listed operations',
+  before: 'produced the preceding state',
+  concurrent: 'concurrent',
 };
 
 function element(name, className, ...children) {
@@ -27,11 +27,11 @@ function describe(history, i) {
   }
   if (history.rank[i] >= 0) {
     pairs.push(['state before', history.before[i]], ['state after', history.after[i]]);
-    pairs.push(['place', `${(history.rank[i] + 1).toLocaleString('en')}. in the order of ${history.keys[history.key[i]]}`]);
+    pairs.push(['position', `${(history.rank[i] + 1).toLocaleString('en')} in the linearization of ${history.keys[history.key[i]]}`]);
   } else if (role === 'unplaceable') {
-    pairs.push(['state before', `${history.states.join(' or ')}, which does not explain it`]);
+    pairs.push(['state before', `${history.states.join(' or ')}, which is inconsistent with the result`]);
   } else {
-    pairs.push(['place', outside(history, i, returned)]);
+    pairs.push(['position', outside(history, i, returned)]);
   }
   const list = element('dl');
   pairs.forEach(([name, value]) => list.append(element('dt', '', name), element('dd', '', value)));
@@ -42,9 +42,9 @@ function describe(history, i) {
 // Why an operation has no point.
 function outside(history, i, returned) {
   const cut = history.cuts[history.key[i]];
-  if (cut >= 0 && history.end[i] >= cut) return 'not ordered: the order ends at the first answer that nothing explains';
-  if (history.orders[history.key[i]].length === 0) return 'not ordered: the search gave up';
-  return returned ? 'not ordered' : 'not needed: nothing shows that it happened';
+  if (cut >= 0 && history.end[i] >= cut) return 'not linearized: the order ends at the first impossible result';
+  if (history.orders[history.key[i]].length === 0) return 'not linearized: the search reached a limit';
+  return returned ? 'not linearized' : 'omitted: no result depends on this operation';
 }
 
 function describeNote(note) {
@@ -53,9 +53,9 @@ function describeNote(note) {
 
 // A core is either a self-contained contradiction or a record of what the search tried.
 function aboutCore(core) {
-  if (core.length === 1) return 'The answer that nothing explains';
+  if (core.length === 1) return 'Impossible result';
   const isTried = core.some(({ role }) => role === 'before' || role === 'concurrent');
-  return isTried ? 'The answer that nothing explains, and what was tried' : 'The operations that contradict each other';
+  return isTried ? 'Impossible result and related operations' : 'Conflicting operations';
 }
 
 function counted(count, one, many) {
@@ -86,7 +86,7 @@ function fillPanel(history, select) {
   });
   if (history.states.length) {
     const states = document.getElementById('states');
-    states.append(element('small', '', history.states.length === 1 ? 'The state before it: ' : 'The state before it, one of: '));
+    states.append(element('small', '', history.states.length === 1 ? 'Preceding state: ' : 'Possible preceding states: '));
     history.states.forEach((state) => states.append(element('span', 'code', state)));
   }
   fillWhen(history, select);
@@ -101,7 +101,7 @@ function fillWhen(history, select) {
   const made = order.findLastIndex((i) => history.after[i] === answer && history.before[i] !== answer);
   if (made < 0) return;
   const left = order.find((i, rank) => rank > made && history.after[i] !== answer);
-  const words = element('p', 'when', 'In the order that was found, it was ', element('span', 'code', answer), ' from ', link(history, order[made], select));
+  const words = element('p', 'when', 'In the order that was found, the value was ', element('span', 'code', answer), ' from ', link(history, order[made], select));
   if (left !== undefined) words.append(' until ', link(history, left, select));
   document.getElementById('states').append(words);
 }

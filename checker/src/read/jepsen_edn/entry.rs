@@ -45,11 +45,11 @@ const TUPLE: [&str; 4] = ["process", "type", "f", "value"];
 
 /// The error for a map that is no event but a verdict on a history.
 const RESULT: &str =
-    "this is the result of a check, and not a history: check history.edn, which is in the same folder";
+    "this file contains checker results, not a history; check history.edn in the same directory instead";
 
 /// The error for an `Operation` of porcupine, written as JSON.
-const OPERATION: &str = "this is an operation of porcupine, whose Input and Output only your own model understands: write an \
-                         invoke and an ok for each, in the order of Call and Return (docs/HISTORIES.md)";
+const OPERATION: &str = "this is a Porcupine Operation, whose Input and Output are specific to your model; convert each \
+     to an invoke and an ok event, ordered by Call and Return (see docs/HISTORIES.md)";
 
 /// Reads a map, or a tuple. `last_index` is the `:index` of the one before.
 pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, Malformed> {
@@ -68,7 +68,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         },
         _ => {
             return Err(
-                place.malformed("expected a map, as in {:type :invoke, :f :read, :process 0, :value nil}")
+                place.malformed("expected a map, such as {:type :invoke, :f :read, :process 0, :value nil}")
             );
         }
     };
@@ -81,17 +81,18 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
     };
     let must = |name: &str| field(name)?.ok_or_else(|| place.malformed(absent(name)));
     if let Some(index) = field("index")? {
-        let number =
-            natural(index).ok_or_else(|| index.place.malformed("expected the number of the event"))?;
+        let number = natural(index)
+            .ok_or_else(|| index.place.malformed("expected a non-negative integer for :index"))?;
         if last_index.is_some_and(|last| number <= last) {
-            let message = format!(":index {number} does not follow; events must be in their order");
+            let message =
+                format!(":index {number} is not greater than the previous one; events must be in order");
             return Err(index.place.malformed(message));
         }
         *last_index = Some(number);
     }
     let kind = must("type")?;
     let no_kind =
-        || kind.place.malformed(format!("expected :invoke, :ok, :fail or :info, not {}", shown(kind)));
+        || kind.place.malformed(format!("expected :invoke, :ok, :fail or :info, found {}", shown(kind)));
     let kind_of = kind_of(kind).ok_or_else(no_kind)?;
     let process = must("process")?;
     let value = field("value")?;
@@ -109,7 +110,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         // It is for people only; what was made by hand may have -1.
         Some(time) => {
             let nanoseconds: Option<f64> = number(time);
-            nanoseconds.ok_or_else(|| time.place.malformed("expected nanoseconds"))?;
+            nanoseconds.ok_or_else(|| time.place.malformed("expected a time in nanoseconds"))?;
             number(time)
         }
         None => None,
@@ -124,9 +125,10 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         _ => natural(process),
     };
     let message =
-        || format!("expected the number of a process, or a keyword such as :nemesis, not {}", shown(process));
+        || format!("expected a process number or a keyword such as :nemesis, found {}", shown(process));
     let number = number.ok_or_else(|| process.place.malformed(message()))?;
-    let name = word(request).ok_or_else(|| request.place.malformed("expected a request, as in :read"))?;
+    let name =
+        word(request).ok_or_else(|| request.place.malformed("expected an operation name, such as :read"))?;
     let places = Places {
         whole: place,
         request: request.place,
@@ -191,14 +193,14 @@ fn word(form: &Form) -> Option<&str> {
 /// What a transaction like `[[:append 1 2]]` consists of, as a request with a key and a value.
 fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str, Form, Form), Malformed> {
     let wrong = |message: &str| places.value.malformed(message);
-    let expected = "expected a transaction, as in [[:append 1 2]] or [[:r 1 nil]]";
+    let expected = "expected a transaction, such as [[:append 1 2]] or [[:r 1 nil]]";
     let Some(Datum::Vector(operations)) = value.map(|value| &value.datum) else {
         return Err(wrong(expected));
     };
     let [operation] = &operations[..] else {
         let message = format!(
-            "a transaction of {} operations: that is for Elle to check (https://github.com/jepsen-io/elle, or elle-cli for \
-             the file as it is); here each has one",
+            "found a transaction of {} operations, but only single-operation transactions are supported; check this \
+             history with Elle (https://github.com/jepsen-io/elle) or elle-cli",
             operations.len()
         );
         return Err(wrong(&message));
@@ -220,7 +222,7 @@ pub(super) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a For
     let mut pairs = fields.chunks_exact(2).filter(is_it);
     let found = pairs.next();
     match pairs.next() {
-        Some(again) => Err(again[0].place.malformed(format!("a second :{name} in one map"))),
+        Some(again) => Err(again[0].place.malformed(format!("duplicate key :{name} in the map"))),
         None => Ok(found.map(|pair| &pair[1])),
     }
 }

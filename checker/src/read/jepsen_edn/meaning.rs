@@ -116,7 +116,7 @@ impl Meaning {
             split(name == "cas" && lock.is_none(), told.key, told.value)
         } else if model == ModelKind::Bank && !is_answer && told.value.as_ref().and_then(pair).is_some() {
             let message = format!(
-                "a tuple with a key, but the model {} is of one object: put the operations of each key into a file",
+                "the value has a key, but model {} does not support keys; split the history into one file per key",
                 model.name()
             );
             return Err(places.value.malformed(message));
@@ -137,7 +137,7 @@ impl Meaning {
             && let Some(tuple) = value.take()
         {
             let expected = || {
-                tuple.place.malformed("expected [version value], as other operations of this history have")
+                tuple.place.malformed("expected [version value], as in the other operations of this history")
             };
             let (version, held) = pair(&tuple).ok_or_else(expected)?;
             // Versions rise with every write, so they tell the order as an index does. Where nothing was written there is none.
@@ -179,9 +179,8 @@ impl Meaning {
         match self.keyed.replace(keyed) {
             Some(before) if before != keyed => {
                 let (this, others) = if keyed { ("a", "have none") } else { ("no", "have one") };
-                Err(place.malformed(format!(
-                    "an operation with {this} key, but the operations before it {others}"
-                )))
+                Err(place
+                    .malformed(format!("this operation has {this} key, but earlier operations {others}")))
             }
             _ => Ok(()),
         }
@@ -206,7 +205,7 @@ impl Meaning {
                 forms.iter().map(element).collect()
             }
             Datum::Tagged(_, inner) => self.elements(inner),
-            _ => Err(form.place.malformed("expected all elements, as in #{1 2} or [1 2]")),
+            _ => Err(form.place.malformed("expected a collection of elements, such as #{1 2} or [1 2]")),
         }
     }
 }
@@ -250,26 +249,28 @@ fn scalar(form: &Form, are_text: &mut Option<bool>, what: &str) -> Result<Option
         Datum::Atom(atom) => (atom.strip_suffix('N').unwrap_or(atom).to_owned(), false),
         _ => {
             let pair = pair(form).map_or("", |_| {
-                " (with a version, as in [2 5], if the requests have it too: [nil 5]; with a key, as in [7 5], if all have one)"
+                " (a [version value] pair requires invocations of the form [nil value], and a [key value] pair requires \
+                 a key in every operation)"
             });
             return Err(form.place.malformed(format!("expected nil, a number, a string or a keyword{pair}")));
         }
     };
     if are_text.replace(is_text).is_some_and(|before| before != is_text) {
-        let message =
-            format!("strings and other {what} in one history; they are not told apart, so use one kind");
+        let message = format!(
+            "the history mixes string and non-string {what}, which the checker cannot distinguish; use only one type"
+        );
         return Err(form.place.malformed(message));
     }
     Ok(Some(Value::from(text.as_str())))
 }
 
 fn whole(form: &Form) -> Result<i64, Malformed> {
-    number(form).ok_or_else(|| form.place.malformed("expected a whole number"))
+    number(form).ok_or_else(|| form.place.malformed("expected an integer"))
 }
 
 /// What is moved: from, to, and how much.
 fn transfer(form: &Form) -> Result<(u32, u32, i64), Malformed> {
-    let expected = || form.place.malformed("expected a transfer, as in {:from 0, :to 1, :amount 5}");
+    let expected = || form.place.malformed("expected a transfer, such as {:from 0, :to 1, :amount 5}");
     let Datum::Map(fields) = &form.datum else { return Err(expected()) };
     let part = |name: &str| field(fields, name)?.ok_or_else(expected);
     let account = |name: &str| number(part(name)?).ok_or_else(expected);
@@ -278,14 +279,15 @@ fn transfer(form: &Form) -> Result<(u32, u32, i64), Malformed> {
 
 /// What every account of a bank has.
 pub(super) fn balances(form: &Form) -> Result<BTreeMap<u32, i64>, Malformed> {
-    let expected = |form: &Form| form.place.malformed("expected what every account has, as in {0 10, 1 0}");
+    let expected =
+        |form: &Form| form.place.malformed("expected a map of account balances, such as {0 10, 1 0}");
     let Datum::Map(fields) = &form.datum else { return Err(expected(form)) };
     let mut balances = BTreeMap::new();
     for pair in fields.chunks_exact(2) {
         let account: u32 = number(&pair[0]).ok_or_else(|| expected(&pair[0]))?;
         let balance = number(&pair[1]).ok_or_else(|| expected(&pair[1]))?;
         if balances.insert(account, balance).is_some() {
-            return Err(pair[0].place.malformed(format!("account {account} is there twice")));
+            return Err(pair[0].place.malformed(format!("duplicate account {account}")));
         }
     }
     Ok(balances)

@@ -157,7 +157,7 @@ fn history_of(entries: Vec<Entry>, source: &Source) -> Result<(AnyHistory, Optio
             AnyHistory::Bank(model, history)
         }
         ModelKind::Set | ModelKind::Ctrler => {
-            let message = format!("no workload of Jepsen is known for model {}", kind.name());
+            let message = format!("model {} is not supported for Jepsen histories", kind.name());
             return Err(Malformed::new(1, 1, message));
         }
     };
@@ -178,11 +178,12 @@ fn is_known(entries: &[Entry]) -> Result<(), Malformed> {
         |told: &&Told| told.request.is_some() && !told.asks(&STORE_REQUESTS) && !told.asks(&OTHER_REQUESTS);
     match events(entries).find(is_strange) {
         Some(Told { request: Some(request), places, .. }) if request == "drain" => {
-            let message = "a :drain takes many elements, each at an instant of its own: write a :dequeue for each";
+            let message = ":drain is not supported, because it is not atomic; record one :dequeue for each element";
             Err(places.request.malformed(message))
         }
         Some(Told { request: Some(request), places, .. }) => Err(places.request.malformed(format!(
-            "no model has the request :{request}; known are registers, stores, sets, counters, queues, banks, lists and locks"
+            "unsupported operation :{request}; the supported workloads are registers, stores, sets, counters, queues, \
+             banks, lists and locks"
         ))),
         _ => Ok(()),
     }
@@ -246,13 +247,13 @@ fn balances_at_first(entries: &[Entry]) -> Result<BTreeMap<u32, i64>, Malformed>
     let is_read = |(_, told): &(usize, &Told)| told.kind == EventType::Ok && told.asks(&["read"]);
     match (events().find(is_read), first_transfer) {
         (read, Some((transfer, place))) if read.is_none_or(|(read, _)| transfer < read) => {
-            let message = "a transfer before the first read has ended, so nothing shows what the accounts have at first: \
-                           name it, as in --initial '{\"0\":10,\"1\":0}'";
+            let message = "the initial balances are unknown, because this transfer starts before the first read \
+                 completes; specify them, for example with --initial '{\"0\":10,\"1\":0}'";
             Err(place.malformed(message))
         }
         (Some((_, Told { value: Some(value), .. })), _) => {
             let accounts = balances(value)?;
-            let message = "the first read shows an account below zero: name what the accounts have at first, as in \
+            let message = "the first read has a negative balance; specify the initial balances, for example with \
                            --initial '{\"0\":10,\"1\":0}'";
             is_solvent(&accounts).then_some(accounts).ok_or_else(|| value.place.malformed(message))
         }
@@ -287,13 +288,15 @@ fn each_form(
                 reader.accept(end);
                 return match reader.skip_blank()? {
                     None => Ok(()),
-                    Some(_) => Err(reader.place().malformed("expected nothing after the history")),
+                    Some(_) => Err(reader.place().malformed("unexpected text after the end of the history")),
                 };
             }
             (Some(_), _) => take(reader.form()?)?,
             (None, Some(end)) => {
-                let message =
-                    format!("the file ends here, expected {:?} for line {}", end as char, opened.line);
+                let message = format!(
+                    "unexpected end of file: expected {:?} to close the collection at line {}",
+                    end as char, opened.line
+                );
                 return Err(reader.place().malformed(message));
             }
             (None, None) => return Ok(()),
@@ -362,12 +365,12 @@ fn same_request<M: Wire>(model: &M, op: &M::Op, event: &mut Event, places: Place
     model.encode_op(op, &mut asked);
     let name = asked.f.unwrap_or_default();
     if event.f.as_ref().is_some_and(|repeated| *repeated != name) {
-        let message = format!("the open operation of process {} is :{name}", event.process);
+        let message = format!("the pending operation of process {} is :{name}", event.process);
         return Err(places.request.malformed(message));
     }
     if event.key.is_some() && event.key != asked.key {
         let key = asked.key.map_or_else(|| "without a key".to_owned(), |key| format!("on key {key}"));
-        let message = format!("the open operation of process {} is {key}", event.process);
+        let message = format!("the pending operation of process {} is {key}", event.process);
         return Err(places.value.malformed(message));
     }
     // These our own format does not repeat, so the model would refuse them.
@@ -375,7 +378,7 @@ fn same_request<M: Wire>(model: &M, op: &M::Op, event: &mut Event, places: Place
     if repeated != (None, None, None) && repeated != (asked.from, asked.to, asked.amount) {
         let asked = model.describe(op, None);
         let asked = asked.split(" -> ").next().unwrap_or_default();
-        let message = format!("the request is to {asked}; a completion may only repeat it");
+        let message = format!("the completion does not match its invocation, which is `{asked}`");
         return Err(places.value.malformed(message));
     }
     Ok(())
