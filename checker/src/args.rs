@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -37,145 +37,148 @@ Exit codes:
   5  a history is undecided, because the time, memory or step limit was reached
   70 internal error";
 
-/// Says whether recorded histories are linearizable.
+/// Checks recorded histories for linearizability.
 #[derive(Debug, Parser)]
 #[command(name = "eraft-check", version, after_help = EXAMPLES)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Args {
-    /// What to do instead of checking.
+    /// A subcommand to run instead of checking histories.
     #[command(subcommand)]
     pub command: Option<Command>,
 
-    /// The files; - is standard input, and a folder stands for the history.edn in it.
+    /// History files to check. Use - for standard input. A directory is searched for history.edn, history.jsonl or
+    /// history.json, optionally gzipped.
     #[arg(value_name = "HISTORY", required = true, value_hint = ValueHint::FilePath)]
     pub histories: Vec<String>,
 
-    /// The model, if a file does not name it.
+    /// The model to check against, if the file does not specify one.
     #[arg(long)]
     pub model: Option<ModelKind>,
 
-    /// What every key or register has at first, if that is not nothing; of a bank what the accounts have: {"1":10,"2":0}.
+    /// Initial value of every key or register. For a bank, the initial balances, such as {"1":10,"2":0}.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     pub initial: Option<String>,
 
-    /// How the files are written. If this is not auto, a file in which nothing was recorded is accepted too.
+    /// Input format. Any value other than auto also accepts a history in which no operation succeeded.
     #[arg(long, default_value = "auto")]
     pub format: Format,
 
-    /// Time for each file: 500ms, 60s, 5m.
+    /// Time limit per file, such as 500ms, 60s or 5m.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     pub timeout: Duration,
 
-    /// Memory for the search in each file: 512MiB, 1GiB.
+    /// Memory limit for the search, per file, such as 512MiB or 1GiB.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size)]
     pub memory: usize,
 
-    /// Steps of the search in each partition; unlike the time, the same on every machine. No bound unless it is given.
+    /// Limit on search steps per partition. Unlike --timeout, it gives the same result on every machine. Unlimited by
+    /// default.
     #[arg(long, value_name = "N")]
     pub steps: Option<u64>,
 
-    /// Draws the history into this file: one page of HTML, for any browser. For one HISTORY only.
+    /// Write a self-contained HTML timeline to this file. Requires a single HISTORY.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
 
-    /// Threads; 0 is one for each processor. The verdicts do not depend on it.
+    /// Number of threads, or 0 for one per CPU. Verdicts do not depend on it.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub jobs: usize,
 
-    /// Only the verdict: end at the first violation and tell nothing about it.
+    /// Stop at the first violation and print the verdict without an explanation.
     #[arg(long)]
     pub verdict_only: bool,
 
-    /// Write the violation, made as small as can be, as a history of its own. For one HISTORY only.
+    /// Write a minimal history that reproduces the violation to this file. Requires a single HISTORY.
     #[arg(long, value_name = "FILE")]
     pub minimize: Option<PathBuf>,
 
-    /// Write the order that explains a linearizable history. For one HISTORY only.
+    /// Write a witness (a valid linearization) of a linearizable history to this file. Requires a single HISTORY.
     #[arg(long, value_name = "FILE")]
     pub witness: Option<PathBuf>,
 
-    /// Instead of checking, verify a file that --witness wrote; takes time linear in the history.
+    /// Verify a file written by --witness instead of searching. Takes time linear in the size of the history.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["witness", "minimize"])]
     pub verify: Option<PathBuf>,
 
-    /// Check while the history is being written, in little memory, and end at the first violation. JSON Lines only.
+    /// Check a history while it is being written, in bounded memory, and stop at the first violation. JSON Lines only.
     #[arg(long, conflicts_with_all = ["html", "minimize", "witness", "verify", "verdict_only"])]
     pub follow: bool,
 
-    /// How to print the verdicts; a table on a terminal, plain otherwise.
+    /// Output format. Defaults to table on a terminal, and plain otherwise.
     #[arg(short, long = "output", value_name = "FORM")]
     output: Option<Output>,
 }
 
-/// If a bound did not suffice, a value this many times as large is worth another try.
+/// Factors by which to raise a limit when suggesting a retry.
 const MORE_TIME: u64 = 10;
 const MORE_MEMORY: usize = 4;
 const MORE_STEPS: u64 = 100;
 
-/// Other things to do.
+/// Subcommands.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Write a random history to standard output: of a register, or of a store if --keys is not 0, or of any model.
+    /// Write a random history to standard output. The model is a key-value store, a register if --keys is 0, or the one
+    /// given by --of.
     Generate(Generate),
-    /// Print a script that completes flags and files in a shell.
+    /// Print a shell completion script.
     Completion {
         /// The shell.
         shell: clap_complete::Shell,
     },
 }
 
-/// What the history is like; the same options always give the same history.
+/// Parameters of a generated history. The same options always produce the same history.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Generate {
-    /// The model.
+    /// The model to generate a history for.
     #[arg(long, value_name = "MODEL")]
     pub of: Option<ModelKind>,
 
-    /// Operations.
+    /// Number of operations.
     #[arg(long, default_value_t = 1_000, value_parser = parse_count)]
     operations: usize,
 
-    /// Clients that ask at the same time.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=CLIENTS_MAX))]
     clients: u64,
 
-    /// Keys, or accounts of a bank; 0 for a register.
+    /// Number of keys or bank accounts, or 0 for a single register.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(0..=GENERATED_OPERATIONS_MAX as u64))]
     keys: u64,
 
-    /// Different values or amounts to write; 0 makes each value unique.
+    /// Number of distinct values or amounts to write, or 0 to make every value unique.
     #[arg(long, default_value_t = 0)]
     values: u64,
 
-    /// Percent of the operations that read.
+    /// Percentage of operations that are reads.
     #[arg(long, default_value_t = 50, value_parser = value_parser!(u64).range(0..=100))]
     reads: u64,
 
-    /// Percent that append.
+    /// Percentage of operations that are appends.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(0..=100))]
     appends: u64,
 
-    /// Percent that delete.
+    /// Percentage of operations that are deletes.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(0..=100))]
     deletes: u64,
 
-    /// Percent that compare and set.
+    /// Percentage of operations that are compare-and-sets.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(0..=100))]
     cas: u64,
 
-    /// Of a thousand operations, so many get no answer.
+    /// Number of operations per thousand whose outcome is unknown.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(0..=1_000))]
     unknown: u64,
 
-    /// Let a read near the end have an old answer.
+    /// Inject a stale read near the end.
     #[arg(long)]
     stale: bool,
 
-    /// Tell the order in which the operations took effect, as "index".
+    /// Record the order in which operations took effect, in the "index" field.
     #[arg(long)]
     index: bool,
 
-    /// The seed.
+    /// Random seed.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }
@@ -199,10 +202,10 @@ impl Generate {
     }
 }
 
-/// Clients that a generated history may have.
+/// The maximum number of clients in a generated history.
 const CLIENTS_MAX: u64 = 100_000;
 
-/// Operations that a generated history may have: they are all in memory.
+/// The maximum number of operations in a generated history, which is built in memory.
 const GENERATED_OPERATIONS_MAX: usize = 100_000_000;
 
 fn parse_count(text: &str) -> Result<usize, String> {
@@ -210,23 +213,23 @@ fn parse_count(text: &str) -> Result<usize, String> {
     count.ok_or_else(|| format!("expected a number no greater than {GENERATED_OPERATIONS_MAX}"))
 }
 
-/// How verdicts are printed.
+/// The output format for verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people, in columns.
+    /// A human-readable table.
     Table,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// For people and grep, a file after the other.
+    /// Plain text, one file after another.
     Plain,
-    /// XML as JUnit writes it, for build servers: a test for each file.
+    /// JUnit XML for CI servers, with one test case per file.
     Junit,
-    /// Commands that GitHub Actions shows beside the files.
+    /// GitHub Actions annotations.
     Github,
 }
 
 impl Args {
-    /// The arguments of this process; if they are wrong, or ask for help, it ends here.
+    /// Parses the process's arguments. Exits on invalid arguments or `--help`.
     pub fn of_process() -> Args {
         let matches = Args::command_with_environment().try_get_matches().unwrap_or_else(|error| {
             // Clap quotes a rejected argument verbatim.
@@ -241,18 +244,18 @@ impl Args {
         Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 
-    /// The command, whose flags may also come from the environment.
+    /// The clap command, with an environment variable for every flag.
     pub fn command_with_environment() -> clap::Command {
         with_environment(Args::command())
     }
 
-    /// How the files are to be read.
+    /// The options for reading history files.
     pub fn source(&self) -> Source {
         let initial = self.initial.as_deref().map(Value::from);
         Source { format: self.format, model: self.model, initial }
     }
 
-    /// What a check may cost.
+    /// The options and resource limits for a check.
     pub fn options(&self) -> Options {
         let processors = || std::thread::available_parallelism().map_or(1, usize::from);
         Options {
@@ -260,13 +263,13 @@ impl Args {
             memory_bytes_max: self.memory,
             timeout: Some(self.timeout),
             verdict_only: self.verdict_only,
-            // The models that come with the checker are tested against brute force, hints and all.
+            // The built-in models and their hints are tested against a brute-force search.
             confirm: false,
             jobs: if self.jobs == 0 { processors() } else { self.jobs },
         }
     }
 
-    /// The option that may decide a history that was left undecided for `reason`, with a value.
+    /// Suggests a higher limit for a history that is undecided for `reason`.
     pub fn remedy(&self, reason: &str) -> String {
         let option = if reason.contains(TIME_IS_UP) {
             format!("--timeout {}s", (self.timeout.as_secs() + 1).saturating_mul(MORE_TIME))
@@ -280,7 +283,7 @@ impl Args {
         format!("; retry with a higher limit: {option}")
     }
 
-    /// What following may cost.
+    /// The resource limits for `--follow`.
     pub fn online_options(&self) -> OnlineOptions {
         OnlineOptions {
             steps_max: self.steps.unwrap_or(STEPS_MAX_DEFAULT),
@@ -290,7 +293,7 @@ impl Args {
         }
     }
 
-    /// How to print.
+    /// The selected output format, or the default for standard output.
     pub fn output(&self) -> Output {
         let usual = if std::io::stdout().is_terminal() { Output::Table } else { Output::Plain };
         self.output.unwrap_or(usual)
@@ -312,7 +315,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
     names.into_iter().fold(command, |command, name| command.mut_subcommand(name, with_environment))
 }
 
-/// Splits `12ms` into 12 and `ms`. Sizes are read here and not by `bytesize`, which takes one without a unit.
+/// Splits `12ms` into 12 and `ms`. Sizes are parsed here because `bytesize` would accept a size without a unit.
 fn number_and_unit(text: &str) -> Option<(u64, &str)> {
     let unit = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
     Some((text[..unit].parse().ok()?, &text[unit..]))

@@ -1,4 +1,4 @@
-//! What a report says about a violation: the operations that matter, and the reason as a sentence.
+//! Builds the explanation of a violation: the operations involved and a sentence that states the reason.
 
 use std::collections::BTreeSet;
 
@@ -14,18 +14,18 @@ use crate::report::{Evidence, Report, Role, Verdict, counted};
 use crate::sorted::by_rank;
 use crate::value::Value;
 
-/// Concurrent operations in the evidence at most: a longer list does not help a reader.
+/// The maximum number of concurrent operations in the evidence. A longer list does not help the reader.
 pub(crate) const CONCURRENT_MAX: usize = 16;
 
-/// A violation, however it was found.
+/// A violation, found by a fast path or by the search.
 pub(crate) enum Found<'a, M: Model> {
-    /// By a fast path.
+    /// Found by a fast path.
     Contradiction(Contradiction<'a, M>),
-    /// By the search.
+    /// Found by the search.
     Violation(Violation<'a, M>),
 }
 
-/// Puts what was found in the partition called `name` into the report.
+/// Adds a violation in the partition `name` to the report.
 pub(crate) fn tell<M: Model>(report: &mut Report, model: &M, name: String, found: &Found<'_, M>) {
     match found {
         Found::Contradiction(contradiction) => tell_contradiction(report, model, name, contradiction),
@@ -33,7 +33,7 @@ pub(crate) fn tell<M: Model>(report: &mut Report, model: &M, name: String, found
     }
 }
 
-/// An operation with the part that it plays.
+/// Describes `operation` and its role in the violation.
 pub(crate) fn evidence<M: Model>(model: &M, role: Role, operation: &OperationOf<M>) -> Evidence {
     Evidence {
         role,
@@ -84,7 +84,7 @@ fn tell_violation<M: Model>(report: &mut Report, model: &M, name: String, violat
         }
     }
     if violation.core.is_empty() {
-        // An operation that returned must be accounted for, one of unknown outcome need not: those come last.
+        // List operations with unknown outcome last, because a linearization may omit them.
         let mut concurrent = violation.concurrent.clone();
         concurrent.retain(|operation| !violation.dead_ends.iter().any(|end| end.made_by == Some(operation)));
         by_rank(&mut concurrent, |operation| {
@@ -128,10 +128,10 @@ fn reason<M: Model>(model: &M, partition: &str, violation: &Violation<'_, M>, st
     format!("{impossible} {}{more}{core}", states.join(", "))
 }
 
-/// Operations that are named in a sentence; if there are more, they are listed one by one.
+/// The maximum number of operations that a sentence names. Larger sets appear only in the evidence list.
 const NAMED_MAX: usize = 6;
 
-/// Operations in a sentence, one after the other.
+/// Joins operations into an English list.
 fn listed<M: Model>(model: &M, operations: &[&OperationOf<M>]) -> String {
     let names: Vec<String> = operations.iter().map(|operation| name(model, operation)).collect();
     match names.split_last() {
@@ -141,7 +141,8 @@ fn listed<M: Model>(model: &M, operations: &[&OperationOf<M>]) -> String {
     }
 }
 
-/// Makes `needed` the core of the contradiction, with a new sentence, unless it is empty or the sentence names just these.
+/// Replaces the contradiction's core and sentence with `needed`, unless `needed` is empty or the sentence already names
+/// exactly these operations.
 pub(crate) fn tell_of<'a, M: Model>(
     contradiction: &mut Contradiction<'a, M>,
     model: &M,
@@ -153,7 +154,7 @@ pub(crate) fn tell_of<'a, M: Model>(
     }
 }
 
-/// A sentence that says that the answers of some operations leave no order.
+/// Returns a sentence stating that `operations` cannot be linearized.
 fn together<M: Model>(model: &M, operations: &[&OperationOf<M>]) -> String {
     match operations.len() {
         1 => format!("no valid order exists for {}", listed(model, operations)),
@@ -164,7 +165,8 @@ fn together<M: Model>(model: &M, operations: &[&OperationOf<M>]) -> String {
     }
 }
 
-/// A sentence that says that a return is impossible after the first `prefix` returns. A list of states follows it.
+/// Returns a sentence stating that a result is impossible after the first `prefix` completions. The caller appends the
+/// possible states.
 pub(crate) fn impossible<M: Model>(
     model: &M,
     partition: &str,
@@ -186,7 +188,7 @@ pub(crate) fn impossible<M: Model>(
     format!("{partition}: not linearizable: {name}, which is impossible {position}; possible values include")
 }
 
-/// The operation that no order explains.
+/// Returns the operation whose result is impossible.
 fn unplaceable<'a, M: Model>(
     report: &Report,
     history: &'a History<M::Op, M::Ret>,
@@ -195,12 +197,12 @@ fn unplaceable<'a, M: Model>(
     evidence.find(&history.operations).map(|number| &history.operations[number])
 }
 
-/// Whether an operation that was invoked at `invoked` may have taken effect before `suspect` had its answer.
+/// Whether an operation invoked at `invoked` could have taken effect before `suspect` returned.
 fn asked_in_time<O, R>(suspect: &Operation<O, R>, invoked: Position) -> bool {
     suspect.returned().is_none_or(|returned| invoked.event < returned.event)
 }
 
-/// The failed operations on the key of `suspect` that would explain its answer if they had taken effect after all.
+/// Returns the failed operations on the key of `suspect` that were invoked before `suspect` returned.
 fn failed_in_time<'a, M: Model>(
     model: &M,
     history: &'a History<M::Op, M::Ret>,
@@ -211,7 +213,7 @@ fn failed_in_time<'a, M: Model>(
     failed.filter(move |failed| model.key(&failed.op) == key)
 }
 
-/// The text that an operation writes or appends.
+/// Returns the bytes that an operation writes or appends.
 fn text_in(made: Reveal<'_>) -> Option<&[u8]> {
     match made {
         Reveal::Appends(new)
@@ -221,11 +223,11 @@ fn text_in(made: Reveal<'_>) -> Option<&[u8]> {
     }
 }
 
-/// Failed operations that are compared with all others at most.
+/// The maximum number of failed operations that are compared with all other operations.
 const SUSPECTS_MAX: usize = 100;
 
-/// A failed operation that seems to have taken effect after all: `suspect`, which no order explains, shows a content
-/// that only this operation would have written or appended.
+/// Finds an operation that was recorded as failed but appears to have taken effect: `suspect` observed a value that no
+/// other operation wrote or appended.
 pub(crate) fn not_failed<'a, M: Model>(
     model: &M,
     history: &'a History<M::Op, M::Ret>,
@@ -242,7 +244,7 @@ pub(crate) fn not_failed<'a, M: Model>(
         let others = history.operations.iter().filter(|other| other.invoked != suspect.invoked);
         let others = others.filter(|other| asked_in_time(suspect, other.invoked));
         let others = others.filter(|other| model.key(&other.op) == key && changes(other));
-        // An answer may hide what was written.
+        // Ignore the result, which may hide the written value.
         let made = others.map(|other| model.reveal(&other.op, None));
         made.chain(model.initial().map(Reveal::Writes))
     };
@@ -250,7 +252,7 @@ pub(crate) fn not_failed<'a, M: Model>(
         Reveal::Writes(new) | Reveal::Swaps { new, .. } => new == content,
         _ => false,
     };
-    // If the other operations wrote the content or put it together, the read is stale and no failed operation is to blame.
+    // If other operations could have produced the value, the read is merely stale.
     if others().any(left) || matches!(content, Content::Bytes(text) if is_made_of(text, others())) {
         return None;
     }
@@ -278,11 +280,10 @@ pub(crate) fn not_failed<'a, M: Model>(
     suspects.find(is_alone)
 }
 
-/// Bytes that are compared to take a text apart. If that is not enough, the text counts as made of the pieces.
+/// The maximum number of bytes that [`is_made_of`] compares. Beyond that, it returns true.
 const COMPARED_BYTES_MAX: usize = 10_000_000;
 
-/// Whether `text` is put together from what `made` has appended, in any order, behind something that it has written or
-/// nothing.
+/// Whether `text` consists of an optional written value followed by appended values from `made`, in any order.
 fn is_made_of<'a>(text: &[u8], made: impl Iterator<Item = Reveal<'a>>) -> bool {
     let (mut written, mut appended) = (FxHashSet::default(), FxHashSet::default());
     for made in made {
@@ -296,7 +297,7 @@ fn is_made_of<'a>(text: &[u8], made: impl Iterator<Item = Reveal<'a>>) -> bool {
     }
     let lengths: BTreeSet<usize> = appended.iter().map(|piece: &&[u8]| piece.len()).collect();
     let begins = written.iter().filter(|piece| !piece.is_empty() && text.starts_with(piece));
-    // Where an appended piece may begin.
+    // Offsets at which an appended piece may start.
     let mut ends: BTreeSet<usize> = begins.map(|piece| piece.len()).chain([0]).collect();
     let mut compared = 0;
     while let Some(begin) = ends.pop_first().filter(|begin| *begin < text.len()) {
@@ -313,7 +314,7 @@ fn is_made_of<'a>(text: &[u8], made: impl Iterator<Item = Reveal<'a>>) -> bool {
     false
 }
 
-/// Names the failed operation that would explain what was read. Returns false if there is none.
+/// Adds to the reason the failed operation that would explain the observed value. Returns false if there is none.
 pub(crate) fn suspect_failed<M: Model>(
     report: &mut Report,
     model: &M,
@@ -332,9 +333,9 @@ pub(crate) fn suspect_failed<M: Model>(
     true
 }
 
-/// Says how to name the content at the start, if that may be the only thing that is missing. This is so if no operation
-/// had been answered when the inexplicable one was invoked, its answer shows a value, and no failed operation had asked
-/// to write any of that value.
+/// Suggests `--initial` if an unspecified initial value could explain the violation. This requires that the impossible
+/// operation observed a value, that no operation on its key completed before it was invoked, and that no failed
+/// operation tried to write any part of the value.
 pub(crate) fn suspect_initial<M: Model>(report: &mut Report, model: &M, history: &History<M::Op, M::Ret>) {
     let Some(suspect) = unplaceable::<M>(report, history) else { return };
     let (Reveal::Reads(Content::Bytes(shown)) | Reveal::Swaps { expected: Content::Bytes(shown), .. }) =
@@ -347,7 +348,7 @@ pub(crate) fn suspect_initial<M: Model>(report: &mut Report, model: &M, history:
         operation.returned().is_some_and(|returned| returned.event < suspect.invoked.event)
             && model.key(&operation.op) == key
     };
-    // A failed write may have taken effect all the same, and a hint at the initial content would hide that.
+    // A failed write may have taken effect anyway, and suggesting `--initial` would hide that bug.
     let may_have_left_it = |failed: &Failed<M::Op>| {
         text_in(model.reveal(&failed.op, None))
             .is_some_and(|new| new.is_empty() == shown.is_empty() && memmem::find(shown, new).is_some())
@@ -360,7 +361,7 @@ pub(crate) fn suspect_initial<M: Model>(report: &mut Report, model: &M, history:
     }
 }
 
-/// The first answers of all may show what was there before the history began.
+/// Appends the `--initial` suggestion to the reason.
 pub(crate) fn hint_at_initial(report: &mut Report) {
     if let Some(reason) = &mut report.reason {
         reason.push_str("; if this is the initial value, specify it with --initial");

@@ -1,8 +1,8 @@
-//! `eraft-check`: says whether recorded histories are linearizable.
+//! `eraft-check`: checks recorded histories for linearizability.
 //!
-//! Invariant: standard output holds verdicts only, one for each history that could be read; everything else goes to
-//! standard error. A history that cannot be read, or an error of this program, never looks like a verdict. Only what a build
-//! server reads (`junit`, `github`) has the errors too, and by that name.
+//! Invariant: standard output contains only verdicts, one for each readable history. Everything else goes to standard
+//! error, so that an unreadable history or an internal error is never mistaken for a verdict. The CI formats (`junit`,
+//! `github`) also report unreadable files, and label them as such.
 
 mod args;
 mod output;
@@ -21,7 +21,7 @@ use same_file::Handle;
 use crate::args::{Args, Command, Generate};
 use crate::output::{Checked, Refused, print};
 
-/// The exit codes, which the other commands of the project share.
+/// Exit codes, shared with the project's other commands.
 mod exit {
     pub const LINEARIZABLE: u8 = 0;
     pub const VIOLATION: u8 = 1;
@@ -40,8 +40,8 @@ fn main() -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Checks every file. A violation is certain whatever else went wrong, so it decides the exit code; then come files that
-/// cannot be read, then histories that stay undecided.
+/// Checks every file and returns the exit code. A violation takes precedence, because it is certain regardless of other
+/// failures. Unreadable files come next, then undecided histories.
 fn run(args: &Args) -> u8 {
     match &args.command {
         Some(Command::Generate(generate)) => return write_random(generate),
@@ -82,7 +82,7 @@ fn run(args: &Args) -> u8 {
             Ok((read, report)) => {
                 let seconds = start.elapsed().as_secs_f64();
                 codes.push(code_of(report.verdict));
-                // The verdict is printed even if the other files cannot be written.
+                // Print the verdict even if the extra output files cannot be written.
                 let extras = read.as_ref().map(|(history, _)| write_extras(history, &report, file, args));
                 if let Some(Err(message)) = extras {
                     note(&message);
@@ -100,7 +100,7 @@ fn run(args: &Args) -> u8 {
     }
     match print(&checked, &refused, args.output()) {
         Ok(()) => {}
-        // The reader of our output has closed it. The exit code still tells the verdict.
+        // The pipe was closed early. The exit code still reports the verdict.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
         Err(error) => {
             eprintln!("eraft-check: cannot write the verdicts: {error}");
@@ -156,8 +156,8 @@ fn not_empty<H>(file: &str, args: &Args, checked: (H, Report)) -> Result<(H, Rep
     Ok(checked)
 }
 
-/// Writes the other files that were asked for: the minimized violation, the witness, the picture. A file without content is
-/// not created; that is an error only if the budget did not suffice.
+/// Writes the requested extra files: the minimized history, the witness and the HTML timeline. A file that does not
+/// apply to the verdict is skipped with a note. Reaching a search limit while producing one is an error.
 fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) -> Result<(), String> {
     if let Some(target) = &args.minimize {
         let wanted = report.verdict == Verdict::Violation;
@@ -196,7 +196,7 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
     Ok(())
 }
 
-/// Returns why an output file is refused: it is `-`, it would overwrite the history, or two outputs name the same file.
+/// Returns an error message if an output path is `-`, would overwrite an input history, or is given twice.
 fn overwritten(args: &Args) -> Option<String> {
     let written: Vec<&Path> =
         [&args.html, &args.minimize, &args.witness].into_iter().flatten().map(|path| &**path).collect();
@@ -221,10 +221,10 @@ fn overwritten(args: &Args) -> Option<String> {
     })
 }
 
-/// Whether two paths lead to one file, which need not be there yet.
+/// Whether two paths refer to the same file, which need not exist yet.
 fn is_same(one: &Path, other: &Path) -> bool {
     if one.exists() && other.exists() {
-        // Whatever is no file, as /dev/null, may be written to twice; a pipe must not even be opened.
+        // Special files such as /dev/null may be written twice, and opening a pipe could block.
         return one.is_file() && other.is_file() && same_file::is_same_file(one, other).unwrap_or(false);
     }
     let place = |path: &Path| {
@@ -284,7 +284,7 @@ fn write_file(
     written.map_err(|error| format!("{}: cannot write the file: {error}", target.display()))
 }
 
-/// Verifies a witness: it proves the history linearizable, or it proves nothing.
+/// Verifies a witness. An invalid witness does not prove a violation, so it is reported as malformed input.
 fn verify(file: &str, witness: &Path, args: &Args) -> u8 {
     let shown = witness.display();
     let verified = read_file(file, args).and_then(|(history, _)| {
@@ -318,7 +318,7 @@ fn write_out(what: &str, write: impl FnOnce(&mut BufWriter<io::StdoutLock<'_>>) 
     let mut out = BufWriter::new(io::stdout().lock());
     match write(&mut out).and_then(|()| out.flush()) {
         Ok(()) => exit::LINEARIZABLE,
-        // The reader of our output has closed it, which is no error.
+        // A pipe that was closed early is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => exit::LINEARIZABLE,
         Err(error) => {
             eprintln!("eraft-check: cannot write {what}: {error}");

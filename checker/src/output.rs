@@ -1,4 +1,4 @@
-//! Printing verdicts.
+//! Prints verdicts in each output format.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -15,29 +15,29 @@ use crate::args::Output;
 /// A file that was checked.
 #[derive(Debug, Serialize)]
 pub struct Checked {
-    /// Its name.
+    /// The file name.
     file: String,
-    /// What was found.
+    /// The result of the check.
     #[serde(flatten)]
     report: Report,
-    /// How long that took, reading included.
+    /// The elapsed time, including reading the file.
     seconds: f64,
-    /// The model, if it was guessed.
+    /// The model, if it was inferred.
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<&'static str>,
-    /// What in the file it was guessed from.
+    /// The evidence that the model was inferred from.
     #[serde(skip_serializing_if = "Option::is_none")]
     model_guessed_from: Option<String>,
 }
 
 impl Checked {
-    /// What was found out about a file in so many seconds, and the model that it was taken for.
+    /// Creates the result for `file`. `guess` is the inferred model, if any.
     pub fn new(file: &str, report: Report, seconds: f64, guess: Option<Guess>) -> Checked {
         let (model, because) = guess.map(|guess| (guess.model.name(), guess.because)).unzip();
         Checked { file: file.to_owned(), report, seconds, model, model_guessed_from: because }
     }
 
-    /// The model that was guessed, behind a separator.
+    /// Describes the inferred model, prefixed with `separator`. Empty if the model was not inferred.
     fn guessed(&self, separator: &str) -> String {
         let guess = self.model.zip(self.model_guessed_from.as_ref());
         guess
@@ -49,13 +49,13 @@ impl Checked {
 /// A file that could not be read.
 #[derive(Debug)]
 pub struct Refused {
-    /// Its name.
+    /// The file name.
     pub file: String,
-    /// What is wrong with it.
+    /// The error message.
     pub message: String,
 }
 
-/// Prints what was found.
+/// Prints all results to standard output.
 pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match output {
@@ -89,13 +89,13 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
     out.flush()
 }
 
-/// A test for each file: it fails if the history is not linearizable, and is an error if there is no verdict.
+/// JUnit XML with one test case per file. A violation is a failure, and an undecided or unreadable history is an error.
 struct Junit<'a> {
     checked: &'a [Checked],
     refused: &'a [Refused],
 }
 
-/// Text for XML, which has no place for most control characters.
+/// Escapes text for XML and drops the characters that XML forbids.
 fn xml(text: &str) -> String {
     let is_allowed = |character: &char| match character {
         '\n' | '\t' => true,
@@ -146,18 +146,18 @@ impl fmt::Display for Junit<'_> {
     }
 }
 
-/// An annotation for each file that is not linearizable for certain, and a line for each that is.
+/// GitHub Actions output: a plain line for each linearizable file, and an annotation for every other file.
 struct Github<'a> {
     checked: &'a [Checked],
     refused: &'a [Refused],
 }
 
-/// Text in a command of GitHub Actions, which ends with the line.
+/// Escapes the message of a GitHub workflow command, which ends at the line break.
 fn command_text(text: &str) -> String {
     text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
 }
 
-/// The same in a property, which ends earlier.
+/// Escapes a property of a workflow command, where `:` and `,` are delimiters too.
 fn command_property(text: &str) -> String {
     command_text(&escaped(text)).replace(':', "%3A").replace(',', "%2C")
 }
@@ -167,7 +167,7 @@ impl fmt::Display for Github<'_> {
         for Checked { file, report, .. } in self.checked {
             let (level, title) = match report.verdict {
                 Verdict::Linearizable => {
-                    // What begins with two colons would be a command.
+                    // The prefix keeps a file name that starts with `::` from being run as a workflow command.
                     writeln!(f, "linearizable: {}", command_text(&escaped(file)))?;
                     continue;
                 }

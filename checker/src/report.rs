@@ -1,5 +1,5 @@
-//! The verdict on a history, with its evidence. The same history and options always give the same report, byte for byte,
-//! unless a timeout is set.
+//! The verdict for a history, with its evidence. Without a timeout, the same history and options always produce an
+//! identical report.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ use crate::history::Operation;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Some order of the operations explains all answers.
+    /// A valid linearization exists.
     Linearizable,
-    /// No order does.
+    /// No valid linearization exists.
     Violation,
-    /// The search gave up before it knew.
+    /// The search reached a limit before finding a verdict.
     Undecided,
 }
 
@@ -29,17 +29,18 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// The part that an operation plays in the evidence.
+/// The role of an operation in a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// No state explains its answer.
+    /// The operation's result is impossible in every reachable state.
     Unplaceable,
-    /// Together with the others it leaves no order.
+    /// The operation cannot be linearized together with the other listed operations.
     Conflict,
-    /// It made a state that does not explain the answer.
+    /// The operation produced a state that is inconsistent with the impossible result.
     Before,
-    /// It was open at the time: every order of these was tried, with the answers that came later.
+    /// The operation was concurrent with the impossible one. The search tried every order of these operations, using
+    /// their eventual results.
     Concurrent,
 }
 
@@ -54,32 +55,32 @@ impl fmt::Display for Role {
     }
 }
 
-/// An operation in the evidence.
+/// An operation that is involved in a violation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Evidence {
-    /// Its part.
+    /// The operation's role.
     pub role: Role,
-    /// The process that asked.
+    /// The process that invoked the operation.
     pub process: u64,
-    /// What was asked and answered, for people.
+    /// A human-readable description of the request and its result.
     pub operation: String,
-    /// The number of its invocation among the events of the history, which no other operation has.
+    /// The position of the invocation among the history's events. It identifies the operation.
     #[serde(skip)]
     pub invoked_event: usize,
-    /// The line of its invocation; 0 if the history is not from a file.
+    /// The line number of the invocation, or 0 if the history was not read from a file.
     pub invoked_line: usize,
-    /// The line of its return, unless its outcome is unknown.
+    /// The line number of the completion, or `None` if the outcome is unknown.
     pub returned_line: Option<usize>,
-    /// The time of its invocation in nanoseconds, if the history has times.
+    /// The invocation time in nanoseconds, if the history has timestamps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoked_ns: Option<u64>,
-    /// The time of its return.
+    /// The completion time in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub returned_ns: Option<u64>,
 }
 
 impl Evidence {
-    /// Its place among the operations of the history.
+    /// Returns the index of this operation in `operations`.
     pub(crate) fn find<O, R>(&self, operations: &[Operation<O, R>]) -> Option<usize> {
         operations.binary_search_by_key(&self.invoked_event, |operation| operation.invoked.event).ok()
     }
@@ -90,7 +91,7 @@ impl fmt::Display for Evidence {
         let Evidence { role, process, operation, invoked_line, returned_line, .. } = self;
         write!(f, "{role}: process {process}, {operation}")?;
         match returned_line {
-            // Not from a file: the reason says when it was.
+            // There are no line numbers. The reason gives the times instead.
             Some(0) => Ok(()),
             Some(returned) => write!(f, " (lines {invoked_line}-{returned})"),
             None if *invoked_line == 0 => f.write_str(" (never returned)"),
@@ -99,39 +100,40 @@ impl fmt::Display for Evidence {
     }
 }
 
-/// What a check found.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// The verdict.
     pub verdict: Verdict,
-    /// Operations that were executed or may have been.
+    /// The number of operations that were or may have been executed.
     pub operations: usize,
-    /// How many of them have an unknown outcome.
+    /// How many of `operations` have an unknown outcome.
     pub unknown: usize,
-    /// Operations that certainly were not executed.
+    /// The number of operations that definitely were not executed.
     pub failed: usize,
-    /// Partitions, each checked by itself.
+    /// The number of independently checked partitions.
     pub partitions: usize,
-    /// What the check cost, in steps of the search.
+    /// The number of search steps used.
     pub steps: u64,
-    /// The partition that the evidence is about, or that was not decided.
+    /// The partition that has the violation or is undecided.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
-    /// For a violation: so many operations of the partition returned before the first answer that nothing explains. Up to
-    /// there the partition is linearizable. If finding it took too long it may be so a little longer, or this is absent.
+    /// For a violation, the number of operations in the partition that completed before the first impossible result.
+    /// The partition is linearizable up to that point. If locating the point took too long, this is a lower bound or
+    /// absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<usize>,
-    /// For a violation: the states that explain everything before that answer.
+    /// For a violation, the states that are possible just before the impossible result.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub states: Vec<String>,
-    /// The operations that the reason is about.
+    /// The operations involved in the violation.
     pub core: Vec<Evidence>,
     /// Why the verdict is not "linearizable".
     pub reason: Option<String>,
 }
 
 impl Report {
-    /// Nothing is wrong with this.
+    /// Creates the report for a linearizable history.
     pub(crate) fn linearizable(
         operations: usize,
         unknown: usize,
@@ -153,8 +155,8 @@ impl Report {
         }
     }
 
-    /// The reason and the evidence for people, each on a line of its own, with the line break before it; empty for a
-    /// history that is linearizable.
+    /// Formats the reason and the evidence as indented lines, each preceded by a line break. Empty for a linearizable
+    /// history.
     pub fn explanation(&self) -> String {
         let reason = self.reason.iter().cloned();
         let evidence = self.core.iter().map(Evidence::to_string);
@@ -162,7 +164,7 @@ impl Report {
     }
 }
 
-/// The verdict and the numbers, on one line.
+/// Formats the verdict and the counts on one line.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { verdict, operations, unknown, partitions, steps, .. } = self;
@@ -171,14 +173,14 @@ impl fmt::Display for Report {
     }
 }
 
-/// A number of things; `what` is the word for one of them.
+/// Formats a count with the singular noun `what`, pluralized as needed.
 pub(crate) fn counted(count: impl fmt::Display, what: &str) -> String {
     let count = count.to_string();
     let ending = if count == "1" { "" } else { "s" };
     format!("{count} {what}{ending}")
 }
 
-/// Bytes in the largest unit that tells them exactly.
+/// Formats a size in the largest unit that represents it exactly.
 pub(crate) fn sized(bytes: usize) -> String {
     let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
     let fits = |(shift, _): &(u32, &str)| bytes > 0 && bytes.trailing_zeros() >= *shift;

@@ -1,6 +1,6 @@
-//! An artifact: one JSON file from which a failed run can be run again, here or elsewhere.
+//! An artifact is a JSON file from which a failed run can be replayed on any machine.
 //!
-//! It holds the plan itself, not only the seed: what a seed means may change from commit to commit.
+//! It contains the full plan as well as the seed, because the plan that a seed generates can change between commits.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,31 +18,31 @@ use crate::scenario;
 use crate::schedule::Plan;
 use crate::trace::{Record, TRACE_VERSION};
 
-/// The version of this file's form.
+/// The version of the artifact format.
 pub const ARTIFACT_FORMAT: u32 = 1;
-/// Lines of the history that an artifact holds.
+/// The maximum number of history lines in an artifact.
 const HISTORY_LINES_MAX: usize = 400;
 /// The size limit of an artifact file. Most are below 1 MB, but the plan lists every operation of every client.
 const FILE_BYTES_MAX: usize = 1 << 30;
 
-/// What built the simulator that ran the run.
+/// Build information of the simulator that produced a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     /// eraft's version.
     pub eraft: String,
-    /// The commit that was built, and whether the sources had uncommitted changes; empty if the build did not know.
+    /// The commit, and whether the sources had uncommitted changes. Empty if unknown.
     pub commit: String,
-    /// The hash of Cargo.lock as git has it, if the build knew it.
+    /// The git hash of Cargo.lock, if known.
     #[serde(default)]
     pub lockfile: String,
-    /// The compiler, if the build knew it.
+    /// The compiler version, if known.
     pub rustc: String,
-    /// The form of the records and of the digest over them: [`TRACE_VERSION`].
+    /// The version of the trace records and their digest: [`TRACE_VERSION`].
     pub trace: u32,
 }
 
 impl Versions {
-    /// Of this build.
+    /// Returns the versions of this build.
     pub fn current() -> Self {
         Self {
             eraft: env!("CARGO_PKG_VERSION").to_owned(),
@@ -53,7 +53,7 @@ impl Versions {
         }
     }
 
-    /// The fields that differ, each with its value on both sides.
+    /// Describes each field that differs, with both values.
     pub fn differences(&self, other: &Self) -> Vec<String> {
         let fields = [
             ("eraft", &self.eraft, &other.eraft),
@@ -67,14 +67,14 @@ impl Versions {
     }
 }
 
-/// A run that did not pass, with everything that it takes to run it again.
+/// A run that did not pass, with everything that is needed to replay it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Artifact {
     /// [`ARTIFACT_FORMAT`].
     pub format: u32,
-    /// What built the simulator.
+    /// Build information of the simulator.
     pub versions: Versions,
-    /// The scenario's file, as it was named.
+    /// The scenario's file name as the user gave it.
     pub scenario_file: String,
     /// The scenario's name.
     pub scenario: String,
@@ -85,27 +85,27 @@ pub struct Artifact {
     /// The seed that found the violation, if shrinking has replaced `seed` by another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_seed: Option<u64>,
-    /// The planted bug, if there was one.
+    /// The active mutant, if any.
     pub mutant: Option<String>,
-    /// What the run did.
+    /// The plan that was executed.
     pub plan: Plan,
     /// The verdict of the run.
     pub verdict: Verdict,
-    /// What was violated, if the run did not pass.
+    /// The violation, if the run did not pass.
     pub violation: Option<Violation>,
-    /// The digest of all its events.
+    /// The digest of all events.
     #[serde(with = "hex")]
     pub digest: u64,
-    /// How many events.
+    /// The number of events.
     pub records: u64,
-    /// Digests on the way.
+    /// Intermediate digests.
     pub checkpoints: Vec<Checkpoint>,
-    /// Two bytes of the digest after each event: they tell which event is the first to differ.
+    /// Two bytes of the digest after each event, which locate the first event at which a replay diverges.
     #[serde(default, skip_serializing_if = "Trail::is_empty")]
     pub trail: Trail,
     /// Simulated time, in seconds.
     pub sim_seconds: f64,
-    /// Faults delivered.
+    /// The number of injected faults, by kind.
     pub faults: BTreeMap<String, u64>,
     /// When each fault fired, and the nodes or clients that it hit.
     #[serde(default)]
@@ -117,30 +117,30 @@ pub struct Artifact {
     pub history_tail: Vec<String>,
     /// The last events.
     pub trace_tail: Vec<Record>,
-    /// Settings of the plan, as it was read, that this build does not know, each with its value.
+    /// Plan settings in the file that this build does not recognize, with their values.
     #[serde(skip)]
     pub unknown: Vec<String>,
 }
 
-/// How large a run is.
+/// The size of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Size {
-    /// Faults in the schedule.
+    /// The number of scheduled faults.
     pub faults: usize,
-    /// Operations and commands of all phases at most, including the reads at the end.
+    /// The maximum number of operations and commands in all phases, including the final reads.
     pub operations: usize,
-    /// Nodes of all groups.
+    /// The number of nodes in all groups.
     pub nodes: u64,
-    /// Clients.
+    /// The number of clients.
     pub clients: u64,
     /// Simulated time up to the verdict.
     pub sim_seconds: f64,
 }
 
-/// What it takes to run a run.
+/// The inputs of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RunRequest {
-    /// The scenario's file, as it was named.
+    /// The scenario's file name as the user gave it.
     pub scenario_file: String,
     /// The scenario's name.
     pub scenario: String,
@@ -150,19 +150,19 @@ pub struct RunRequest {
     pub is_scripted: bool,
     /// The seed.
     pub seed: u64,
-    /// The planted bug, if there is one.
+    /// The active mutant, if any.
     pub mutant: Option<String>,
-    /// What to do.
+    /// The plan to execute.
     pub plan: Plan,
 }
 
-/// A file's name, quoted for a shell if it has to be.
+/// Quotes a file name for the shell if necessary.
 pub fn shell_word(name: &str) -> Cow<'_, str> {
     shlex::try_quote(name).unwrap_or(Cow::Borrowed(name))
 }
 
 impl RunRequest {
-    /// The command that runs this seed again from the scenario's file.
+    /// Returns the command that reruns this seed from the scenario file.
     pub fn command(&self) -> String {
         let mutant = self.mutant.as_ref().map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
         format!("cargo sim run {} --seed {}{mutant}", shell_word(&self.scenario_file), self.seed)
@@ -172,27 +172,27 @@ impl RunRequest {
 /// Why an artifact cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArtifactError {
-    /// The file system refused.
+    /// An I/O error.
     #[error("{0}")]
     Io(String),
-    /// The file is no artifact, or a damaged one.
+    /// The file is not an artifact, or is corrupt.
     #[error("{0}")]
     Malformed(String),
-    /// Another artifact has this name already. It is not overwritten.
+    /// A different artifact with this name exists. It is not overwritten.
     #[error(
         "{0}: there already, and another one: remove it if this one is to take its place, or rename it to keep both"
     )]
     Taken(String),
 }
 
-/// A text as it is in the name of a file: a name that begins with `-` would be an option to most commands.
+/// Converts text to a safe file name. In particular, most commands would parse a leading `-` as an option.
 pub(crate) fn file_word(text: &str) -> String {
     let words = text.split(|character: char| !character.is_alphanumeric());
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")
 }
 
-/// The beginning of the names of a scenario's artifacts: the scenario's name, followed by the file's name where the two
-/// differ. A copy of a scenario often keeps the name.
+/// Returns the prefix of a scenario's artifact names: the scenario name, plus the file stem if it differs. Copies of a
+/// scenario often keep the original name.
 pub(crate) fn scenario_words(name: &str, file: &str) -> String {
     match scenario::stem(file) {
         stem if stem == name => stem,
@@ -201,7 +201,7 @@ pub(crate) fn scenario_words(name: &str, file: &str) -> String {
 }
 
 impl Artifact {
-    /// The artifact of a run.
+    /// Creates the artifact of a run.
     pub fn new(request: &RunRequest, outcome: &Outcome) -> Self {
         let history = String::from_utf8_lossy(&outcome.history);
         let lines: Vec<&str> = history.lines().collect();
@@ -232,7 +232,7 @@ impl Artifact {
         }
     }
 
-    /// The run that this artifact is about.
+    /// Returns the request that replays this artifact.
     pub fn request(&self) -> Result<RunRequest, ArtifactError> {
         let is_scripted = scenario::is_scripted(&self.scenario_file, &self.scenario_text)
             .map_err(|error| ArtifactError::Malformed(format!("its scenario: {error}")))?;
@@ -247,12 +247,12 @@ impl Artifact {
         })
     }
 
-    /// The seed that found the violation. `seed` may be another one, if shrinking has taken its draws.
+    /// Returns the seed that originally found the violation. Shrinking may have changed `seed`.
     pub fn found_by(&self) -> u64 {
         self.original_seed.unwrap_or(self.seed)
     }
 
-    /// The seed that found the violation, with the seed of the draws if that is another one.
+    /// Describes the original seed, and the shrunk plan's seed if it differs.
     pub fn seed_in_words(&self) -> String {
         match self.original_seed {
             Some(original) => format!("{original}, with the draws of seed {}", self.seed),
@@ -260,7 +260,8 @@ impl Artifact {
         }
     }
 
-    /// A name that says what it is: `kv-17-kv-no-dedup-kv-exactly-once.json`, of healthy code `kv-17-sim-liveness.json`.
+    /// Returns a descriptive file name, such as `kv-17-kv-no-dedup-kv-exactly-once.json`, or `kv-17-sim-liveness.json`
+    /// without a mutant.
     pub fn file_name(&self) -> String {
         let oracle = self.violation.as_ref().map_or(self.verdict.word(), |violation| &violation.oracle);
         let parts = [
@@ -273,7 +274,7 @@ impl Artifact {
         file_word(&name) + ".json"
     }
 
-    /// Writes it into `directory` under its name.
+    /// Writes the artifact into `directory` under [`Self::file_name`].
     pub fn write_into(&self, directory: &Path) -> Result<PathBuf, ArtifactError> {
         let path = directory.join(self.file_name());
         std::fs::create_dir_all(directory)
@@ -282,13 +283,13 @@ impl Artifact {
         Ok(path)
     }
 
-    /// Writes it to `path`.
+    /// Writes the artifact to `path`.
     pub fn write(&self, path: &Path) -> Result<(), ArtifactError> {
         let text = self.text()?;
         let failed = |error: std::io::Error| ArtifactError::Io(format!("{}: {error}", path.display()));
         let mut file = File::create(path).map_err(failed)?;
         file.write_all(text.as_bytes()).map_err(|error| {
-            // A part of an artifact would only take room on a full disk.
+            // A partial artifact is useless, and the disk may be full.
             if path.is_file() {
                 let _ = std::fs::remove_file(path);
             }
@@ -296,7 +297,7 @@ impl Artifact {
         })
     }
 
-    /// The text of its file.
+    /// Serializes the artifact as JSON.
     pub fn text(&self) -> Result<String, ArtifactError> {
         let text = serde_json::to_string_pretty(self);
         text.map(|text| text + "\n").map_err(|error| ArtifactError::Malformed(error.to_string()))
@@ -352,8 +353,8 @@ fn read_text(path: &Path) -> std::io::Result<String> {
     untrusted::read_text(file, FILE_BYTES_MAX)
 }
 
-/// Adds to `found` the settings that are in `written` and not in `understood`, the same artifact as this build writes
-/// it. Fields with an empty value are skipped, since this build leaves them out.
+/// Adds to `found` the settings that are in `written` but not in `understood`, which is the same plan as serialized by
+/// this build. Empty values are skipped, because this build omits them.
 fn ignored(written: &Value, understood: &Value, name: &str, found: &mut Vec<String>) {
     let says_nothing = |value: &Value| match value {
         Value::Null | Value::Bool(false) => true,
@@ -365,7 +366,7 @@ fn ignored(written: &Value, understood: &Value, name: &str, found: &mut Vec<Stri
     match (written, understood) {
         (Value::Object(written), Value::Object(understood)) => {
             for (key, value) in written {
-                // As a scenario has it: `cluster.nodes`.
+                // Use the scenario's key syntax, such as `cluster.nodes`.
                 let name = match name {
                     "" | "configuration" => key.clone(),
                     name => format!("{name}.{key}"),
@@ -423,7 +424,7 @@ mod tests {
     #[test]
     fn an_artifact_asks_for_no_more_than_a_scenario_may() {
         let mut found = artifact();
-        // A shrunk plan reads nothing at the end.
+        // A shrunk plan has no final reads.
         found.plan.configuration.workload.keys = 0;
         assert!(Artifact::parse(&found.text().unwrap()).is_ok());
         found.plan.configuration.cluster.nodes = 1_000_000;

@@ -1,11 +1,11 @@
-//! The one binary: servers, clients and operator commands. Everything is in [`eraft::cli`].
+//! The `eraft` binary: servers, clients and operator commands. The implementation is in [`eraft::cli`].
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
     eraft::cli::main()
 }
 
-/// The real storage and the real network are compiled out of the simulator's build.
+/// The simulation build has no production storage or network code, so this binary cannot run.
 #[cfg(madsim)]
 fn main() -> std::process::ExitCode {
     eprintln!("eraft: this binary was built for the simulator (--cfg madsim); build it without that flag");

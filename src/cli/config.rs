@@ -1,7 +1,8 @@
-//! The configuration file of a node, and the commands `config check`, `show`, `set` and `example`.
+//! A node's config file, and the commands `config check`, `show`, `set` and `example`.
 //!
-//! Its keys are the long flags of `eraft serve`, so there is one list of them, one help text and one way to read a
-//! value. A value from the file replaces the flag's default. The environment counts more, and the command line most.
+//! The file's keys are the long flags of `eraft serve`, so both share one definition, help text and value parser. A
+//! value in the file replaces the flag's default. Environment variables take precedence over the file, and flags over
+//! both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
@@ -34,38 +35,38 @@ const CONFIG: &str = "config";
 /// needs about a hundred times a file's size in memory.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The flags of `eraft` itself that a node's file may set.
+/// The global flags that a config file may set.
 const COMMON: [&str; 2] = ["log-level", "log-format"];
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Config {
-    /// Say whether a file is right, with the line and the remedy if it is not.
+    /// Validate a config file, and report the line and the fix for any error.
     #[command(after_help = "Examples:
   eraft config check /etc/eraft.toml")]
     Check {
-        /// The file.
+        /// The config file.
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Show every setting of a node, and where it comes from: the environment, the file or the default.
+    /// Show every setting of a node and its source: environment, file or default.
     #[command(after_help = "Examples:
   eraft config show /etc/eraft.toml
   eraft config show --node 10.0.0.1:5001             what counts at a running node
   eraft config show --service shard /etc/eraft.toml -o json")]
     Show {
-        /// The file; without one the environment and the defaults.
+        /// The config file. Without one, only the environment and the defaults apply.
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Of which kind of node.
+        /// The node's service type.
         #[arg(long, value_name = "SERVICE", value_parser = SERVICES, default_value = SERVICES[0])]
         service: String,
-        /// Of the running node at this address.
+        /// Show the settings of the running node at this address.
         #[arg(long, value_name = "HOST:PORT", conflicts_with = "file")]
         node: Option<Cluster>,
         #[command(flatten)]
         tls: TlsArgs,
     },
-    /// Change a setting of running nodes, until they are started again.
+    /// Change a setting on running nodes until they restart.
     #[command(after_help = "Examples:
   eraft config set slow-request 200ms
   eraft config set log-level info,raft=debug --node 10.0.0.1:5001
@@ -74,27 +75,27 @@ pub(super) enum Config {
 it into the node's file too: a node reads that again at SIGHUP, and then the file counts.
 Exit codes: 1 a node refused, 3 a node does not answer.")]
     Set(Set),
-    /// Print a file with every setting, its meaning and its default.
+    /// Print an example config file with every setting, its description and its default.
     #[command(after_help = "Examples:
   eraft config example > eraft.toml
   eraft config example --service shard")]
     Example {
-        /// For which kind of node.
+        /// The node's service type.
         #[arg(long, value_name = "SERVICE", value_parser = SERVICES, default_value = SERVICES[0])]
         service: String,
     },
 }
 
-/// The kinds of nodes, as `eraft serve` names them.
+/// The service types, named as in `eraft serve`.
 const SERVICES: [&str; 3] = ["kv", "ctrler", "shard"];
 
-/// Removes the flags that a flag is required with.
+/// Clears a clap relation between flags, such as `required_unless_present`.
 const NONE: Resettable<Id> = Resettable::Reset;
 
-/// The values in a file, by flag, as they would be written on the command line.
+/// The values in a config file, by flag name, in command-line syntax.
 type Values = BTreeMap<String, String>;
 
-/// The values in the file when this process was started. A pipe cannot be read a second time.
+/// The config file's values at startup. They are cached because the file may be a pipe, which can be read only once.
 static AT_START: OnceLock<Values> = OnceLock::new();
 
 /// Returns `command` with the values of the file that `--config` names as the defaults of `eraft serve`.
@@ -112,19 +113,19 @@ fn file_of(command: &Command) -> Option<PathBuf> {
     node.get_one::<PathBuf>(CONFIG).cloned()
 }
 
-/// Returns the values in that file; none without one.
+/// Returns the values in the `--config` file, or none if there is no such flag.
 fn in_file(command: &Command) -> Result<Values, Failure> {
     file_of(command).map_or_else(|| Ok(Values::new()), |file| read(&file, command))
 }
 
-/// Returns the settings that the node of this process was started with.
+/// Returns the settings that this process's node started with.
 pub(super) fn at_start(service: &str) -> Result<Vec<Setting>, Failure> {
     let values = AT_START.get().cloned().unwrap_or_default();
     settings(with_environment(Cli::command()), &values, service, std::env::args_os())
 }
 
-/// Returns a warning if nodes in the file's list do not count, because the variable for commands does not name them. With an
-/// empty directory the node would look for its group among the others alone, and might begin a new one.
+/// Returns a warning if `ERAFT_CLUSTER` overrides the config file's member list and omits some of its nodes. A node
+/// with an empty data directory would then contact only the remaining members, and might bootstrap a new group.
 pub(super) fn hidden_nodes(service: &str) -> Option<String> {
     let listed = AT_START.get()?.get("cluster")?;
     let Setting { value, from, .. } =
@@ -139,12 +140,13 @@ pub(super) fn hidden_nodes(service: &str) -> Option<String> {
     ))
 }
 
-/// Returns the settings of the node that this process runs, with the values that they would have if it were started now.
+/// Returns the settings that this process's node would have if it started now.
 pub(super) fn counting(service: &str) -> Result<Vec<Setting>, Failure> {
     let command = with_environment(Cli::command());
     let values = in_file(&command)?;
     let had_values = AT_START.get().is_some_and(|before| !before.is_empty());
-    // It is a pipe that was read at the start, or is about to be written. One with comments only has the defaults.
+    // An empty file is either a pipe that was consumed at startup or a file that is being rewritten. A file with only
+    // comments is not empty, and selects the defaults.
     let is_empty = |file: PathBuf| fs::metadata(file).is_ok_and(|about| about.len() == 0);
     if values.is_empty() && had_values && file_of(&command).is_some_and(is_empty) {
         return Err(Failure::usage("there is nothing in the configuration file any more"));
@@ -176,7 +178,7 @@ fn flags(command: &Command) -> BTreeMap<String, Arg> {
     named.filter(|(long, _)| !["help", CONFIG].contains(&long.as_str())).collect()
 }
 
-/// Reads and checks a file.
+/// Reads and validates a config file.
 fn read(file: &Path, command: &Command) -> Result<Values, Failure> {
     let shown = file.display();
     let text = fs::File::open(file).and_then(|file| untrusted::read_text(file, FILE_BYTES_MAX));
@@ -190,7 +192,7 @@ fn read(file: &Path, command: &Command) -> Result<Values, Failure> {
     values(&text, command).map_err(|(line, message)| Failure::usage(format!("{shown}:{line}: {message}")))
 }
 
-/// Returns the values in `text`, or the line of an error and its description.
+/// Parses `text`. An error is a line number and a message.
 fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
     let text = text.trim_start_matches('\u{feff}');
     let table: toml::Table = toml::from_str(text).map_err(|error| {
@@ -282,7 +284,7 @@ fn check(flag: &Arg, value: &str) -> Result<(), String> {
     }
 }
 
-/// Returns the default that a flag's help names.
+/// Returns a flag's default, from clap or else from its help text.
 fn default_of(flag: &Arg) -> Option<String> {
     if let [default] = flag.get_default_values() {
         return Some(default.to_string_lossy().into_owned());
@@ -297,7 +299,7 @@ impl Config {
         match self {
             Config::Check { file } => {
                 let values = read(&file, &command)?;
-                // A wrong value in the environment is no mistake of the file, so it is not read.
+                // Ignore the environment, because an invalid variable is not an error in the file.
                 let arguments = ["eraft", "serve", SERVICES[0]].map(OsString::from);
                 let settings = settings(Cli::command(), &values, SERVICES[0], arguments)?;
                 let about = |reason: String| Failure::usage(format!("{}: {reason}", file.display()));
@@ -326,7 +328,7 @@ impl Config {
     }
 }
 
-/// Returns the flags of a kind of node, including those that every command has.
+/// Returns the flags of a service type, including the global flags.
 fn flags_of(command: &Command, service: &str) -> Vec<Arg> {
     let node = command.find_subcommand("serve").and_then(|serve| serve.find_subcommand(service));
     let known = flags(command);
@@ -334,7 +336,7 @@ fn flags_of(command: &Command, service: &str) -> Vec<Arg> {
     own.chain(COMMON).filter_map(|long| known.get(long).cloned()).collect()
 }
 
-/// Returns the node that a file describes. What the file may leave to the command line has a stand-in.
+/// Builds the command line that a config file describes. Required flags that the file omits get placeholder values.
 fn described(values: &Values) -> Result<Cli, Failure> {
     let (command, has) = (Cli::command(), |name: &str| values.contains_key(name));
     let knows = |service: &str| {
@@ -359,8 +361,8 @@ fn described(values: &Values) -> Result<Cli, Failure> {
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| Failure::from_clap(&error))
 }
 
-/// Returns the level that a misspelt word in a log filter is probably meant to be. The log would take the word for the name
-/// of a module, and keep silent about everything else.
+/// Returns the log level that a misspelled word in `filter` probably means. The logger would treat the word as a module
+/// name and suppress all other output.
 pub(super) fn meant_level(filter: &str) -> Option<&'static str> {
     let is_known = |word: &str| LEVELS.contains(&word.to_lowercase().as_str()) || PARTS.contains(&word);
     let mut words = filter.split(',').map(str::trim);
@@ -370,7 +372,7 @@ pub(super) fn meant_level(filter: &str) -> Option<&'static str> {
     })
 }
 
-/// A setting of a node, with the value that is in effect.
+/// A node setting and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Setting {
     /// The name of its flag.
@@ -382,7 +384,7 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    /// The setting as operators are told it.
+    /// Converts the setting to its admin API form.
     pub(super) fn told(&self) -> admin::Setting {
         let Self { name, value, from } = self.clone();
         admin::Setting { at_once: is_at_once(&name), name, value, from: from.to_owned() }

@@ -1,5 +1,4 @@
-//! The failures of commands: an exit code that scripts rely on, and one line that says what went wrong, where, and what
-//! to do.
+//! Command failures. Each has a stable exit code and a one-line message with the operation, the cause and the fix.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,27 +20,27 @@ use crate::storage::StorageError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Code {
-    /// The request was refused, or the thing was not found.
+    /// The request was rejected, or the object was not found.
     Refused = 1,
-    /// The command line or its input is wrong.
+    /// The command line or an input file is invalid.
     Usage = 2,
-    /// The cluster is not available. The operation was certainly not executed.
+    /// The cluster is unavailable. The operation definitely was not executed.
     Unavailable = 3,
-    /// The operation may have been executed, or may still be.
+    /// The outcome is unknown: the operation may have been executed, or may be executed later.
     Unknown = 4,
-    /// Data is damaged, or a node has failed.
+    /// Data is corrupt, or a node has failed.
     Unhealthy = 5,
-    /// An error of the tool itself.
+    /// An internal error.
     Internal = 70,
 }
 
-/// What gRPC makes of the answer of a web server, and what it means.
+/// The gRPC error for a reply from a plain HTTP server, and the clearer text that replaces it.
 const NO_NODE: (&str, &str) = (
     "grpc-status header missing, mapped from HTTP status code 404",
     "a web server answers there and no node; is it the node's --admin port?",
 );
 
-/// The least likeness (Jaro-Winkler, from 0 to 1) of a name that is suggested; the same bound as clap's.
+/// The minimum Jaro-Winkler similarity (0 to 1) for suggesting a name. Clap uses the same threshold.
 const LIKENESS_MIN: f64 = 0.7;
 
 /// A longer word is not a typo of any name, and comparing it with all of them would be slow.
@@ -51,7 +50,7 @@ const TYPO_BYTES_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Failure {
     pub code: Code,
-    /// The message, on one line; empty if it was already printed.
+    /// The one-line message, or an empty string if it was already printed.
     pub message: String,
 }
 
@@ -73,7 +72,7 @@ impl Failure {
         ExitCode::from(self.code as u8)
     }
 
-    /// Names the variables of the flags that the message of a usage error is about and that the user did not type.
+    /// For a usage error, lists the environment variables that supplied the flags in the message.
     fn variables(&self) -> String {
         if self.code != Code::Usage || self.message.contains("ERAFT_") {
             return String::new();
@@ -110,13 +109,13 @@ impl Failure {
         Self::usage(format!("{told}{hint}; see --help"))
     }
 
-    /// Creates a failure from an error of the operating system during `action`, such as reading a file.
+    /// Creates a failure from an I/O error during `action`, such as reading a file.
     pub(super) fn from_io(action: impl std::fmt::Display, error: &std::io::Error) -> Self {
         Self::usage(format!("{action}: {error}"))
     }
 }
 
-/// The command below `all` that the first words of the command line name; `all` itself if they name none.
+/// Returns the subcommand of `all` that the leading arguments select, or `all` itself if they select none.
 fn named_command(all: &clap::Command) -> &clap::Command {
     let mut command = all;
     for word in std::env::args_os().skip(1) {
@@ -126,8 +125,8 @@ fn named_command(all: &clap::Command) -> &clap::Command {
     command
 }
 
-/// Returns the most similar of `names`, if one is similar enough to `word`, whatever its letter case. A name that is one slip of
-/// the fingers away always is: the measure of likeness alone misses that in short words, as in `gte` for `get`.
+/// Returns the name that is most similar to `word`, ignoring case, if it is similar enough. A name at edit distance 1
+/// always qualifies, because Jaro-Winkler alone misses typos in short words, such as `gte` for `get`.
 pub(super) fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     if word.len() > TYPO_BYTES_MAX {
         return None;
@@ -142,7 +141,7 @@ pub(super) fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) 
     best.filter(|(likeness, _)| *likeness > LIKENESS_MIN).map(|(_, name)| name)
 }
 
-/// Names the command that an unknown one was meant to be, for the cases in which clap has no suggestion.
+/// Suggests a subcommand for a misspelled one, where clap has no suggestion.
 fn meant_command(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let all = Cli::command();
@@ -150,8 +149,7 @@ fn meant_command(error: &clap::Error) -> Option<String> {
     Some(format!("a similar subcommand exists: '{name}'"))
 }
 
-/// If the command line names a command that has others below it and none of these, as `eraft serve --id 1`, says which there
-/// are.
+/// Lists the available subcommands if the command line omits a required one, as in `eraft serve --id 1`.
 fn commands_below() -> Option<String> {
     let all = Cli::command();
     let command = named_command(&all);
@@ -160,20 +158,20 @@ fn commands_below() -> Option<String> {
     is_begun.then(|| format!("after `{}` comes one of {}", command.get_name(), below.join(", ")))
 }
 
-/// Returns the variable that a wrong value came from. Clap names the flag, although the user did not type it.
+/// Returns the environment variable that supplied an invalid value. Clap's message names only the flag.
 fn variable(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg) else { return None };
     variable_of(argument.split([' ', '=']).next()?)
 }
 
-/// Returns the variable of a flag such as `--timeout`, if it is set and counts.
+/// Returns the environment variable of a flag such as `--timeout`, if it is set and the flag does not override it.
 fn variable_of(flag: &str) -> Option<String> {
     let variable = format!("ERAFT_{}", flag.strip_prefix("--")?.replace('-', "_").to_uppercase());
     let is_given = std::env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(flag));
     (!is_given && std::env::var_os(&variable).is_some()).then_some(variable)
 }
 
-/// Returns the result of an operation, or its failure. `what` names the operation, and `look` says how to find out
+/// Converts an operation's outcome to a result. `what` names the operation, and `look` tells the user how to find out
 /// whether it was executed.
 pub(super) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<T, Failure> {
     match outcome {
@@ -194,13 +192,14 @@ pub(super) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<
     }
 }
 
-/// Whether a node refuses a call for good, because it is not meant for the node or because the caller lacks the right.
+/// Whether a node rejected a call permanently, because the call is meant for another node or the caller is not
+/// authorized.
 pub(super) fn is_refusal(status: &tonic::Status) -> bool {
     use tonic::Code::{FailedPrecondition, PermissionDenied, Unauthenticated};
     matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated)
 }
 
-/// Explains why a node ended, in terms of its command line.
+/// Explains why a node exited, in terms of its command-line flags.
 pub(super) fn from_node(error: &NodeError, directory: &Path) -> Failure {
     let mut failure = from_directory(error, directory);
     failure.message += match (error, failure.code) {
@@ -211,7 +210,7 @@ pub(super) fn from_node(error: &NodeError, directory: &Path) -> Failure {
     failure
 }
 
-/// Explains what is wrong with the data directory of a node, and what to do about it.
+/// Explains an error in a node's data directory and how to fix it.
 pub(super) fn from_directory(error: &NodeError, directory: &Path) -> Failure {
     let shown = directory.display();
     match error {
@@ -236,10 +235,10 @@ pub(super) fn from_directory(error: &NodeError, directory: &Path) -> Failure {
     }
 }
 
-/// Says what to do about a disk that fails in one of the ways that have a cure.
+/// Returns the fix for a storage error, if one is known.
 fn advice(reason: &ReplicaError, directory: &Path) -> String {
     match reason {
-        // Whatever was being done, a node without free files fails at it.
+        // Running out of file descriptors can surface as any kind of error.
         reason if reason.to_string().contains("Too many open files") => {
             "; raise the limit of open files (ulimit -n, LimitNOFILE)".to_owned()
         }

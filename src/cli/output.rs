@@ -1,4 +1,5 @@
-//! Prints the output of commands: stable JSON, tables for terminals, plain text for pipes.
+//! Prints command output: stable JSON, tables for terminals, and plain text for pipes. Messages and table cells have
+//! their control characters escaped. Data that is printed as bytes or JSON is exact.
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 
@@ -9,25 +10,25 @@ use shlex::try_quote;
 use super::failure::{Code, Failure};
 use crate::untrusted::{escaped, escaped_lines};
 
-/// The form of the output.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    // A table for people at a terminal; elsewhere the same as plain. (These are not doc comments, because the help
-    // would show them for every command, a line each.)
+    // A table on a terminal, and the same as plain elsewhere. (These are not doc comments, because clap would list them
+    // in the help of every command.)
     Table,
-    // One JSON object, or one on each line. Its fields are stable.
+    // One JSON object, or one per line. The fields are stable.
     Json,
-    // Columns separated by tabs, with values as they are.
+    // Tab-separated columns.
     Plain,
 }
 
-/// Writes a line for people to standard error.
+/// Prints a diagnostic line to standard error, with control characters escaped.
 pub(super) fn note(text: &str) {
-    // If standard error is closed, there is no reader to tell.
+    // There is nowhere to report a failure to write to standard error.
     let _ = writeln!(std::io::stderr(), "{}", escaped(text));
 }
 
-/// Joins the words of a command so that a shell takes each as it is.
+/// Joins arguments into a shell command, quoting them as needed.
 pub(super) fn command_line<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/:,=".contains(&byte);
     let quoted = words.into_iter().map(|word| match !word.is_empty() && word.bytes().all(is_plain) {
@@ -37,7 +38,7 @@ pub(super) fn command_line<'a>(words: impl IntoIterator<Item = &'a str>) -> Stri
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// Prints in the chosen form.
+/// Prints to standard output in the selected format.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Output {
     pub format: Format,
@@ -77,12 +78,12 @@ impl Output {
         self.bytes(format!("{}\n", escaped_lines(text)).as_bytes())
     }
 
-    /// Prints bytes as they are. A reader that has gone away (`eraft … | head -1`) is no failure.
+    /// Prints bytes unchanged. A closed pipe (`eraft … | head -1`) is not an error.
     pub(super) fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
         self.part(bytes).map(drop)
     }
 
-    /// Prints the next part of a longer output. Returns false if the reader has gone away and wants no more.
+    /// Prints the next part of a longer output, unchanged. Returns false if the pipe was closed.
     pub(super) fn part(self, bytes: &[u8]) -> Result<bool, Failure> {
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
@@ -92,7 +93,7 @@ impl Output {
         }
     }
 
-    /// Prints rows under a header: as a table at a terminal, otherwise as columns separated by tabs.
+    /// Prints rows under a header: as a table on a terminal, and as tab-separated columns otherwise.
     pub(super) fn rows(self, header: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
         let rows =
             rows.into_iter().map(|row| row.iter().map(|cell| escaped(cell).into_owned()).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! Parses the values on command lines: addresses, durations, sizes, and any bytes.
+//! Parses command-line values: addresses, durations, sizes and arbitrary bytes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,11 +18,11 @@ use crate::machine::kv::VALUE_BYTES_CEILING;
 use crate::types::{GroupId, NodeId};
 use crate::untrusted::{self, excerpt};
 
-/// The pause between two look-ups of a name that has no address yet.
+/// The interval between DNS lookups of a name that does not resolve yet.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
-/// The members of a group, `HOST:PORT,HOST:PORT,…`; the n-th one is node n. A group whose members have changed has gaps
-/// in its numbers, and is written as `1=HOST:PORT,4=HOST:PORT,…`.
+/// The members of a group, as `HOST:PORT,HOST:PORT,…`, where the n-th address is node n. After membership changes the
+/// IDs can have gaps, and are written explicitly: `1=HOST:PORT,4=HOST:PORT,…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cluster {
     addresses: Addresses,
@@ -73,8 +73,8 @@ impl Cluster {
     }
 }
 
-/// Looks up the name of node `id`, whose address is `known`. Waits while the name has no address, as that of a
-/// container that is just being started.
+/// Resolves the address of node `id`, which is configured as `known`. Retries until the name resolves, because a
+/// starting container may not be in DNS yet.
 pub(super) async fn own_address(id: NodeId, known: SocketAddr) -> SocketAddr {
     let name = written(known);
     let mut is_told = false;
@@ -157,7 +157,7 @@ pub(super) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Formats bytes for one line: text as it is, with escapes for line breaks and for bytes that are not text.
+/// Formats bytes on one line. Printable text is unchanged, and anything else is escaped.
 pub(super) fn on_a_line(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.contains(|c: char| c.is_control()) => text.to_owned(),
@@ -165,7 +165,7 @@ pub(super) fn on_a_line(bytes: &[u8]) -> String {
     }
 }
 
-/// The most characters of a key that a message shows.
+/// The maximum number of characters of a key that a message shows.
 const SHOWN_MAX: usize = 200;
 
 /// Formats a key for a message.
@@ -189,10 +189,10 @@ pub(super) fn argument(name: &str, text: &str, hex: bool) -> Result<Bytes, Failu
 /// Where a value comes from.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ValueSource {
-    /// Read the value from this file, any bytes, instead of from the command line.
+    /// Read the value from this file, which may contain any bytes, instead of from the command line.
     #[arg(long, value_name = "PATH")]
     pub file: Option<PathBuf>,
-    /// Values on the command line are hexadecimal (files and standard input are always bytes as they are).
+    /// Interpret values on the command line as hexadecimal. Files and standard input are always read as raw bytes.
     #[arg(long)]
     pub hex: bool,
 }

@@ -1,8 +1,8 @@
-//! The mutant that is active on a node. Release builds have the same type, which is always empty.
+//! The mutant (injected bug) that is active in a node. Without the `mutants` feature, the type is empty.
 
 use super::MutantId;
 
-/// The planted bug of one node, if it has one. The default has none.
+/// The active mutant of one node, if any. The default has none.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Mutants {
     #[cfg(feature = "mutants")]
@@ -12,13 +12,13 @@ pub struct Mutants {
 }
 
 impl Mutants {
-    /// True if the bug `mutant` is switched on; the constant `false` without the feature `mutants`.
+    /// Whether `mutant` is active. Always `false` without the `mutants` feature.
     #[cfg(feature = "mutants")]
     pub fn is(self, mutant: MutantId) -> bool {
         self.active == Some(mutant)
     }
 
-    /// True if the bug `mutant` is switched on; the constant `false` without the feature `mutants`.
+    /// Whether `mutant` is active. Always `false` without the `mutants` feature.
     #[cfg(not(feature = "mutants"))]
     #[inline(always)]
     pub const fn is(self, _mutant: MutantId) -> bool {
@@ -27,30 +27,31 @@ impl Mutants {
 }
 
 impl Mutants {
-    /// Whether any bug is planted.
+    /// Whether any mutant is active.
     pub(crate) fn is_any(self) -> bool {
         self != Self::default().in_process(self.process())
     }
 
-    /// The same in another process: what may differ between processes, such as the order of a hash map, then does.
+    /// Sets the process ID, so that a mutant can simulate behavior that varies between processes, such as hash map
+    /// order.
     #[cfg(feature = "mutants")]
     pub const fn in_process(self, process: u64) -> Self {
         Self { process, ..self }
     }
 
-    /// The same in another process; there is nothing that could differ.
+    /// Does nothing without the `mutants` feature.
     #[cfg(not(feature = "mutants"))]
     pub const fn in_process(self, _process: u64) -> Self {
         self
     }
 
-    /// What tells this process apart.
+    /// The ID set by [`Self::in_process`].
     #[cfg(feature = "mutants")]
     pub(crate) const fn process(self) -> u64 {
         self.process
     }
 
-    /// What tells this process apart: nothing.
+    /// Always 0 without the `mutants` feature.
     #[cfg(not(feature = "mutants"))]
     pub(crate) const fn process(self) -> u64 {
         0
@@ -59,12 +60,12 @@ impl Mutants {
 
 #[cfg(feature = "mutants")]
 impl Mutants {
-    /// With exactly this bug.
+    /// Activates only `mutant`.
     pub const fn with(mutant: MutantId) -> Self {
         Self { active: Some(mutant), process: 0 }
     }
 
-    /// The bug that is switched on.
+    /// Returns the active mutant.
     pub const fn active(self) -> Option<MutantId> {
         self.active
     }

@@ -1,5 +1,5 @@
-//! A bank: transfers between accounts, reads of all balances. Every operation may touch several accounts, so there is one
-//! partition, and the search does all the work.
+//! A bank with transfers between accounts and reads of all balances. Operations span several accounts, so the history
+//! is a single partition.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use crate::model::{Class, Entry, Model};
 /// A request to the bank.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum BankOp {
-    /// Moves money, if there is enough.
+    /// Transfers money if the source account has sufficient funds.
     Transfer {
-        /// From this account.
+        /// The source account.
         from: u32,
-        /// To this account.
+        /// The destination account.
         to: u32,
         /// The amount.
         amount: u64,
@@ -21,12 +21,12 @@ pub enum BankOp {
     Read,
 }
 
-/// An answer of the bank.
+/// The result of a bank operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum BankRet {
-    /// To a transfer: whether there was enough.
+    /// The result of a transfer: whether there were sufficient funds.
     Moved(bool),
-    /// To a read: what every account has. No bank answers with less than zero: that is a violation.
+    /// The result of a read: every account's balance. A negative balance is a violation.
     Balances(BTreeMap<u32, i64>),
 }
 
@@ -37,12 +37,12 @@ pub struct Bank {
 }
 
 impl Bank {
-    /// A bank whose accounts have these balances at first, none below zero. There are no other accounts.
+    /// Creates a bank with exactly these accounts and initial balances, which must not be negative.
     pub fn new(initial: BTreeMap<u32, i64>) -> Bank {
         Bank { initial }
     }
 
-    /// What the accounts have at first.
+    /// Returns the initial balances.
     pub fn accounts(&self) -> &BTreeMap<u32, i64> {
         &self.initial
     }

@@ -1,10 +1,10 @@
-//! A shard controller: which group serves which shard, one numbered configuration after the other. A query sees a whole
-//! configuration, so there is one partition.
+//! A shard controller, which assigns shards to groups in a sequence of numbered configurations. A query returns a whole
+//! configuration, so the history is a single partition.
 //!
-//! How a controller spreads the shards after a join or a leave is its own business. So the model does not know the
-//! placement until a query shows it; then it is that for ever, in this configuration and, but for the shards that were moved by
-//! hand, in all that come from the same spread. What it knows before is that a join or a leave leaves no two groups more than
-//! one shard apart, that no shard is served by a group that is not there, and which shards were moved since.
+//! The model does not prescribe how shards are rebalanced after a join or leave. The first query that reveals a
+//! placement fixes it, both for that configuration and for those derived from it by moves. Until then, the model knows
+//! only that the groups' shard counts differ by at most one after a rebalance, that every shard belongs to an existing
+//! group, and which shards have been moved since.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,92 +13,92 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{Class, Model};
 
-/// The number of a group; 0 is none.
+/// A group ID. 0 means no group.
 pub type GroupId = u32;
 
-/// The number of shards if the history does not name it.
+/// The default number of shards.
 pub const SHARDS_DEFAULT: usize = 10;
 
 /// A request to the controller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ControllerOp {
-    /// Groups join; the shards are spread anew.
+    /// Adds groups and rebalances the shards.
     Join(BTreeSet<GroupId>),
-    /// Groups leave; the shards are spread anew.
+    /// Removes groups and rebalances the shards.
     Leave(BTreeSet<GroupId>),
-    /// One shard goes to one group.
+    /// Moves one shard to a group.
     Move {
-        /// Which shard, from 0.
+        /// The 0-based shard number.
         shard: usize,
-        /// Where to.
+        /// The destination group.
         group: GroupId,
     },
-    /// Asks for the configuration with a number; `None`, or a number that there is not yet: for the latest.
+    /// Queries a configuration by number. `None`, or a number that does not exist yet, returns the latest.
     Query(Option<u64>),
 }
 
-/// An answer of the controller.
+/// The result of a controller operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ControllerRet {
-    /// To a change that was made.
+    /// The change was applied.
     Done,
-    /// To a change that was refused: some group was there already or was not there, or there is no such shard.
+    /// The change was rejected: a joining group already exists, or a group or shard does not exist.
     Refused,
-    /// To a query.
+    /// The result of a query.
     Config(Configuration),
 }
 
-/// A configuration, as a query shows it.
+/// A configuration as returned by a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Configuration {
-    /// Its number; the first, without any group, has the number 0.
+    /// The configuration number. Configuration 0 has no groups.
     pub number: u64,
-    /// The groups that are there.
+    /// The groups in this configuration.
     pub groups: BTreeSet<GroupId>,
-    /// For each shard the group that serves it, 0 if none does.
+    /// The owner of each shard, or 0 if it is unassigned.
     pub shards: Vec<GroupId>,
 }
 
-/// Where the shards went when they were spread, as far as queries have shown it. Configurations that come from the same
-/// spread by moves share it, so that what one of them shows is known of all.
+/// The placement after a rebalance, as far as queries have revealed it. Configurations derived from the same rebalance
+/// by moves share it, so a query of one constrains all of them.
 type Spread = Vec<Option<GroupId>>;
 
-/// A configuration, as far as it is known.
+/// The known part of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct KnownConfiguration {
     groups: BTreeSet<GroupId>,
-    /// The number of its spread.
+    /// The index of the rebalance that this configuration derives from.
     spread: usize,
-    /// The shards that were moved by hand since.
+    /// The shards that were moved explicitly since the rebalance.
     moved: BTreeMap<usize, GroupId>,
 }
 
-/// All configurations, as far as they are known.
+/// The known parts of all configurations.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ControllerState {
     configurations: Vec<Arc<KnownConfiguration>>,
     spreads: Vec<Arc<Spread>>,
 }
 
-/// The model of a shard controller, without groups at first.
+/// The model of a shard controller that starts with no groups.
 #[derive(Clone, Copy, Debug)]
 pub struct Controller {
     shards: usize,
 }
 
 impl Controller {
-    /// A controller of so many shards.
+    /// Creates a controller with the given number of shards.
     pub fn new(shards: usize) -> Controller {
         Controller { shards }
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     pub fn shards(&self) -> usize {
         self.shards
     }
 
-    /// What is known of the spread of a configuration that looks like this; `None` if it cannot look so.
+    /// Returns the placement implied by an observed configuration, or `None` if that configuration is impossible.
     fn shown(&self, known: &KnownConfiguration, spread: &Spread, shown: &Configuration) -> Option<Spread> {
         if known.groups != shown.groups || shown.shards.len() != self.shards {
             return None;
@@ -116,7 +116,7 @@ impl Controller {
         self.can_be_even(&known.groups, &spread).then_some(spread)
     }
 
-    /// Whether the shards that no query has shown can be such that all shards were spread evenly.
+    /// Whether the shards that no query has revealed can be assigned so that the placement is balanced.
     fn can_be_even(&self, groups: &BTreeSet<GroupId>, spread: &Spread) -> bool {
         if groups.is_empty() {
             return spread.iter().flatten().all(|group| *group == 0);
@@ -135,7 +135,7 @@ impl Controller {
         !too_many && largest <= larger && missing <= spread.iter().filter(|group| group.is_none()).count()
     }
 
-    /// The state after a change, `None` if it is refused.
+    /// Returns the state after a change, or `None` if the change is rejected.
     fn change(&self, state: &ControllerState, op: &ControllerOp) -> Option<ControllerState> {
         let mut next = state.clone();
         let mut latest = state.configurations.last()?.as_ref().clone();

@@ -1,17 +1,17 @@
-//! A counter: add, read. Additions of any outcome commute, which the search uses as twins when they are equal.
+//! A counter with add and read. Additions commute, so the search treats equal additions as interchangeable.
 
 use crate::model::{Class, Model, Tally};
 
 /// A request to the counter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum CounterOp {
-    /// Adds, or takes away.
+    /// Adds an amount, which may be negative.
     Add(i64),
-    /// Reads; the answer is the sum.
+    /// Reads the current sum.
     Read,
 }
 
-/// The model of a counter, which is 0 at first. An addition answers `None`, a read the sum.
+/// The model of a counter that starts at 0. An addition returns `None`, and a read returns the sum.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counter;
 

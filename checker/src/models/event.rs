@@ -1,4 +1,4 @@
-//! The fields of an event in the JSON Lines format, and how a model's requests and answers are made of them.
+//! The event type of the JSON Lines format, and the trait that maps it to a model's requests and results.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,33 +11,33 @@ use crate::model::Model;
 use crate::models::controller::{Configuration, GroupId};
 use crate::value::Value;
 
-/// What an event says about its process's operation.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventType {
-    /// It starts.
+    /// The operation was invoked.
     Invoke,
-    /// It is answered.
+    /// The operation completed with a result.
     Ok,
-    /// It certainly was not executed.
+    /// The operation definitely was not executed.
     Fail,
-    /// Its outcome is unknown.
+    /// The operation's outcome is unknown.
     Info,
 }
 
-/// An event, field by field. A field that is `null` is given; one that is absent is not.
+/// One line of a history. For `value` and `expected`, an explicit `null` differs from an absent field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
     /// The process.
     pub process: u64,
-    /// What happens.
+    /// The event type.
     #[serde(rename = "type")]
     pub kind: EventType,
-    /// The request, and the answer if there is one.
+    /// The operation name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub f: Option<Cow<'static, str>>,
-    /// What is touched.
+    /// The key that the operation accesses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Value>,
     /// The value that is written or was read.
@@ -46,10 +46,10 @@ pub struct Event {
     /// The value that a compare-and-set expects.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub expected: Option<Option<Value>>,
-    /// Whether a compare-and-set found what it expected.
+    /// Whether a compare-and-set succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub swapped: Option<bool>,
-    /// Whether a delete found something.
+    /// Whether a deleted key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<bool>,
     /// Whether a set was changed.
@@ -58,28 +58,28 @@ pub struct Event {
     /// Whether an element is in a set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<bool>,
-    /// What is in a set.
+    /// The elements of a set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elements: Option<Vec<Value>>,
-    /// The account that money is taken from.
+    /// The source account of a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<u32>,
-    /// The account that it goes to.
+    /// The destination account of a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u32>,
-    /// Whether there was enough of it.
+    /// Whether the source account had sufficient funds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<bool>,
-    /// What every account has.
+    /// The balance of every account.
     #[serde(default, deserialize_with = "balances", skip_serializing_if = "Option::is_none")]
     pub balances: Option<BTreeMap<u32, i64>>,
-    /// What is added to a counter, or moved between accounts.
+    /// The amount that is added to a counter or transferred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amount: Option<i64>,
-    /// What a counter has come to.
+    /// The value of a counter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sum: Option<i64>,
-    /// What a list has come to.
+    /// The contents of a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub list: Option<Vec<Value>>,
     /// The groups that join or leave.
@@ -88,25 +88,25 @@ pub struct Event {
     /// The shard that is moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<usize>,
-    /// The group that it is moved to.
+    /// The destination group of the shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupId>,
-    /// The number of the configuration that is asked for.
+    /// The requested configuration number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// The configuration that is shown.
+    /// The returned configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<Configuration>,
     /// Whether a change was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<bool>,
-    /// The log index at which it took effect.
+    /// The log index at which the operation took effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
-    /// Nanoseconds.
+    /// The timestamp in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<u64>,
-    /// Why it failed, or why its outcome is unknown.
+    /// Why the operation failed, or why its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -115,7 +115,7 @@ fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Val
     Option::<Value>::deserialize(deserializer).map(Some)
 }
 
-/// Balances by account; an account that is there twice is an error.
+/// Deserializes balances by account. A duplicate account is an error.
 pub(crate) fn balances<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<BTreeMap<u32, i64>>, D::Error> {
@@ -142,44 +142,44 @@ pub(crate) fn balances<'de, D: Deserializer<'de>>(
     deserializer.deserialize_map(Balances).map(Some)
 }
 
-/// What a bank's accounts may have at first. Later on a read may show what they never can have: that is a violation.
+/// Whether `accounts` are valid initial balances. A negative balance in a later read is a violation, not a parse error.
 pub(crate) fn is_solvent(accounts: &BTreeMap<u32, i64>) -> bool {
     accounts.values().all(|balance| *balance >= 0)
 }
 
-/// A field that does not fit.
+/// An invalid or missing field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
-    /// The field, as it is spelt in the file.
+    /// The field's name in the file.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub message: String,
 }
 
 impl FieldError {
-    /// `field` is wrong in this way.
+    /// Creates an error about `field`.
     pub fn new(field: &'static str, message: impl Into<String>) -> FieldError {
         FieldError { field, message: message.into() }
     }
 }
 
-/// A model with a form for its histories in JSON Lines.
+/// A model whose histories can be read and written as JSON Lines.
 pub trait Wire: Model {
-    /// The request of an `invoke`.
+    /// Decodes the request from an `invoke` event.
     fn decode_op(&self, event: &Event) -> Result<Self::Op, FieldError>;
 
-    /// The answer of an `ok`. `f` and `key` have been compared with the request's.
+    /// Decodes the result from an `ok` event. The caller has already checked `f` and `key` against the request.
     fn decode_ret(&self, op: &Self::Op, event: &Event) -> Result<Self::Ret, FieldError>;
 
-    /// Puts a request into an `invoke`.
+    /// Encodes a request into an `invoke` event.
     fn encode_op(&self, op: &Self::Op, event: &mut Event);
 
-    /// Puts an answer into an `ok` that has the `f` of its request.
+    /// Encodes a result into an `ok` event whose `f` is already set.
     fn encode_ret(&self, ret: &Self::Ret, event: &mut Event);
 }
 
 impl Event {
-    /// An event with nothing but its type.
+    /// Creates an event with no optional fields.
     pub fn new(process: u64, kind: EventType) -> Event {
         Event {
             process,
@@ -212,55 +212,55 @@ impl Event {
         }
     }
 
-    /// The request, which an `invoke` must name.
+    /// Returns the operation name, which an `invoke` requires.
     pub fn request(&self) -> Result<&str, FieldError> {
         self.f
             .as_deref()
             .ok_or_else(|| FieldError::new("f", "an invoke event requires the operation name in \"f\""))
     }
 
-    /// An error about a request that the model does not know.
+    /// Creates the error for an operation that the model does not support.
     pub fn unknown_request(&self, known: &str) -> FieldError {
         FieldError::new("f", format!("unknown operation {:?}, expected one of {known}", self.name()))
     }
 
-    /// The key, which must be given.
+    /// Returns the required key.
     pub fn key(&self) -> Result<Value, FieldError> {
         self.key.clone().ok_or_else(|| FieldError::new("key", format!("{} requires a \"key\"", self.name())))
     }
 
-    /// The value, which must be given and not `null`.
+    /// Returns the required, non-null value.
     pub fn value(&self) -> Result<Value, FieldError> {
         let message = || format!("{} requires a non-null \"value\"", self.name());
         self.value.clone().flatten().ok_or_else(|| FieldError::new("value", message()))
     }
 
-    /// The value that was read, which must be given.
+    /// Returns the result of a read. The field is required but may be `null`.
     pub fn value_read(&self) -> Result<Option<Value>, FieldError> {
         let message = || "the result of a read requires a \"value\"; use null for a missing value";
         self.value.clone().ok_or_else(|| FieldError::new("value", message()))
     }
 
-    /// The expected value, which must be given.
+    /// Returns the expected value. The field is required but may be `null`.
     pub fn expected(&self) -> Result<Option<Value>, FieldError> {
         let message = || format!("{} requires \"expected\"; use null to expect a missing value", self.name());
         self.expected.clone().ok_or_else(|| FieldError::new("expected", message()))
     }
 
-    /// Whether a compare-and-set found what it expected, which must be given.
+    /// Returns the required result of a compare-and-set.
     pub fn swapped(&self) -> Result<bool, FieldError> {
         let message = "the result of a cas requires \"swapped\": true or false";
         self.swapped.ok_or_else(|| FieldError::new("swapped", message))
     }
 
-    /// A field that must be given.
+    /// Returns a required field.
     pub fn given<T: Clone>(&self, field: &'static str, value: &Option<T>) -> Result<T, FieldError> {
         value
             .clone()
             .ok_or_else(|| FieldError::new(field, format!("{} requires {field:?} here", self.name())))
     }
 
-    /// Refuses all data fields but those in `allowed`.
+    /// Rejects any data field that is not in `allowed`.
     pub fn allow(&self, allowed: &[&str]) -> Result<(), FieldError> {
         let fields = [
             ("value", self.value.is_some()),
@@ -292,7 +292,7 @@ impl Event {
         }
     }
 
-    /// A completion may repeat what was asked, but not say something else.
+    /// Checks that a field that a completion repeats matches the invocation.
     pub fn echoes(
         &self,
         field: &'static str,

@@ -1,4 +1,4 @@
-//! Many objects of one kind, each under a key: a model of one object, and requests that name it.
+//! Turns a single-object model into a model with one object per key.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use crate::model::{Class, Content, Entry, Model, Passage, Reveal, Tally};
 use crate::models::event::{Event, FieldError, Wire};
 use crate::value::Value;
 
-/// A model of objects that do not touch each other. A request is a key and what is asked of the object there.
+/// A model of independent objects. A request is a key paired with a request of the inner model.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Keyed<M>(pub M);
 
-/// What the object itself is asked and answers.
+/// A request and a result of the inner model.
 type Seen<'a, M> = (&'a <M as Model>::Op, Option<&'a <M as Model>::Ret>);
 
 impl<M: Model> Model for Keyed<M> {
@@ -79,7 +79,7 @@ impl<M: Model> Model for Keyed<M> {
         Keyed(self.0.focus(operations.map(seen)))
     }
 
-    /// The key comes behind the request, as it does in the words of other models.
+    /// The key follows the operation name, as in the other models.
     fn describe(&self, (key, op): &Self::Op, ret: Option<&M::Ret>) -> String {
         let text = self.0.describe(op, ret);
         let (request, rest) = text.split_once(' ').unwrap_or((&text, ""));
@@ -99,7 +99,7 @@ impl<M: Model> Model for Keyed<M> {
     }
 }
 
-/// As the model's own events, with a `key`.
+/// Uses the inner model's events, with an added `key`.
 impl<M: Wire> Wire for Keyed<M> {
     fn decode_op(&self, event: &Event) -> Result<Self::Op, FieldError> {
         let without_key = Event { key: None, ..event.clone() };

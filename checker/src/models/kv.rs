@@ -1,11 +1,11 @@
-//! A key-value store: get, put, append, delete, compare-and-set on arbitrary bytes. A missing key is not an empty value.
+//! A key-value store with get, put, append, delete and compare-and-set on arbitrary bytes. A missing key differs from
+//! an empty value.
 //!
-//! A get sees the whole value, and an append can only make a value longer. So a value that is not a prefix of anything
-//! that some operation of the partition reads or compares with can never again be told from another such value: no get
-//! can return it, no comparison can match it, and appending keeps it so. [`Kv::focus`] folds all of them into
-//! [`KvState::Unobserved`]. Without that, `n` appends of unknown outcome would stand for about `n!` different states.
-//! And an append whose bytes are in none of these values leads to that one state from everywhere: so the search treats
-//! it as a blind write.
+//! A get returns the whole value, and an append only extends it. If a value is not a prefix of any value that the
+//! partition reads or compares with, no get or comparison can ever match it, even after further appends. [`Kv::focus`]
+//! merges all such values into [`KvState::Unobserved`]. Without this, `n` appends with unknown outcome would produce
+//! about `n!` states. An append whose bytes occur in no observed value always leads to that merged state, so the search
+//! treats it as a blind write.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use memchr::memmem;
 use crate::model::{Class, Content, Model, Reveal};
 use crate::value::Value;
 
-/// Bytes of observed values that are searched for the token of each append of unknown outcome.
+/// The maximum number of observed bytes to search for the token of each append with unknown outcome.
 const SEARCHED_BYTES_MAX: usize = 1 << 20;
 
-/// Room for what else is appended to a value that grows.
+/// Spare capacity for further appends to a growing value.
 const GROWN_ROOM_BYTES: usize = 256;
 
 /// A request to the store.
@@ -36,11 +36,11 @@ pub enum KvOp {
         /// The new value.
         value: Value,
     },
-    /// Appends to a key, which it creates if it is missing.
+    /// Appends to a key, creating it if it is missing.
     Append {
         /// The key.
         key: Value,
-        /// What is appended.
+        /// The bytes to append.
         value: Value,
     },
     /// Removes a key.
@@ -52,36 +52,36 @@ pub enum KvOp {
     Cas {
         /// The key.
         key: Value,
-        /// The value that it must have; `None`: it must be missing.
+        /// The expected value, or `None` if the key must be missing.
         expected: Option<Value>,
         /// The new value.
         new: Value,
     },
 }
 
-/// An answer of the store.
+/// The result of a store operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KvRet {
-    /// To a get: the value, `None` if the key is missing.
+    /// The result of a get: the value, or `None` if the key is missing.
     Value(Option<Value>),
-    /// To a put, an append, or a delete that does not say whether the key was there.
+    /// The result of a put, an append, or a delete that does not report whether the key existed.
     Done,
-    /// To a delete: whether the key was there.
+    /// The result of a delete: whether the key existed.
     Deleted(bool),
-    /// To a compare-and-set: whether the value was as expected, and so was set.
+    /// The result of a compare-and-set: whether it succeeded.
     Swapped(bool),
 }
 
 /// The state of one key.
 #[derive(Clone, Debug)]
 pub enum KvState {
-    /// There is no such key.
+    /// The key is missing.
     Missing,
     /// The key has this value.
     Value(Value),
-    /// The key has a value with these bytes, to which more can be appended.
+    /// The key has this value, held in a buffer that supports appending in place.
     Grown(Vec<u8>),
-    /// The key has one of the values that no operation of the partition can tell apart.
+    /// The key has a value that no operation in the partition observes.
     Unobserved,
 }
 
@@ -137,7 +137,7 @@ impl Hash for KvState {
 }
 
 impl KvOp {
-    /// The key that is touched.
+    /// The key that the operation accesses.
     pub fn key(&self) -> &Value {
         match self {
             KvOp::Get { key } | KvOp::Put { key, .. } | KvOp::Append { key, .. } => key,
@@ -149,24 +149,24 @@ impl KvOp {
 /// The model of the store.
 #[derive(Clone, Debug, Default)]
 pub struct Kv {
-    /// The value of every key at first; `None`: missing.
+    /// The initial value of every key, or `None` if keys start out missing.
     initial: Option<Value>,
-    /// What the partition's operations read or compare with, sorted; `None` before [`Model::focus`].
+    /// The sorted values that the partition's operations read or compare with. `None` before [`Model::focus`].
     observed: Option<Arc<[Value]>>,
 }
 
 impl Kv {
-    /// A store in which every key is missing at first.
+    /// Creates a store in which every key is initially missing.
     pub fn new() -> Kv {
         Kv::default()
     }
 
-    /// A store in which every key has this value at first; `None`: is missing.
+    /// Creates a store in which every key has this initial value. `None` means missing.
     pub fn starting_with(initial: Option<Value>) -> Kv {
         Kv { initial, observed: None }
     }
 
-    /// What every key has at first.
+    /// Returns the initial value of every key.
     pub fn initial_value(&self) -> Option<&Value> {
         self.initial.as_ref()
     }
@@ -175,21 +175,20 @@ impl Kv {
         self.folded(KvState::Value(value.clone()))
     }
 
-    /// The state that stands for `state`.
+    /// Returns the canonical representative of `state`.
     fn folded(&self, state: KvState) -> KvState {
         let (Some(observed), Some(bytes)) = (&self.observed, state.bytes()) else { return state };
-        // The values that have this one as a prefix follow it at once in the sorted list.
+        // In sorted order, the values with this prefix come immediately after it.
         let next = observed.partition_point(|other| other.as_bytes() < bytes);
         let seen = observed.get(next).is_some_and(|other| other.as_bytes().starts_with(bytes));
         if seen { state } else { KvState::Unobserved }
     }
 
-    /// Whether `token` is in none of the values that are observed: then appending it to any value makes one that no
-    /// operation can tell from others.
+    /// Whether `token` occurs in no observed value, so that appending it always leads to [`KvState::Unobserved`].
     fn is_unseen(&self, token: &Value) -> bool {
         let Some(observed) = &self.observed else { return false };
         let finder = memmem::Finder::new(token.as_bytes());
-        // What begins another observed value need not be searched itself.
+        // A prefix of another observed value does not need to be searched separately.
         let longest = observed.iter().enumerate().filter(|(at, value)| {
             observed.get(at + 1).is_none_or(|next| !next.as_bytes().starts_with(value.as_bytes()))
         });
@@ -254,7 +253,7 @@ impl Model for Kv {
                 }
                 Some(if matches { self.state_of(new) } else { state.clone() })
             }
-            // An answer that does not belong to the request: no state explains it.
+            // A result of the wrong type is impossible in every state.
             _ => None,
         }
     }

@@ -1,8 +1,8 @@
-//! Lists by key: append an element, read the whole list. A read reveals the order of all appends before it, so that a
+//! One list per key, with append and a read of the whole list. A read reveals the order of all earlier appends, so a
 //! history with unique elements is decided without a search.
 //!
-//! Where elements are repeated, [`ListAppend::focus`] folds all lists that are not the beginning of one that some operation
-//! reads, as in [`kv`](crate::models::kv).
+//! If elements repeat, [`ListAppend::focus`] merges all lists that are not a prefix of an observed list, as in
+//! [`kv`](crate::models::kv).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::value::{Value, shown_list};
 pub enum ListOp {
     /// Appends an element.
     Append {
-        /// Which list.
+        /// The list's key.
         key: Value,
         /// The element.
         element: Value,
     },
     /// Reads the list.
     Read {
-        /// Which list.
+        /// The list's key.
         key: Value,
     },
 }
@@ -30,36 +30,36 @@ pub enum ListOp {
 /// The state of one list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ListState {
-    /// It has these elements.
+    /// The list has these elements.
     Elements(Vec<Value>),
-    /// It is one of those that no operation of the partition can tell apart.
+    /// The list has contents that no operation in the partition observes.
     Unobserved,
 }
 
 /// The lists that the operations of a partition read.
 #[derive(Debug)]
 struct Observed {
-    /// In order, so that what begins with a list follows it at once.
+    /// Sorted, so that the lists with a given prefix come immediately after it.
     lists: Vec<Vec<Value>>,
     elements: BTreeSet<Value>,
 }
 
-/// The model of lists, all empty at first. A read answers with the elements, an append with `None`.
+/// The model of lists that start empty. A read returns the elements, and an append returns `None`.
 #[derive(Clone, Debug, Default)]
 pub struct ListAppend {
-    /// What a list has at first, if it is not followed from its beginning.
+    /// The initial elements, for a check that starts in the middle of a history.
     initial: Arc<[Value]>,
     /// `None` before [`Model::focus`].
     observed: Option<Arc<Observed>>,
 }
 
 impl ListAppend {
-    /// Lists that are empty at first.
+    /// Creates a model in which every list starts empty.
     pub fn new() -> ListAppend {
         ListAppend::default()
     }
 
-    /// The state that stands for a list with these elements.
+    /// Returns the canonical state for a list with these elements.
     fn folded(&self, elements: Vec<Value>) -> ListState {
         let seen = self.observed.as_ref().is_none_or(|observed| {
             let next = observed.lists.partition_point(|other| *other < elements);
@@ -118,7 +118,7 @@ impl Model for ListAppend {
     fn class(&self, op: &ListOp, ret: Option<&Option<Vec<Value>>>) -> Class {
         match (op, ret) {
             (ListOp::Read { .. }, _) => Class::ReadOnly,
-            // After this append no read can tell the list from others, whatever it was before.
+            // After this append the list is unobserved, regardless of its previous contents.
             (ListOp::Append { element, .. }, None)
                 if self.observed.as_ref().is_some_and(|observed| !observed.elements.contains(element)) =>
             {
@@ -155,7 +155,7 @@ impl Model for ListAppend {
     ) -> ListAppend {
         let mut lists: Vec<&Vec<Value>> = operations.filter_map(|(_, ret)| ret?.as_ref()).collect();
         lists.sort_unstable();
-        // What begins another one that is read need not be there itself.
+        // A prefix of another observed list does not need its own entry.
         lists.dedup_by(|next: &mut &Vec<Value>, list| {
             next.starts_with(list) && {
                 std::mem::swap(next, list);

@@ -1,8 +1,8 @@
-//! The models that are asked for less often, as one model.
+//! Combines the less common models into one enum.
 //!
-//! The engine is compiled again for every model that it is used with, and that is most of the work of building this crate. So it
-//! is compiled for [`Kv`](super::kv::Kv) and [`Register`](super::register::Register), which have to be fast, and once for all
-//! others together.
+//! The engine is monomorphized for each model, which dominates this crate's build time. It is therefore instantiated
+//! only for [`Kv`](super::kv::Kv) and [`Register`](super::register::Register), which must be fast, and once for all
+//! other models together.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,8 +19,8 @@ use crate::models::list::ListAppend;
 use crate::models::queue::Queue;
 use crate::models::set::{Set, WholeSet};
 
-/// One of several models. Requests and answers are its own (while a history is followed), or borrowed for `'h` from a history of
-/// that model.
+/// One of several models. Requests and results are owned during online checking, and otherwise borrowed for `'h` from
+/// the original history.
 #[derive(Clone, Debug)]
 pub(crate) struct Mixed<'h> {
     model: Which,
@@ -40,7 +40,7 @@ macro_rules! models {
             $($name(Cow<'h, <$model as Model>::Op>),)+
         }
 
-        /// An answer.
+        /// A result.
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
         pub(crate) enum MixedRet<'h> {
             $($name(Cow<'h, <$model as Model>::Ret>),)+
@@ -80,9 +80,9 @@ macro_rules! models {
             }
         })+
 
-        /// What belongs to different models does not occur together: no history has it. It would be impossible.
+        /// A history never mixes values of different models. Such a combination is treated as impossible.
         ///
-        /// Nothing is inlined: every loop of the engine would hold the code of all these models.
+        /// The methods are not inlined, because every loop of the engine would then contain the code of all models.
         impl<'h> Model for Mixed<'h> {
             type State = MixedState;
             type Op = MixedOp<'h>;
@@ -322,22 +322,22 @@ models! {
 
 /// A model that is part of [`Mixed`].
 pub(crate) trait Part: Model {
-    /// The same model, as one of several.
+    /// Wraps this model in [`Mixed`].
     fn mixed(self) -> Mixed<'static>;
-    /// A request, borrowed.
+    /// Wraps a borrowed request.
     fn mixed_op(op: &Self::Op) -> MixedOp<'_>;
-    /// An answer, borrowed.
+    /// Wraps a borrowed result.
     fn mixed_ret(ret: &Self::Ret) -> MixedRet<'_>;
-    /// The request, if it is of this model.
+    /// Returns the request if it belongs to this model.
     fn own_op(op: MixedOp<'_>) -> Option<Self::Op>;
-    /// The answer, if it is of this model.
+    /// Returns the result if it belongs to this model.
     fn own_ret(ret: MixedRet<'_>) -> Option<Self::Ret>;
 }
 
 /// A history of any of these models.
 pub(crate) type MixedHistory<'h> = History<MixedOp<'h>, MixedRet<'h>>;
 
-/// The same history, whose requests and answers are borrowed.
+/// Converts a history to the [`Mixed`] model by borrowing its requests and results.
 pub(crate) fn borrowed<M: Part>(history: &History<M::Op, M::Ret>) -> MixedHistory<'_> {
     let mut operations = Vec::with_capacity(history.operations.len());
     for operation in &history.operations {
@@ -356,7 +356,8 @@ pub(crate) fn borrowed<M: Part>(history: &History<M::Op, M::Ret>) -> MixedHistor
     History { operations, failed: failed.collect(), notes: history.notes.clone() }
 }
 
-/// A history of the model `M`, with requests and answers of its own. Those of other models are left out: there are none.
+/// Converts a mixed history back to an owned history of `M`. Operations of other models, which cannot occur, are
+/// dropped.
 pub(crate) fn owned<M: Part>(history: MixedHistory<'_>) -> History<M::Op, M::Ret> {
     let operation = |operation: Operation<MixedOp<'_>, MixedRet<'_>>| {
         let Operation { process, op, invoked, outcome, index } = operation;

@@ -1,4 +1,4 @@
-//! The models that come with the checker.
+//! The built-in models.
 
 pub mod bank;
 pub mod controller;
@@ -20,7 +20,7 @@ mod wire_sets;
 
 use serde::Deserialize;
 
-/// A model by name.
+/// The name of a built-in model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
@@ -41,14 +41,14 @@ pub enum ModelKind {
     WholeSet,
     /// Queues: enqueue, dequeue.
     Queue,
-    /// A bank: transfer, read of all balances.
+    /// A bank: transfer, read (all balances).
     Bank,
     /// A shard controller: join, leave, move, query.
     Ctrler,
 }
 
 impl ModelKind {
-    /// The name in files and on the command line.
+    /// The name used in files and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             ModelKind::Kv => "kv",

@@ -1,8 +1,8 @@
-//! Objects that may choose: one request and one answer may lead to several states.
+//! Nondeterministic objects, where one request and result can lead to several states.
 //!
-//! A state of [`Nondeterministic`] is the set of all states in which the object may be. A step leads to every state that
-//! some member may reach; it is impossible if that is none. A sequence of operations has a run of choices that explains
-//! it if and only if the sets along it are never empty, so nothing is lost or gained.
+//! A state of [`Nondeterministic`] is the set of all possible states of the object. A step maps it to every state that
+//! is reachable from one of its members, and fails if there is none. A sequence of operations is valid for some series
+//! of choices exactly when none of these sets is empty, so the construction is sound and complete.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -10,31 +10,31 @@ use std::hash::Hash;
 
 use crate::model::{Class, Model};
 
-/// A sequential specification with choices.
+/// A nondeterministic sequential specification.
 pub trait Choices: Clone + Send + Sync {
     /// One possible state.
     type State: Clone + Ord + Hash + Debug + Send + Sync;
-    /// What was asked.
+    /// A request.
     type Op: Clone + Eq + Hash + Debug + Send + Sync;
-    /// What was answered.
+    /// A result.
     type Ret: Clone + Eq + Hash + Debug + Send + Sync;
     /// The name of a partition.
     type Key: Clone + Ord + Hash + Debug + Send + Sync;
 
-    /// The states in which the object may be before the first operation.
+    /// Returns the possible initial states.
     fn init(&self) -> Vec<Self::State>;
 
-    /// The states in which it may be after `op` answered `ret` in `state`; none if it cannot have answered that. `ret`
-    /// is `None` if the answer is unknown.
+    /// Returns the possible states after `op` returned `ret` in `state`, or none if that result is impossible. `ret` is
+    /// `None` if the outcome is unknown.
     fn step(&self, state: &Self::State, op: &Self::Op, ret: Option<&Self::Ret>) -> Vec<Self::State>;
 
-    /// The part of the object that `op` touches, as in [`Model::key`].
+    /// The partition that `op` accesses, as in [`Model::key`].
     fn key(&self, _op: &Self::Op) -> Option<Self::Key> {
         None
     }
 }
 
-/// A model made of [`Choices`].
+/// Adapts [`Choices`] to a [`Model`].
 #[derive(Clone, Copy, Debug)]
 pub struct Nondeterministic<C>(pub C);
 
@@ -62,7 +62,7 @@ impl<C: Choices> Model for Nondeterministic<C> {
         self.0.key(op)
     }
 
-    /// A read may rule out states, so it is not a [`Class::ReadOnly`] operation on the set of them.
+    /// A read can eliminate states from the set, so it is not [`Class::ReadOnly`].
     fn class(&self, _op: &C::Op, _ret: Option<&C::Ret>) -> Class {
         Class::General
     }

@@ -1,7 +1,7 @@
-//! Queues: enqueue, dequeue; what was enqueued first is dequeued first.
+//! FIFO queues with enqueue and dequeue.
 //!
-//! Where many wait in a queue, many orders of them are possible, which only their dequeues tell apart. So [`Queue::focus`] looks
-//! at what is dequeued at all: nothing passes an element that never is, so what is behind the first of these does not matter.
+//! A long queue has many possible orders, which only dequeues can distinguish. [`Queue::focus`] reduces them: an
+//! element that is never dequeued blocks everything behind it, so the order after the first such element is irrelevant.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,29 +9,29 @@ use std::sync::Arc;
 use crate::model::{Class, Model, Passage};
 use crate::value::{Value, shown_list};
 
-/// A request to a queue. Queues may have names; a history of one queue need not name it.
+/// A request to a queue. The key is optional if the history has only one queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum QueueOp {
-    /// Puts an element at the end.
+    /// Adds an element at the back.
     Enqueue {
         /// The name of the queue.
         key: Option<Value>,
         /// The element.
         element: Value,
     },
-    /// Takes the first element.
+    /// Removes the element at the front.
     Dequeue {
         /// The name of the queue.
         key: Option<Value>,
     },
 }
 
-/// An answer of a queue.
+/// The result of a queue operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum QueueRet {
-    /// To an enqueue.
+    /// The result of an enqueue.
     Done,
-    /// To a dequeue: what was taken; `None`: the queue was empty.
+    /// The result of a dequeue: the element, or `None` if the queue was empty.
     Element(Option<Value>),
 }
 
@@ -43,15 +43,15 @@ impl QueueOp {
     }
 }
 
-/// The model of queues, all empty at first; the state is what waits in one, the first element first.
+/// The model of queues that start empty. The state lists one queue's elements from front to back.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
-    /// All elements that are ever dequeued; `None` before [`Model::focus`], and if some answer is not known.
+    /// All elements that are ever dequeued. `None` before [`Model::focus`], or if a dequeue has an unknown outcome.
     dequeued: Option<Arc<BTreeSet<Value>>>,
 }
 
 impl Queue {
-    /// Queues that are empty at first.
+    /// Creates a model in which every queue starts empty.
     pub fn new() -> Queue {
         Queue::default()
     }
@@ -96,7 +96,7 @@ impl Model for Queue {
                 }
                 is_first
             }
-            // An answer that does not belong to the request: no state explains it.
+            // A result of the wrong type is impossible in every state.
             _ => false,
         }
     }
@@ -130,7 +130,7 @@ impl Model for Queue {
         let mut dequeued = BTreeSet::new();
         for (op, ret) in operations {
             match (op, ret) {
-                // It may have taken anything.
+                // This dequeue could have removed any element.
                 (QueueOp::Dequeue { .. }, None) => return Queue::new(),
                 (QueueOp::Dequeue { .. }, Some(QueueRet::Element(Some(taken)))) => {
                     dequeued.insert(taken.clone());

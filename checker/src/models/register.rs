@@ -1,46 +1,45 @@
-//! Registers: read, write, and for a `cas-register` also compare-and-set. Until it is written a register is `nil`, unless the
-//! model says what it has at first.
+//! Registers with read and write, plus compare-and-set for `cas-register`. A register starts as `nil` unless the model
+//! has an initial value.
 //!
-//! One model serves both names: the history of a plain register has no compare-and-set, which the readers of the
-//! formats enforce.
+//! One type implements both models. The format readers reject compare-and-set in the history of a plain register.
 
 use crate::model::{Class, Content, Model, Reveal};
 use crate::value::Value;
 
-/// A request to a register. Registers may have names; a history of one register need not name it.
+/// A request to a register. The key is optional if the history has only one register.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RegisterOp {
     /// Reads the register.
     Read {
-        /// Its name.
+        /// The register's key.
         key: Option<Value>,
     },
     /// Writes the register.
     Write {
-        /// Its name.
+        /// The register's key.
         key: Option<Value>,
         /// The new value.
         value: Value,
     },
     /// Writes the register if it has the expected value.
     Cas {
-        /// Its name.
+        /// The register's key.
         key: Option<Value>,
-        /// The value that it must have; `None`: `nil`.
+        /// The expected value. `None` is `nil`.
         expected: Option<Value>,
         /// The new value.
         new: Value,
     },
 }
 
-/// An answer of a register.
+/// The result of a register operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RegisterRet {
-    /// To a read; `None`: `nil`.
+    /// The result of a read. `None` is `nil`.
     Value(Option<Value>),
-    /// To a write.
+    /// The result of a write.
     Done,
-    /// To a compare-and-set: whether the value was as expected, and so was set.
+    /// The result of a compare-and-set: whether it succeeded.
     Swapped(bool),
 }
 
@@ -78,17 +77,17 @@ impl Register {
         Register { cas: true, initial: None }
     }
 
-    /// The same, but every register has this value at first; `None`: `nil`.
+    /// Sets the initial value of every register. `None` is `nil`.
     pub fn starting_with(self, initial: Option<Value>) -> Register {
         Register { initial, ..self }
     }
 
-    /// What every register has at first.
+    /// Returns the initial value of every register.
     pub fn initial_value(&self) -> Option<&Value> {
         self.initial.as_ref()
     }
 
-    /// Whether its histories may have compare-and-set.
+    /// Whether the model allows compare-and-set.
     pub fn has_cas(&self) -> bool {
         self.cas
     }
@@ -123,7 +122,7 @@ impl Model for Register {
                 }
                 Some(if matches { Some(new.clone()) } else { state.clone() })
             }
-            // An answer that does not belong to the request: no state explains it.
+            // A result of the wrong type is impossible in every state.
             _ => None,
         }
     }

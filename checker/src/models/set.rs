@@ -1,6 +1,6 @@
-//! A set: add, remove, contains. Elements do not touch each other, so each is a partition of its own.
+//! A set with add, remove and contains. Elements are independent, so each is its own partition.
 //!
-//! A read of the whole set would touch all elements; for that, see [`WholeSet`], which has one partition.
+//! For reads of the whole set, see [`WholeSet`], which has a single partition.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,23 @@ use crate::value::{Value, shown_list};
 /// A request to the set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SetOp {
-    /// Puts an element in.
+    /// Adds an element.
     Add(Value),
-    /// Takes an element out.
+    /// Removes an element.
     Remove(Value),
-    /// Asks whether an element is in.
+    /// Tests whether an element is present.
     Contains(Value),
 }
 
-/// The model of a set, empty at first. `contains` answers whether the element is in, the others `None`, or whether they
-/// changed anything.
+/// The model of a set that starts empty. `contains` returns whether the element is present. Add and remove return
+/// whether they changed the set, or `None` if that was not recorded.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Set;
 
-/// What a set is at first.
+/// The initial contents of a set.
 static EMPTY: BTreeSet<Value> = BTreeSet::new();
 
-/// The element is in: any content that is not [`Content::Absent`].
+/// The content of a present element. Any value other than [`Content::Absent`] would do.
 const PRESENT: Content<'static> = Content::Number(1);
 
 impl Model for Set {
@@ -106,24 +106,24 @@ impl Model for Set {
 /// A request to a set that can be read as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum WholeSetOp {
-    /// Puts an element in.
+    /// Adds an element.
     Add(Value),
     /// Reads all elements.
     Read,
 }
 
-/// An answer of a set that can be read as a whole.
+/// The result of an operation on a set that is read as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum WholeSetRet {
-    /// To an addition.
+    /// The result of an add.
     Done,
-    /// To a read: all elements.
+    /// The result of a read: all elements.
     Elements(BTreeSet<Value>),
-    /// To a read: elements of which one came twice, as in no set.
+    /// The result of a read that contains a duplicate, which is always a violation.
     Repeated(Vec<Value>),
 }
 
-/// The model of a set that is read as a whole, empty at first.
+/// The model of a set that starts empty and is read as a whole.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WholeSet;
 

@@ -1,8 +1,8 @@
-//! Any sequential specification of stateright as a model. It has one partition and no hints, so the search does all the
-//! work; a [`Model`] of its own for the same object will be faster.
+//! Adapts a Stateright sequential specification to a [`Model`]. The adapter has one partition and no hints, so a
+//! dedicated model for the same object will be faster.
 //!
-//! Which answers are right is asked of [`SequentialSpec::is_valid_step`], as stateright's own tester does. Where an object
-//! permits several answers, an operation of unknown outcome has the effect that [`SequentialSpec::invoke`] gives it.
+//! Results are validated with [`SequentialSpec::is_valid_step`], as in Stateright's own tester. If the object allows
+//! several results, an operation with unknown outcome has the effect that [`SequentialSpec::invoke`] gives it.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -11,7 +11,7 @@ use stateright::semantics::SequentialSpec;
 
 use crate::model::Model;
 
-/// The model of an object that is `S` at first.
+/// The model of an object whose initial state is an `S`.
 #[derive(Clone, Debug)]
 pub struct FromStateright<S>(pub S);
 
@@ -33,7 +33,7 @@ where
     fn step(&self, state: &S, op: &S::Op, ret: Option<&S::Ret>) -> Option<S> {
         let mut next = state.clone();
         match ret {
-            // Not by a comparison with what it answers: the object may permit several answers.
+            // Do not compare with the result of `invoke`, because the object may allow several results.
             Some(ret) => next.is_valid_step(op, ret).then_some(next),
             None => {
                 next.invoke(op);

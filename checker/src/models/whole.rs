@@ -1,17 +1,17 @@
-//! Treats an object with several partitions as one: the search then orders the operations of all partitions together.
+//! Disables partitioning, so that the search orders the operations of all partitions together.
 //!
-//! That is never needed, since the parts do not touch each other's state, and costs much more. It is a test of just that,
-//! of the search, and a measure for objects that cannot be split.
+//! Partitions are independent, so this is never necessary and is much slower. It exists to test partitioning and the
+//! search, and to benchmark objects that cannot be partitioned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::{Class, Model};
 
-/// The models of parts that were focused, by key.
+/// The focused model of each partition, by key.
 type Focused<M> = BTreeMap<Option<<M as Model>::Key>, M>;
 
-/// All parts of the object of another model.
+/// A model that combines all partitions of another model into one.
 #[derive(Clone, Debug)]
 pub struct Whole<M: Model> {
     model: M,
@@ -19,7 +19,7 @@ pub struct Whole<M: Model> {
 }
 
 impl<M: Model> Whole<M> {
-    /// The same object, in one piece.
+    /// Wraps `model` so that it has a single partition.
     pub fn new(model: M) -> Whole<M> {
         Whole { model, focused: Arc::default() }
     }
@@ -30,7 +30,7 @@ impl<M: Model> Whole<M> {
 }
 
 impl<M: Model> Model for Whole<M> {
-    /// The state of each part that is not as it was at first.
+    /// The state of each partition that differs from its initial state.
     type State = BTreeMap<Option<M::Key>, M::State>;
     type Op = M::Op;
     type Ret = M::Ret;
@@ -55,7 +55,7 @@ impl<M: Model> Model for Whole<M> {
         Some(next)
     }
 
-    /// What is blind on a part is not on the whole: the other parts stay as they were.
+    /// A blind write to one partition is not blind for the whole object, because the other partitions keep their state.
     fn class(&self, op: &M::Op, ret: Option<&M::Ret>) -> Class {
         match self.of_part(&self.model.key(op)).class(op, ret) {
             Class::ReadOnly => Class::ReadOnly,

@@ -1,4 +1,4 @@
-//! The requests and answers of the models as events of the JSON Lines format.
+//! Maps the models' requests and results to and from JSON Lines events.
 
 use crate::models::controller::{Controller, ControllerOp, ControllerRet};
 use crate::models::counter::{Counter, CounterOp};
@@ -311,7 +311,7 @@ impl Wire for Controller {
     }
 }
 
-/// There is one object, so nothing has a key.
+/// Rejects a key in an event of a single-object model.
 pub(super) fn without_key(event: &Event) -> Result<(), FieldError> {
     match event.key {
         Some(_) => {

@@ -1,4 +1,4 @@
-//! The requests and answers of sets, queues and banks as events of the JSON Lines format.
+//! Maps the requests and results of sets, queues and banks to and from JSON Lines events.
 
 use std::collections::BTreeSet;
 

@@ -1,16 +1,16 @@
-//! A reader of EDN, as much of it as recorders write, with the place of every form.
+//! A parser for the subset of EDN that history recorders write.
 //!
 //! Invariants:
-//! - a form that is not whole is an error with a place, never a shorter form;
-//! - every [`Form`] says where it begins, so that an error about its meaning can point at it;
-//! - nesting is bounded, so that no file can exhaust the stack.
+//! - An incomplete form is an error, and is never parsed as a shorter form.
+//! - Every [`Form`] records its position, for use in later error messages.
+//! - Nesting depth is limited, so no input can overflow the stack.
 
 use crate::read::lines::Malformed;
 
-/// Deeper than any recorder nests.
+/// The maximum nesting depth, far above what recorders write.
 const DEPTH_MAX: usize = 64;
 
-/// Where a form begins, both counted from 1, the column in bytes.
+/// The position of a form. Both numbers are 1-based, and the column is in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) line: usize,
@@ -23,39 +23,39 @@ impl Place {
     }
 }
 
-/// A piece of EDN and its place.
+/// An EDN value and its position.
 #[derive(Clone, Debug)]
 pub(crate) struct Form {
     pub(crate) place: Place,
     pub(crate) datum: Datum,
 }
 
-/// What a form is.
+/// An EDN value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Datum {
     Nil,
     /// A string, without its quotes and escapes.
     Text(String),
-    /// Without the colon.
+    /// A keyword, without the colon.
     Keyword(String),
-    /// A number, boolean, symbol or character, as it is spelt.
+    /// A number, boolean, symbol or character, as written.
     Atom(String),
     Vector(Vec<Form>),
     List(Vec<Form>),
     Set(Vec<Form>),
-    /// Keys and values in turn.
+    /// Alternating keys and values.
     Map(Vec<Form>),
     Tagged(String, Box<Form>),
 }
 
 impl PartialEq for Form {
-    /// Forms are equal wherever they stand.
+    /// Equality ignores the position.
     fn eq(&self, other: &Form) -> bool {
         self.datum == other.datum
     }
 }
 
-/// Reads form by form.
+/// Parses one form at a time.
 #[derive(Clone)]
 pub(crate) struct Reader<'a> {
     text: &'a str,
@@ -66,7 +66,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of `text`, which begins on `line`.
+    /// Creates a reader for `text`, which starts at `line`.
     pub(crate) fn new(text: &'a str, line: usize) -> Reader<'a> {
         Reader { text, at: 0, line, line_start: 0, depth: 0 }
     }
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         self.at += 1;
     }
 
-    /// Goes to the next byte that is part of a form, or to the end.
+    /// Skips whitespace, comments and discarded forms. Returns the next byte, or `None` at the end.
     pub(crate) fn skip_blank(&mut self) -> Result<Option<u8>, Malformed> {
         while let Some(byte) = self.peek() {
             match byte {
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// Goes over `byte` if it is next.
+    /// Consumes `byte` if it is next.
     pub(crate) fn accept(&mut self, byte: u8) -> bool {
         let accepted = self.peek() == Some(byte);
         if accepted {
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The form that is next; there must be one.
+    /// Parses the next form. The end of the input is an error.
     pub(crate) fn form(&mut self) -> Result<Form, Malformed> {
         let next = self.skip_blank()?;
         let place = self.place();
@@ -158,7 +158,7 @@ impl<'a> Reader<'a> {
         Ok(Form { place, datum })
     }
 
-    /// The forms up to `end`; the byte that opens them is next.
+    /// Consumes the opening delimiter and parses forms up to `end`.
     fn sequence(&mut self, opened: Place, end: u8) -> Result<Vec<Form>, Malformed> {
         self.advance();
         let mut forms = Vec::new();
@@ -199,7 +199,7 @@ impl<'a> Reader<'a> {
         Ok(Datum::Tagged(tag, Box::new(self.form()?)))
     }
 
-    /// The bytes up to whatever ends a token.
+    /// Consumes the text up to the next delimiter.
     fn word(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
         let ends = |c: char| {
@@ -212,7 +212,7 @@ impl<'a> Reader<'a> {
 
     fn token(&mut self, place: Place) -> Result<Datum, Malformed> {
         if self.peek() == Some(b'\\') {
-            // A character may be one that would end a word, such as \( or \,.
+            // A character literal may be a delimiter, such as \( or \,.
             let start = self.at;
             self.at += 1;
             let length = self.text[self.at..].chars().next().map_or(0, char::len_utf8);
@@ -266,7 +266,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a regular expression. Its escapes are kept as they are, because they mean something only in the expression.
+    /// Parses a regular expression. Its escapes belong to the regex syntax, so they are kept unchanged.
     fn pattern(&mut self, opened: Place) -> Result<String, Malformed> {
         self.advance();
         let start = self.at;
@@ -313,7 +313,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Integers, with `N`, in hexadecimal too, floats, with `M`, and ratios.
+/// Whether `word` is an integer (hexadecimal, or with optional `N`), a float (with optional `M`) or a ratio.
 fn is_number(word: &str) -> bool {
     if let Some(digits) = word.strip_prefix("0x") {
         return !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_hexdigit());

@@ -1,7 +1,7 @@
-//! From the bytes of a file to UTF-8: what its first bytes say of how it is packed and encoded.
+//! Detects a file's compression and encoding from its first bytes, and converts it to UTF-8.
 //!
-//! Invariant: a file is unpacked and decoded whole, or refused by the name of what it is. Nothing is replaced but what
-//! ends a line.
+//! Invariant: a file is either decoded completely or rejected with an error that names its type. Only line endings are
+//! altered.
 
 use std::io::{BufRead, BufReader, Cursor, Read};
 
@@ -9,12 +9,12 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::read::lines::{Malformed, TEXT_BYTES_MAX};
 
-/// The number of first bytes that are looked at to tell the encoding and the kind of line ends.
+/// The number of leading bytes that are inspected to detect the encoding and line endings.
 const SAMPLE_BYTES_MAX: usize = 1 << 12;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 
-/// What is not read, by its first bytes.
+/// The signatures of unsupported file types, with their error messages.
 const REFUSED: [(&[u8], &str); 5] = [
     (
         b"JEPSEN",
@@ -26,7 +26,7 @@ const REFUSED: [(&[u8], &str); 5] = [
     (b"BZh", "bzip2 compression is not supported; decompress the file, or use gzip"),
 ];
 
-/// The text of a file in UTF-8, whether it is that already, UTF-16 as PowerShell writes it, or one of these packed with gzip.
+/// Returns the input as UTF-8. Accepts UTF-8 and UTF-16 (as written by PowerShell), optionally gzipped.
 pub(crate) fn decoded<'r>(reader: &'r mut dyn BufRead) -> Result<Box<dyn BufRead + 'r>, Malformed> {
     let (first, packed) = begun(Box::new(reader))?;
     if !first.starts_with(GZIP) {
@@ -36,7 +36,7 @@ pub(crate) fn decoded<'r>(reader: &'r mut dyn BufRead) -> Result<Box<dyn BufRead
     as_utf8(&first, unpacked)
 }
 
-/// The first bytes, and a reader of all.
+/// Returns the leading bytes, and a reader that still yields the whole input.
 fn begun<'r>(mut reader: Box<dyn BufRead + 'r>) -> Result<(Vec<u8>, Box<dyn BufRead + 'r>), Malformed> {
     let mut first = Vec::with_capacity(SAMPLE_BYTES_MAX);
     (&mut reader).take(SAMPLE_BYTES_MAX as u64).read_to_end(&mut first).map_err(unreadable)?;
@@ -58,7 +58,7 @@ fn as_utf8<'r>(first: &[u8], reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn Bu
     if let Some((_, message)) = REFUSED.iter().find(|(signature, _)| first.starts_with(signature)) {
         return Err(Malformed::new(1, 1, *message));
     }
-    // With a mark at the beginning or without one: no history has a zero byte in UTF-8.
+    // The byte-order mark is optional, because a UTF-8 history never contains a zero byte.
     let unit: fn([u8; 2]) -> u16 = match first {
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
@@ -77,7 +77,7 @@ fn as_utf8<'r>(first: &[u8], reader: Box<dyn BufRead + 'r>) -> Result<Box<dyn Bu
     if rest.is_empty() { Ok(Box::new(Cursor::new(text.into_bytes()))) } else { Err(wrong(&text)) }
 }
 
-/// The same text, where lines end as other programs expect it: some write a carriage return alone.
+/// Converts line endings to line feeds if the input uses only carriage returns.
 fn with_line_feeds<'r>(
     first: &[u8],
     reader: Box<dyn BufRead + 'r>,
@@ -92,7 +92,7 @@ fn with_line_feeds<'r>(
     Ok(Box::new(Cursor::new(bytes)))
 }
 
-/// The line and the column behind a text.
+/// Returns the line and column just past the end of `text`.
 fn end_of(text: &str) -> (usize, usize) {
     let last = text.rfind('\n').map_or(0, |end| end + 1);
     (1 + text.matches('\n').count(), text.len() - last + 1)

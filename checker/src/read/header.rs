@@ -1,6 +1,6 @@
-//! The first line of a JSON Lines file: what the events are about.
+//! Reads the header, the optional first line of a JSON Lines history.
 //!
-//! Invariant: a field that is not known is an error. If a misspelt `initial` were left out, the rest would be a violation.
+//! Invariant: an unknown field is an error. Ignoring a misspelled `initial` would cause a false violation.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -16,13 +16,13 @@ use crate::read::lines::{Line, Lines, Malformed};
 use crate::read::source::{Source, has_initial_value};
 use crate::value::Value;
 
-/// More shards than any controller has; each costs memory in every state.
+/// The maximum number of shards. Each shard costs memory in every search state.
 const SHARDS_MAX: usize = 1 << 16;
 
 pub(crate) const NO_HEADER: &str = "no header, so the model is unknown; specify --model, or start the file with \
                          {\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}";
 
-/// The error for a bank's history that does not say what the accounts have at first.
+/// The error for a bank history without initial balances.
 const BANK_HEADER: &str = "model bank requires the initial balances; give them in a header such as \
                            {\"format\":\"eraft-history\",\"version\":1,\"model\":\"bank\",\"accounts\":{\"1\":10,\"2\":0}}, \
                            or with --initial '{\"1\":10,\"2\":0}'";
@@ -35,14 +35,14 @@ struct Header {
     #[serde(rename = "version")]
     _version: IgnoredAny,
     model: Option<ModelKind>,
-    /// Of a shard controller.
+    /// The number of shards of a controller.
     shards: Option<usize>,
-    /// Of a store or of registers.
+    /// The initial value for a key-value store or registers.
     initial: Option<Value>,
-    /// Of a bank.
+    /// The initial balances of a bank.
     #[serde(deserialize_with = "balances")]
     accounts: Option<BTreeMap<u32, i64>>,
-    /// For people, as are the next two: where the history comes from.
+    /// This field and the next two are informational: they record the history's origin.
     #[serde(rename = "seed")]
     _seed: IgnoredAny,
     #[serde(rename = "scenario")]
@@ -51,19 +51,19 @@ struct Header {
     _about: IgnoredAny,
 }
 
-/// What a file is about.
+/// The model of a history and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subject {
     pub(crate) model: ModelKind,
-    /// The shards of a controller.
+    /// The number of shards of a controller.
     pub(crate) shards: usize,
-    /// What every key of a store, or every register, has at first; `None`: nothing.
+    /// The initial value of every key or register, or `None` if they start out missing.
     pub(crate) initial: Option<Value>,
-    /// What the accounts of a bank have at first; there are no others.
+    /// The initial balances of all accounts of a bank.
     pub(crate) accounts: BTreeMap<u32, i64>,
 }
 
-/// Reads the header, if there is one, and says what the events are about.
+/// Reads the optional header and combines it with the options in `source`.
 pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> Result<Subject, Malformed> {
     let first = lines.peek()?.cloned();
     let found = first.as_ref().map(header).transpose()?.flatten();
@@ -111,7 +111,7 @@ pub(crate) fn read_header<R: BufRead>(lines: &mut Lines<R>, source: &Source) -> 
     Ok(Subject { model, shards: header.shards.unwrap_or(SHARDS_DEFAULT), initial, accounts })
 }
 
-/// Whichever is given; `None` if both are and differ.
+/// Merges two optional values. Returns `None` if both are given and differ.
 fn one_of<T: PartialEq>(said: Option<T>, asked: Option<T>) -> Option<Option<T>> {
     match (said, asked) {
         (Some(said), Some(asked)) if said != asked => None,
@@ -119,7 +119,7 @@ fn one_of<T: PartialEq>(said: Option<T>, asked: Option<T>) -> Option<Option<T>> 
     }
 }
 
-/// The header, if the line is one.
+/// Parses `first` as a header. Returns `None` if it has no `format` field.
 fn header(first: &Line) -> Result<Option<Header>, Malformed> {
     let Probe { format: Some(format), version, .. } = parse(first)? else { return Ok(None) };
     let version = version.unwrap_or_default();

@@ -1,13 +1,13 @@
-//! The log that Jepsen's etcd test prints: `INFO  jepsen.util - 2 :invoke :cas [3 0]`, with tabs.
+//! Reads the log of Jepsen's etcd test, with tab-separated lines such as `INFO  jepsen.util - 2 :invoke :cas [3 0]`.
 //!
-//! `:fail` of a cas means that the comparison failed; `:fail` of anything else that it was not executed. Lines of other
-//! loggers, and of the nemesis, are not part of the history; nor is what the runner of the test prints before and after.
-//! Newer logs have a log index behind each answer, as in `:ok :write 38 :hint 2`.
+//! For a cas, `:fail` means that the comparison failed. For other operations, it means that they were not executed.
+//! Lines from other loggers, the nemesis and the test runner are ignored. Newer logs append a log index to each result,
+//! as in `:ok :write 38 :hint 2`.
 //!
 //! Invariants:
-//! - a line that may be part of an event is an event or an error, so that none is lost with what surrounds the log;
-//! - nothing closes a line but its end: `0 :ok :read 12` may have been cut from `0 :ok :read 123`. So a last line without one
-//!   is an error, unless it cannot have become an event.
+//! - A line that could be part of an event is either parsed or rejected, so no event is dropped as surrounding output.
+//! - Only the line break terminates an event: `0 :ok :read 12` could be a truncated `0 :ok :read 123`. A last line
+//!   without a line break is therefore an error, unless it cannot be the start of an event.
 
 use std::io::BufRead;
 
@@ -20,18 +20,18 @@ type Builder = HistoryBuilder<RegisterOp, RegisterRet>;
 
 const LEVELS: [&str; 5] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR"];
 
-/// What is wrong with a line that is neither an event nor prose.
+/// The error for a line that contains only part of an event.
 pub(crate) const PART: &str =
     "incomplete event: expected a whole log line, such as INFO  jepsen.util - 0 :invoke :read nil";
 
-/// Whether a line looks like one of a log.
+/// Whether a line looks like a log line.
 pub(crate) fn recognises(text: &str) -> bool {
     let mut words = text.split_whitespace();
     words.next().is_some_and(|level| LEVELS.contains(&level)) && words.nth(1) == Some("-")
 }
 
-/// Whether a line is one of the texts that Jepsen writes beside `history.edn`: `history.txt`, or `jepsen.log` as it is
-/// today, `2025-01-20 12:08:03,850{GMT} INFO [jepsen worker 0] jepsen.util: 0 :invoke :read nil`, with tabs.
+/// Whether a line comes from one of Jepsen's human-readable files: `history.txt`, or a current `jepsen.log` with lines
+/// such as `2025-01-20 12:08:03,850{GMT} INFO [jepsen worker 0] jepsen.util: 0 :invoke :read nil`.
 pub(crate) fn is_for_people(text: &str) -> bool {
     let kind = text.split_whitespace().nth(1).unwrap_or_default();
     let is_event = matches!(kind, ":invoke" | ":ok" | ":fail" | ":info");
@@ -39,7 +39,7 @@ pub(crate) fn is_for_people(text: &str) -> bool {
     is_event || (is_logged && (text.contains("{GMT}") || text.contains("jepsen")))
 }
 
-/// Whether a line has no part of an event in it, so that it may stand before, between or behind the lines of a log.
+/// Whether a line contains no part of an event and can be ignored.
 pub(crate) fn is_prose(text: &str) -> bool {
     let text = text.trim();
     let words = || text.split_whitespace();
@@ -47,13 +47,13 @@ pub(crate) fn is_prose(text: &str) -> bool {
         matches!(kind, ":invoke" | ":ok" | ":fail" | ":info")
             && matches!(request, ":read" | ":write" | ":cas")
     };
-    // Only events have tabs between their parts.
+    // Only events contain tabs.
     let is_part =
         text.contains('\t') || text.contains("jepsen.util") || words().zip(words().skip(1)).any(is_request);
     !is_part && !recognises(text)
 }
 
-/// Whether more of the line might have made it one of the log.
+/// Whether `text` could be the start of a truncated log line.
 fn begins_log_line(text: &str) -> bool {
     LEVELS.iter().any(|level| level.starts_with(text.trim()) || text.starts_with(level))
 }
@@ -128,7 +128,7 @@ fn add(builder: &mut Builder, line: &Line, words: &[&str]) -> Result<(), Malform
     }
 }
 
-/// The event without the log index that may stand behind it, and that index; 0 is none.
+/// Splits the optional trailing log index from an event. An index of 0 means none.
 fn without_index<'w, 'a>(words: &'w [&'a str]) -> (&'w [&'a str], Option<u64>) {
     if let [event @ .., ":hint", index] = words
         && let Ok(index) = index.parse::<u64>()

@@ -1,6 +1,6 @@
-//! JSON that is not one object a line: an array of them, or objects that are printed over several lines.
+//! Reads JSON that is not one object per line: arrays of objects, or pretty-printed objects.
 //!
-//! Invariant: an object has the place at which it begins; forms that are made of it all have the same.
+//! Invariant: every form inside an object has the position of the object's start.
 
 use std::fmt;
 
@@ -10,17 +10,18 @@ use serde_json::value::RawValue;
 use crate::read::edn::{Datum, Form, Place};
 use crate::read::lines::{Line, Malformed, offset};
 
-/// From here on a number with a fraction is one of several that look the same.
+/// At or above this magnitude, an `f64` cannot distinguish adjacent integers.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
-/// Whether a text begins like JSON: with an object, or an array of them, and a quote behind the brace. EDN has a colon there.
+/// Whether `text` starts with a JSON object or an array of objects. JSON has a quote after the brace, where EDN has a
+/// colon.
 pub(crate) fn recognises(text: &str) -> bool {
     let text = text.trim_start_matches('\u{feff}').trim_start();
     let text = text.strip_prefix('[').map_or(text, str::trim_start);
     text.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'))
 }
 
-/// The objects of a text that begins on `line`: those of arrays, or one after the other.
+/// Splits `text`, which starts at `line`, into its objects. Top-level arrays are flattened.
 pub(crate) fn objects(text: &str, line: usize) -> Result<Vec<Line>, Malformed> {
     let malformed = |at: &str, error: &serde_json::Error| {
         let before = offset(text, at);
@@ -56,14 +57,14 @@ pub(crate) fn objects(text: &str, line: usize) -> Result<Vec<Line>, Malformed> {
     Ok(objects)
 }
 
-/// An object as the form that EDN has for it: names are keywords, and accounts and the like numbers.
+/// Converts an object to the equivalent EDN form. Field names become keywords, or numbers if they are numeric.
 pub(crate) fn form(object: &Line) -> Result<Form, Malformed> {
     let place = Place { line: object.number, column: object.before + 1 };
     let mut json = serde_json::Deserializer::from_str(&object.text);
     At(place).deserialize(&mut json).map_err(|error| place.malformed(error.to_string()))
 }
 
-/// Makes the form at a place.
+/// A deserializer seed that gives every form the same position.
 #[derive(Clone, Copy)]
 struct At(Place);
 

@@ -1,5 +1,5 @@
-//! The events of the JSON Lines format, read and written; [`super::header`] reads the first line. `docs/HISTORIES.md`
-//! describes it all.
+//! Reads and writes the events of the JSON Lines format, which `docs/HISTORIES.md` describes. [`super::header`] reads
+//! the first line.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -22,7 +22,7 @@ pub const FORMAT_NAME: &str = "eraft-history";
 /// The version of the format.
 pub const FORMAT_VERSION: u64 = 1;
 
-/// Enough of a line to know what it is.
+/// The fields that distinguish headers, notes and events.
 #[derive(Debug, Deserialize)]
 pub(super) struct Probe {
     #[serde(default)]
@@ -34,12 +34,12 @@ pub(super) struct Probe {
 }
 
 pub(super) fn parse<T: for<'de> Deserialize<'de>>(line: &Line) -> Result<T, Malformed> {
-    // An array would do for the parser, as fields without names.
+    // Serde would also accept an array as a struct with positional fields.
     if !line.text.trim_start().starts_with('{') {
         return Err(line.malformed(1, "expected a JSON object"));
     }
     serde_json::from_str(&line.text).map_err(|error| {
-        // The parser's own words end with its position, in which the line is always 1.
+        // Strip the position from serde's message, because its line number is always 1.
         let message = error.to_string();
         let message = message.split(" at line 1 column").next().unwrap_or(&message);
         line.malformed(error.column(), message)
@@ -58,11 +58,10 @@ pub(crate) fn read_events<M: Wire, R: BufRead>(
     Ok(builder.finish())
 }
 
-/// Follows the events after the header, up to the first violation.
+/// Checks the events after the header as they arrive, and stops at the first violation.
 ///
-/// Whenever nothing more is there to be read as yet, the events so far are checked; otherwise they are checked from
-/// time to time, because each check costs as much as several events. So a violation in a history that is written line
-/// by line is reported at the very return, and a file is read fast.
+/// A check costs as much as reading several events, so checks are batched while input is buffered, and run immediately
+/// when it is not. A live history thus reports a violation without delay, and a complete file is still read quickly.
 pub(crate) fn follow<M: Wire, R: Read>(
     model: M,
     lines: &mut Lines<BufReader<R>>,
@@ -86,12 +85,12 @@ pub(crate) fn follow<M: Wire, R: Read>(
             }
         }
     }
-    // A violation before a broken line is one all the same.
+    // A violation takes precedence over a later malformed line.
     let report = online.report();
     if report.verdict == Verdict::Violation { Ok(report.clone()) } else { end.map(|()| report.clone()) }
 }
 
-/// What events are fed to.
+/// A consumer of events: a history builder or the online checker.
 trait Sink<M: Model> {
     fn open(&self, process: u64) -> Result<&M::Op, Misfit>;
     fn invoke(&mut self, process: u64, op: M::Op, line: usize, time_ns: Option<u64>) -> Result<(), Misfit>;
@@ -171,17 +170,17 @@ impl<M: Model> Sink<M> for Online<M> {
         self.info(process)
     }
 
-    /// The order is searched as it goes on, without the hint.
+    /// The online checker does not use index hints.
     fn took_effect_at(&mut self, _process: u64, _index: u64) -> Result<(), Misfit> {
         Ok(())
     }
 
-    /// There is no picture of a history that is not kept.
+    /// Notes are only for the HTML timeline, which needs the complete history.
     fn note(&mut self, _line: usize, _content: serde_json::Value) {}
 }
 
 fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<(), Malformed> {
-    // Nearly all lines are events, so what else one may be is only asked if it is none.
+    // Nearly all lines are events, so try that first.
     let added = match &plain::event(&line.text) {
         Some(event) => add(model, sink, event, line.number),
         None => match parse(line) {
@@ -195,7 +194,7 @@ fn add_line<M: Wire>(model: &M, sink: &mut impl Sink<M>, line: &Line) -> Result<
     })
 }
 
-/// A line that is no event, for the reason `no_event`: an annotation, or a mistake.
+/// Handles a line that failed to parse as an event. Returns `no_event` unless the line is a note or a misplaced header.
 fn add_other<M: Wire>(sink: &mut impl Sink<M>, line: &Line, no_event: Malformed) -> Result<(), Malformed> {
     let probe: Probe = parse(line)?;
     if probe.format.is_some() {
@@ -261,7 +260,7 @@ fn add<M: Wire>(model: &M, sink: &mut impl Sink<M>, event: &Event, line: usize) 
     Ok(())
 }
 
-/// A completion need not repeat the request, but must not name another one.
+/// Checks that a completion's `f` and `key`, if present, match the pending operation.
 fn same_request<M: Wire>(model: &M, op: &M::Op, event: &Event) -> Result<(), FieldError> {
     if event.f.is_none() && event.key.is_none() {
         return Ok(());
@@ -285,7 +284,7 @@ fn same_request<M: Wire>(model: &M, op: &M::Op, event: &Event) -> Result<(), Fie
     Ok(())
 }
 
-/// Where a field's name is in a line. A quote inside a string is escaped, so only a name is followed by a colon like this.
+/// Returns the column of a field name. Quotes inside strings are escaped, so only a field name can match.
 pub(super) fn column_of(text: &str, field: &str) -> usize {
     let name = format!("\"{field}\"");
     text.match_indices(&name)
@@ -293,7 +292,7 @@ pub(super) fn column_of(text: &str, field: &str) -> usize {
         .map_or(1, |(at, _)| at + 1)
 }
 
-/// Writes a history. It reads back as it was, with other line numbers.
+/// Writes a history as JSON Lines. Reading it back gives the same history, apart from line numbers.
 pub fn write_jsonl<M: Wire>(
     model: &M,
     kind: ModelKind,
@@ -304,20 +303,20 @@ pub fn write_jsonl<M: Wire>(
     write_events(model, history, out)
 }
 
-/// `more`: further fields, each behind a comma.
+/// Writes the header. `more` holds additional fields, each with a leading comma.
 pub(crate) fn write_header(kind: ModelKind, more: &str, out: &mut impl Write) -> io::Result<()> {
     let name = kind.name();
     writeln!(out, "{{\"format\":\"{FORMAT_NAME}\",\"version\":{FORMAT_VERSION},\"model\":\"{name}\"{more}}}")
 }
 
-/// What a process asked.
+/// An operation to write, either executed or failed.
 enum Request<'a, M: Model> {
     Executed(&'a Operation<M::Op, M::Ret>),
     Failed(&'a Failed<M::Op>),
 }
 
 impl<'a, M: Model> Request<'a, M> {
-    /// The process that asked, its request, and when.
+    /// Returns the process, the request and the position of the invocation.
     fn asked(&self) -> (u64, &'a M::Op, Position) {
         match self {
             Request::Executed(operation) => (operation.process, &operation.op, operation.invoked),
@@ -326,19 +325,19 @@ impl<'a, M: Model> Request<'a, M> {
     }
 }
 
-/// Everything but the header.
+/// Writes all events and notes, without the header.
 pub(crate) fn write_events<M: Wire>(
     model: &M,
     history: &History<M::Op, M::Ret>,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    // Lines are sorted by event. For one event, lines that close an earlier operation come first, then the notes before
-    // the event.
+    // Lines are sorted by event number. Within one event, `info` lines for earlier operations come first, then notes,
+    // then the event itself.
     let [closes, notes, happens] = [0, 1, 2];
     let mut lines: Vec<(usize, u8, String)> =
         history.notes.iter().map(|note| (note.event, notes, note.content.to_string())).collect();
-    // Each process's operation of unknown outcome, with its log index if that is known. It gets an `info` line if the
-    // process goes on, or to record the index.
+    // Each process's operation with unknown outcome, and its log index if known. An `info` line is written only if the
+    // process continues or the index must be recorded.
     let mut left_open: BTreeMap<u64, Option<u64>> = BTreeMap::new();
     let info =
         |process, index| serde_json::to_string(&Event { index, ..Event::new(process, EventType::Info) });

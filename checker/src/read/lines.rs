@@ -1,24 +1,24 @@
-//! Lines of a file, with their numbers, and errors that say where something is wrong.
+//! A line reader that tracks line numbers, and the error type for malformed input.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use crate::report::sized;
 
-/// The longest line that is read: more than any recorder writes, and less than the machine's memory.
+/// The size limit of one line, far above what recorders write.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// The size limit of a history, after decompression, in a format whose whole text must be in memory to be parsed.
 pub(crate) const TEXT_BYTES_MAX: usize = 2 << 30;
 
-/// A history that cannot be read. It never becomes a verdict.
+/// An error in a history file. A malformed history never gets a verdict.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{line}:{column}: {message}")]
 pub struct Malformed {
-    /// The line, counted from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// The column in bytes, counted from 1.
+    /// The 1-based column, in bytes.
     pub column: usize,
-    /// What is wrong and what was expected.
+    /// A description of the problem, with control characters escaped.
     pub message: String,
 }
 
@@ -42,54 +42,54 @@ impl Malformed {
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
     pub(crate) number: usize,
-    /// What comes before the text on the same line, in bytes.
+    /// The byte offset of `text` within its line.
     pub(crate) before: usize,
     pub(crate) text: String,
-    /// Whether the end of the line is there. Otherwise the file ends in it, and some of it may be missing.
+    /// Whether the line ends with a line break. If not, the file may be truncated.
     pub(crate) ended: bool,
 }
 
 impl Line {
-    /// The text is wrong at `column`.
+    /// Creates an error at `column` of `text`.
     pub(crate) fn malformed(&self, column: usize, message: impl Into<String>) -> Malformed {
         Malformed::new(self.number, self.before + column.max(1), message)
     }
 }
 
-/// Where `part` begins in `text`, of which it is a part, in bytes.
+/// Returns the byte offset of `part`, which must be a subslice of `text`.
 pub(crate) fn offset(text: &str, part: &str) -> usize {
     part.as_ptr() as usize - text.as_ptr() as usize
 }
 
-/// A reader that is followed is asked for so much at a time.
+/// The buffer size for `--follow`.
 const FOLLOWED_BYTES: usize = 1 << 16;
 
-/// The lines of a reader that are not blank.
+/// Iterates over the non-blank lines of a reader.
 pub(crate) struct Lines<R> {
-    /// What comes before all that the reader has.
+    /// Lines to return before reading more input.
     given: std::vec::IntoIter<Line>,
     reader: R,
     number: usize,
-    /// The last line that is not blank. The next one takes its memory.
+    /// The most recent line. Its buffer is reused for the next one.
     last: Line,
-    /// Whether `next` will return it again.
+    /// Whether `next` will return `last` again.
     peeked: bool,
 }
 
 impl<R: Read> Lines<BufReader<R>> {
-    /// The lines of a reader that may have to wait for some of them.
+    /// Creates a line reader for input that is still being written.
     pub(crate) fn followed(reader: R) -> Self {
         Lines::new(BufReader::with_capacity(FOLLOWED_BYTES, reader))
     }
 
-    /// Whether a line is in the buffer already, so that reading it does not wait.
+    /// Whether a complete line is buffered, so that `next` will not block.
     pub(crate) fn has_line(&self) -> bool {
         self.peeked || self.given.len() > 0 || memchr::memchr(b'\n', self.reader.buffer()).is_some()
     }
 }
 
 impl Lines<io::Empty> {
-    /// Lines that were read already.
+    /// Creates a reader over lines that were already read.
     pub(crate) fn given(lines: Vec<Line>) -> Self {
         Lines { given: lines.into_iter(), ..Lines::new(io::empty()) }
     }
@@ -101,7 +101,7 @@ impl<R: BufRead> Lines<R> {
         Lines { given: Vec::new().into_iter(), reader, number: 0, last, peeked: false }
     }
 
-    /// Goes to the next line of which `is_it` is true, which `next` will return. Says whether there is one.
+    /// Skips lines until `is_it` matches, leaving that line for `next`. Returns false at the end of the input.
     pub(crate) fn skip_to(&mut self, mut is_it: impl FnMut(&Line) -> bool) -> Result<bool, Malformed> {
         while let Some(line) = self.peek()? {
             if is_it(line) {
@@ -112,19 +112,19 @@ impl<R: BufRead> Lines<R> {
         Ok(false)
     }
 
-    /// Lines that `next` has returned, all since some line, and will return again.
+    /// Pushes back the most recently read lines, so that `next` returns them again.
     pub(crate) fn give_back(&mut self, mut lines: Vec<Line>) {
         lines.extend(self.given.by_ref());
         self.given = lines.into_iter();
     }
 
-    /// The next line, which `next` will return again.
+    /// Returns the next line without consuming it.
     pub(crate) fn peek(&mut self) -> Result<Option<&Line>, Malformed> {
         self.peeked = self.next()?.is_some();
         Ok(self.peeked.then_some(&self.last))
     }
 
-    /// Everything from the next line on, and the number of that line.
+    /// Returns the remaining text and the number of its first line, or an error if the text exceeds `limit` bytes.
     pub(crate) fn rest(&mut self, limit: usize) -> Result<(String, usize), Malformed> {
         let first = self.peek()?.map_or(1, |line| line.number);
         let (mut text, mut number) = (String::new(), first);
@@ -132,7 +132,7 @@ impl<R: BufRead> Lines<R> {
             if text.len() + (line.number - number) + line.text.len() > limit {
                 return Err(Malformed::too_large(line.number, limit));
             }
-            // Blank lines were left out, but count.
+            // Restore skipped blank lines to preserve line numbers.
             text.extend(std::iter::repeat_n('\n', line.number - number));
             number = line.number;
             text.push_str(&line.text);
@@ -140,7 +140,7 @@ impl<R: BufRead> Lines<R> {
         Ok((text, first))
     }
 
-    /// Reads up to the end of a line, and with it; or as much as a line may have.
+    /// Reads through the next line break, or until the size limit of a line.
     fn read_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
         while bytes.len() < LINE_BYTES_MAX && bytes.last() != Some(&b'\n') {
             let found = match self.reader.fill_buf() {
@@ -158,7 +158,7 @@ impl<R: BufRead> Lines<R> {
         Ok(())
     }
 
-    /// The next line, `None` at the end.
+    /// Returns the next line, or `None` at the end of the input.
     pub(crate) fn next(&mut self) -> Result<Option<&Line>, Malformed> {
         if std::mem::take(&mut self.peeked) {
             return Ok(Some(&self.last));
@@ -195,7 +195,7 @@ impl<R: BufRead> Lines<R> {
                     "invalid UTF-8; write binary keys and values as {\"hex\":\"…\"}",
                 )
             })?;
-            // What some editors put before the text.
+            // Strip a byte-order mark.
             if number == 1 && text.starts_with('\u{feff}') {
                 text.drain(..'\u{feff}'.len_utf8());
             }

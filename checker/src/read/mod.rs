@@ -1,10 +1,10 @@
-//! Reading histories: several formats, told apart by how they begin.
+//! Reads histories in several formats, which are detected from the start of the input.
 //!
-//! Invariant: whatever cannot be understood is an error with a place. Nothing is guessed, skipped or repaired, since a
-//! history that lost a line may look linearizable, or not, when the recorded one was the opposite.
+//! Invariant: input that cannot be understood is an error with a line and column. Nothing is skipped or repaired,
+//! because losing one line can turn a violation into a pass, or the reverse.
 //!
-//! What is generic here only hands over a reader or a writer: so the engine of every model is compiled with this crate, and not
-//! again with each that uses it.
+//! The generic functions here only forward a reader or writer to non-generic code. The search engine is therefore
+//! compiled once in this crate, and not again in each dependent crate.
 
 mod edn;
 mod encoding;
@@ -45,20 +45,20 @@ use crate::report::Report;
 use crate::value::Value;
 use crate::verify::{Flaw, verify};
 
-/// How a history is written down.
+/// The file format of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum Format {
-    /// Whichever the first line looks like.
+    /// Detect the format from the first line.
     #[default]
     Auto,
-    /// JSON Lines, as in docs/HISTORIES.md.
+    /// JSON Lines, as described in docs/HISTORIES.md.
     Jsonl,
-    /// The log of Jepsen's etcd test; a cas-register.
+    /// The log of Jepsen's etcd test, with the cas-register model.
     JepsenLog,
-    /// The history that Jepsen stores, history.edn, of any of its usual workloads.
+    /// Jepsen's history.edn, for any of its common workloads.
     JepsenEdn,
-    /// The form of porcupine's key-value test data.
+    /// The format of Porcupine's key-value test data.
     PorcupineKv,
 }
 
@@ -66,32 +66,32 @@ pub enum Format {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AnyHistory {
-    /// Of a key-value store.
+    /// A history of a key-value store.
     Kv(Kv, History<KvOp, KvRet>),
-    /// Of registers.
+    /// A history of registers.
     Register(Register, History<RegisterOp, RegisterRet>),
-    /// Of a counter.
+    /// A history of a counter.
     Counter(Counter, History<CounterOp, Option<i64>>),
-    /// Of lists.
+    /// A history of append-only lists.
     List(ListAppend, History<ListOp, Option<Vec<Value>>>),
-    /// Of a set.
+    /// A history of a set.
     Set(Set, History<SetOp, Option<bool>>),
-    /// Of a set that is read as a whole.
+    /// A history of a set that is read as a whole.
     WholeSet(WholeSet, History<WholeSetOp, WholeSetRet>),
-    /// Of queues.
+    /// A history of queues.
     Queue(Queue, History<QueueOp, QueueRet>),
-    /// Of a bank.
+    /// A history of a bank.
     Bank(Bank, History<BankOp, BankRet>),
-    /// Of a shard controller.
+    /// A history of a shard controller.
     Controller(Controller, History<ControllerOp, ControllerRet>),
-    /// Of counters by key.
+    /// A history of one counter per key.
     KeyedCounter(Keyed<Counter>, History<(Value, CounterOp), Option<i64>>),
-    /// Of sets by key, each read as a whole.
+    /// A history of one set per key, each read as a whole.
     KeyedWholeSet(Keyed<WholeSet>, History<(Value, WholeSetOp), WholeSetRet>),
 }
 
-/// The same for every model. The engine is compiled for [`Kv`], [`Register`] and [`Mixed`] alone, so `$body` gets a history of
-/// one of these.
+/// Evaluates `$body` for any model. The engine is compiled only for [`Kv`], [`Register`] and [`Mixed`], so `$body`
+/// receives one of these.
 macro_rules! each {
     ($any:expr, $model:ident, $history:ident => $body:expr) => {
         match $any {
@@ -107,11 +107,11 @@ macro_rules! each {
 }
 
 impl AnyHistory {
-    /// The history as one of several models.
+    /// Converts the history to the [`Mixed`] model.
     ///
     /// # Panics
     ///
-    /// If it is of a model that the engine is compiled for by itself.
+    /// Panics for [`Kv`] and [`Register`], which have their own engine instances.
     fn mixed(&self) -> (Mixed<'_>, MixedHistory<'_>) {
         fn of<'h, M: Part>(model: &M, history: &'h History<M::Op, M::Ret>) -> (Mixed<'h>, MixedHistory<'h>) {
             (model.clone().mixed(), borrowed::<M>(history))
@@ -132,7 +132,7 @@ impl AnyHistory {
         }
     }
 
-    /// Says whether it is linearizable.
+    /// Checks the history for linearizability.
     pub fn check(&self, options: &Options) -> Report {
         let mut report = each!(self, model, history => {
             let mut report = check(model, history, options);
@@ -148,17 +148,17 @@ impl AnyHistory {
         report
     }
 
-    /// Draws it, with what a check found; see [`picture()`].
+    /// Renders the history and `report` as an HTML timeline; see [`picture()`].
     pub fn picture(&self, report: &Report, title: &str, options: &Options) -> String {
         each!(self, model, history => picture(model, history, report, title, options))
     }
 
-    /// Its operations as intervals, with what a check found; see [`Interval`].
+    /// Returns the operations as intervals, annotated with `report`; see [`Interval`].
     pub fn intervals(&self, report: &Report, options: &Options) -> Vec<Interval> {
         each!(self, model, history => intervals(model, history, report, options))
     }
 
-    /// A small part that is a violation by itself; `None` unless this is one.
+    /// Returns a minimal sub-history that is still a violation, or `None` if no violation is found.
     pub fn minimize(&self, options: &Options) -> Option<AnyHistory> {
         match self {
             AnyHistory::Kv(model, history) => {
@@ -189,7 +189,7 @@ impl AnyHistory {
         })
     }
 
-    /// Writes the order that proves the history linearizable; false if there is none or it was not found.
+    /// Writes a witness, which is a valid linearization. Returns false if none was found.
     pub fn write_witness(&self, options: &Options, out: &mut impl Write) -> io::Result<bool> {
         self.linearize(options).map_or(Ok(false), |orders| witness::write(&orders, out).map(|()| true))
     }
@@ -198,7 +198,7 @@ impl AnyHistory {
         each!(self, model, history => linearize(model, history, options))
     }
 
-    /// Verifies what [`AnyHistory::write_witness`] wrote. An error says what is wrong with it.
+    /// Verifies a witness written by [`AnyHistory::write_witness`]. The error describes the first flaw.
     pub fn verify_witness(&self, reader: impl BufRead) -> Result<(), String> {
         let orders = witness::read(reader).map_err(|malformed| malformed.to_string())?;
         self.verify(&orders).map_err(|flaw| flaw.to_string())
@@ -248,14 +248,14 @@ impl AnyHistory {
     }
 }
 
-/// What a header says of the initial value, behind a comma.
+/// Formats the header's `initial` field with a leading comma. Empty if there is no initial value.
 fn initial_field(initial: Option<&Value>) -> io::Result<String> {
     let json = initial.map(serde_json::to_string).transpose()?;
     Ok(json.map(|json| format!(",\"initial\":{json}")).unwrap_or_default())
 }
 
-/// Reads a history in the given format. `model` is needed if the file does not name one, and must agree if it does. For
-/// histories that do not begin empty see [`Source`].
+/// Reads a history in the given format. `model` is required if the file does not specify one, and must match if it
+/// does. Use [`Source`] to set an initial value.
 pub fn read_history(
     mut reader: impl BufRead,
     format: Format,
@@ -273,7 +273,7 @@ pub fn check_jsonl(
     Ok(read_history(reader, Format::Jsonl, model)?.check(options))
 }
 
-/// Follows a history in the JSON Lines format as it is written, up to the first violation; see [`Source::follow`].
+/// Checks a JSON Lines history while it is being written, and stops at the first violation; see [`Source::follow`].
 pub fn follow_jsonl(
     mut reader: impl Read,
     model: Option<ModelKind>,

@@ -1,18 +1,18 @@
-//! Most lines of a history are events with a few plain fields. They are taken apart here, several times faster than by the
-//! parser of all that JSON can be.
+//! A fast path for events that have only a few simple fields, which most lines do. It is several times faster than the
+//! general JSON parser.
 //!
-//! Invariant: an event that is returned is the one that the parser would make of the line. Whatever is less plain (an escape,
-//! a rare field, a field that is there twice) and every mistake is left to the parser.
+//! Invariant: any event returned here equals the general parser's result. Escapes, rare fields, duplicate fields and
+//! all errors are left to that parser.
 
 use std::borrow::Cow;
 
 use crate::models::event::{Event, EventType};
 use crate::value::Value;
 
-/// Requests of the models with such events.
+/// The operation names that the fast path supports.
 const REQUESTS: [&str; 7] = ["read", "write", "get", "put", "append", "cas", "delete"];
 
-/// The event of a line; `None` if the parser must tell.
+/// Parses an event. Returns `None` if the line needs the general parser.
 pub(super) fn event(line: &str) -> Option<Event> {
     let mut rest = Rest(line.as_bytes());
     let mut event = Event::new(0, EventType::Invoke);
@@ -42,16 +42,16 @@ pub(super) fn event(line: &str) -> Option<Event> {
     if rest.0.is_empty() { Some(event) } else { None }
 }
 
-/// Gives a field what it has not got yet.
+/// Sets a field. Returns `None` if it was already set.
 fn give<T>(field: &mut Option<T>, content: T) -> Option<()> {
     field.replace(content).is_none().then_some(())
 }
 
-/// What is left of a line.
+/// The unparsed remainder of a line.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {
-    /// Takes a mark, and the spaces behind it.
+    /// Consumes a punctuation byte and any spaces after it.
     fn take(&mut self, mark: u8) -> Option<()> {
         self.0 = self.0.strip_prefix(&[mark])?;
         while let [b' ', rest @ ..] = self.0 {
@@ -71,7 +71,7 @@ impl<'a> Rest<'a> {
         let end = self.0.iter().position(|byte| !byte.is_ascii_digit())?;
         let (digits, rest) = self.0.split_at(end);
         self.0 = rest;
-        // JSON has no other number that begins with 0.
+        // JSON forbids leading zeros.
         if digits.is_empty() || digits.len() > 1 && digits[0] == b'0' {
             return None;
         }
@@ -136,7 +136,7 @@ mod tests {
         }
     }
 
-    /// Every piece of a line is left out, repeated, or put somewhere else, and every byte replaced.
+    /// Mutates each line by deleting or duplicating every substring, and by replacing or inserting bytes.
     #[test]
     fn what_is_understood_is_what_the_parser_says() {
         let (mut plain, mut wrong) = (0, 0);

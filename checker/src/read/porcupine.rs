@@ -1,6 +1,6 @@
-//! The form of porcupine's key-value test data: `{:process 2, :type :invoke, :f :append, :key "1", :value "x 2 0 y"}`.
+//! Reads Porcupine's key-value test data: `{:process 2, :type :invoke, :f :append, :key "1", :value "x 2 0 y"}`.
 //!
-//! A key is the empty string at first. Strings are taken as they stand, without escapes, and have no quotes in them.
+//! Every key starts as the empty string. Strings have no escapes and cannot contain quotes.
 
 use std::io::BufRead;
 
@@ -9,7 +9,7 @@ use crate::models::kv::{KvOp, KvRet};
 use crate::read::lines::{Line, Lines, Malformed, offset};
 use crate::value::Value;
 
-/// Whether a line is of this form, and not some EDN with the same fields and others.
+/// Whether a line has exactly this format. EDN with additional fields does not match.
 pub(crate) fn recognises(text: &str) -> bool {
     fields(text).is_ok()
 }
@@ -71,7 +71,7 @@ fn add(builder: &mut HistoryBuilder<KvOp, KvRet>, line: &Line) -> Result<(), Mal
     }
 }
 
-/// The column at which a line is not of this form, and what was expected there.
+/// The column of a syntax error, and what was expected there.
 type Unexpected = (usize, String);
 
 fn fields(line: &str) -> Result<Fields<'_>, Unexpected> {

@@ -1,6 +1,6 @@
-//! From a file to a history: the format is recognised, the model is found, and the reader of the format does the rest.
+//! Detects a file's format and model, and dispatches to the reader for that format.
 //!
-//! Invariant: what a [`Source`] says beside the file never overrules the file; if the two differ, that is an error.
+//! Invariant: the options in a [`Source`] never override the file. A conflict between the two is an error.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
@@ -26,27 +26,27 @@ use crate::read::{AnyHistory, Format, jepsen, jepsen_edn, json, jsonl, porcupine
 use crate::report::Report;
 use crate::value::Value;
 
-/// A file with a history, and what is known of it beside what it says itself.
+/// Options for reading a history, which supplement what the file itself specifies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Source {
-    /// How it is written.
+    /// The file format.
     pub format: Format,
-    /// The model; needed if the file does not tell it.
+    /// The model. Required if it cannot be determined from the file.
     pub model: Option<ModelKind>,
-    /// What every key or register has at first; of a bank what the accounts have, as in `{"1":10,"2":0}`.
+    /// The initial value of every key or register. For a bank, the initial balances, such as `{"1":10,"2":0}`.
     pub initial: Option<Value>,
 }
 
-/// A model that was guessed, and the reason.
+/// A model that was inferred from a file's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guess {
     /// The model.
     pub model: ModelKind,
-    /// What in the file told it, such as the requests.
+    /// The evidence for the inference, such as the operation names.
     pub because: String,
 }
 
-/// A history, and the model that was guessed for it if none was named.
+/// A history, and its inferred model if none was specified.
 type Recognised = (AnyHistory, Option<Guess>);
 
 impl Source {
@@ -55,7 +55,7 @@ impl Source {
         self.recognise(reader).map(|(history, _)| history)
     }
 
-    /// Reads the history, and says which model it was taken for if neither the file nor [`Source::model`] names one.
+    /// Reads the history. Also returns the inferred model if neither the file nor [`Source::model`] specifies one.
     pub fn recognise(&self, reader: &mut dyn BufRead) -> Result<(AnyHistory, Option<Guess>), Malformed> {
         let mut lines = Lines::new(decoded(reader)?);
         let guess = |model: ModelKind, because: &str| {
@@ -86,8 +86,8 @@ impl Source {
         }
     }
 
-    /// Reads JSON objects, however they are printed: our own events if there is a header, otherwise Jepsen's operations. Where a
-    /// model is named there need not be a header, so then whichever they can be.
+    /// Reads JSON objects in any layout. They are native events if there is a header, and Jepsen operations otherwise.
+    /// If the caller specified a model, the header is optional, so both readers are tried.
     fn read_json(&self, text: &str, line: usize) -> Result<Recognised, Malformed> {
         let objects = json::objects(text, line)?;
         let own = || self.read_jsonl(&mut Lines::given(objects.clone())).map(|history| (history, None));
@@ -96,7 +96,8 @@ impl Source {
         }
         match (self.model.map(|_| own()), jepsen_edn::read_json(&objects, self)) {
             (Some(Ok(read)), _) | (_, Ok(read)) => Ok(read),
-            // Report the error of the reader that came farther; but a missing header is no error where a model is named.
+            // Report the error of the reader that got further. A missing header is not an error when a model is
+            // specified.
             (Some(Err(wrong)), Err(other)) if wrong.line >= other.line || other.message == NO_HEADER => {
                 Err(wrong)
             }
@@ -149,8 +150,8 @@ impl Source {
         }
     }
 
-    /// Follows the history as it is written, in the JSON Lines format and in bounded memory, up to the first violation;
-    /// see [`Online`](crate::Online). A violation is told at the very return, as soon as nothing more is there to be read.
+    /// Checks a JSON Lines history while it is being written, in bounded memory; see [`Online`](crate::Online). Returns
+    /// the first violation as soon as the available input has been consumed.
     pub fn follow(&self, reader: &mut dyn Read, options: OnlineOptions) -> Result<Report, Malformed> {
         let mut lines = Lines::followed(reader);
         let lines = &mut lines;
@@ -182,14 +183,15 @@ impl Source {
             ModelKind::Ctrler => mixed(Controller::new(shards).mixed(), lines),
         };
         let mut report = followed?;
-        // What failed is not kept: it may be what an answer shows.
+        // Failed operations are not retained, so one of them could have written the observed value.
         if begins_empty && report.prefix == Some(0) && report.failed == 0 {
             hint_at_initial(&mut report);
         }
         Ok(report)
     }
 
-    /// Returns an error if the source names another model than `format`, the only one that the file's format can hold.
+    /// Returns an error if the caller specified a model other than `format`, the only model that the file format
+    /// supports.
     fn agrees(&self, format: ModelKind) -> Result<(), Malformed> {
         match self.model {
             Some(asked) if asked != format => {
@@ -204,7 +206,7 @@ impl Source {
         }
     }
 
-    /// What everything has at first; an error if that is given for a `model` that always begins in the same way.
+    /// Returns the initial value, or an error if one is given and `model` does not support it.
     pub(crate) fn initial_value(&self, model: ModelKind) -> Result<Option<Value>, Malformed> {
         match &self.initial {
             Some(_) if !has_initial_value(model) => {
@@ -218,7 +220,7 @@ impl Source {
         }
     }
 
-    /// What the accounts of a bank have at first.
+    /// Parses the initial balances of a bank.
     pub(crate) fn accounts(&self) -> Result<Option<BTreeMap<u32, i64>>, Malformed> {
         let Some(initial) = &self.initial else { return Ok(None) };
         let mut json = serde_json::Deserializer::from_slice(initial.as_bytes());
@@ -231,12 +233,12 @@ impl Source {
     }
 }
 
-/// Whether a header or an option may say what everything has at first.
+/// Whether `model` supports an initial value.
 pub(crate) fn has_initial_value(model: ModelKind) -> bool {
     matches!(model, ModelKind::Kv | ModelKind::Register | ModelKind::CasRegister)
 }
 
-/// The format of a first line that is not JSON, if it is known.
+/// Detects a non-JSON format from the first line.
 fn other_format(first: &str) -> Option<Format> {
     if porcupine::recognises(first) {
         Some(Format::PorcupineKv)
@@ -249,15 +251,15 @@ fn other_format(first: &str) -> Option<Format> {
     }
 }
 
-/// Whether an object is the header of our own format.
+/// Whether an object is the header of the native format.
 fn is_header(first: &Line) -> bool {
     jsonl::parse::<jsonl::Probe>(first).is_ok_and(|probe| probe.format.is_some())
 }
 
-/// So many notes may come before the first event.
+/// The maximum number of notes that [`is_keyed`] skips to find the first event.
 const NOTES_MAX: usize = 1024;
 
-/// Whether the first event names a key, although the model is of one object: then there is one for each key.
+/// Whether the first event has a key. For a single-object model, this means that there is one object per key.
 fn is_keyed<R: BufRead>(lines: &mut Lines<R>) -> Result<bool, Malformed> {
     let (mut seen, mut is_keyed) = (Vec::new(), false);
     while seen.len() <= NOTES_MAX
@@ -282,7 +284,7 @@ fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
         return Ok(format);
     }
     if first.text.trim_start().starts_with(['{', '[']) {
-        // Whatever else is in braces must be seen as a whole.
+        // Any other JSON or EDN must be parsed as a whole.
         return Ok(if is_header(&first) { Format::Jsonl } else { Format::JepsenEdn });
     }
     if jepsen::is_for_people(&first.text) {
@@ -290,7 +292,7 @@ fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
             "this is one of Jepsen's human-readable files; check history.edn in the same directory instead";
         return Err(first.malformed(1, message));
     }
-    // What runs a test prints something before its log.
+    // The test runner prints other output before the log.
     let mut part = None;
     let is_log = lines.skip_to(|line| {
         let is_event = jepsen::recognises(&line.text);

@@ -1,7 +1,7 @@
-//! Witness files: the order of operations that proves a history linearizable, as JSON Lines.
+//! Witness files, which store a linearization as JSON Lines.
 //!
-//! The first line names the format, each further line is the order of one partition: numbers of operations in the order of
-//! their invocations in the history, from 0, failed ones left out.
+//! The first line names the format. Each further line lists the operations of one partition in linearization order.
+//! Operations are numbered from 0 in invocation order, excluding failed ones.
 
 use std::io::{self, BufRead, Write};
 
@@ -20,14 +20,14 @@ struct Header {
     version: u64,
 }
 
-/// Writes the orders.
+/// Writes a witness with one order per partition.
 pub(crate) fn write(orders: &[Vec<usize>], out: &mut impl Write) -> io::Result<()> {
     let header = Header { format: WITNESS_FORMAT.to_owned(), version: VERSION };
     writeln!(out, "{}", serde_json::to_string(&header)?)?;
     orders.iter().try_for_each(|order| writeln!(out, "{}", serde_json::to_string(order)?))
 }
 
-/// Reads them back.
+/// Reads a witness.
 pub(crate) fn read(reader: impl BufRead) -> Result<Vec<Vec<usize>>, Malformed> {
     let mut lines = Lines::new(reader);
     let expected = || format!("expected {{\"format\":\"{WITNESS_FORMAT}\",\"version\":{VERSION}}}");

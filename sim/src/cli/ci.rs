@@ -1,4 +1,4 @@
-//! Results for the engines of continuous integration: JUnit's XML, and annotations of GitHub.
+//! Output for CI systems: JUnit XML and GitHub annotations.
 
 use std::io::Write;
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::Failure;
 use crate::fuzz::{Line, Run, Summary};
 use crate::outcome::Verdict;
 
-/// Escapes `text` for XML, without the characters that XML cannot hold.
+/// Escapes `text` for XML and drops the characters that XML forbids.
 fn xml(text: &str) -> String {
     escape(
         &text
@@ -22,8 +22,8 @@ fn xml(text: &str) -> String {
     )
 }
 
-/// Writes a JUnit file with a suite for each scenario: a case for each run that did not pass, and one case for all that
-/// did. An unfinished campaign has a further suite that says so.
+/// Writes a JUnit file with one suite per scenario. Each run that did not pass is a test case, and all passing runs
+/// share one. An interrupted campaign adds a suite with an error.
 pub(super) fn junit(path: &Path, runs: &[Run], summary: &Summary) -> Result<(), Failure> {
     let mut text =
         String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites name=\"eraft-sim fuzz\">\n");
@@ -81,15 +81,15 @@ pub(super) fn junit(path: &Path, runs: &[Run], summary: &Summary) -> Result<(), 
     std::fs::write(path, text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
-/// Writes a file with the summary.
+/// Writes the campaign summary as JSON.
 pub(super) fn summary(path: &Path, summary: &Summary) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(summary).map_err(|error| Failure::internal(error.to_string()))?;
     std::fs::write(path, text + "\n").map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
-/// Prints an annotation of a run that did not pass.
+/// Prints a GitHub annotation for a run that did not pass.
 pub(super) fn github(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
-    // Escapes the characters that have a meaning in a workflow command.
+    // Escape control characters, and the characters that are special in a workflow command.
     let plain = |text: &str| escaped_lines(text).replace('%', "%25").replace('\n', "%0A");
     let property = |text: &str| plain(text).replace(':', "%3A").replace(',', "%2C");
     let (oracle, message) =

@@ -1,4 +1,4 @@
-//! How results are printed: for people, for pipes, for programs.
+//! Prints results as tables, plain text or JSON. Tables and plain text have their control characters escaped.
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
@@ -9,26 +9,26 @@ use serde::Serialize;
 
 use super::Failure;
 
-/// How results are printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Output {
-    /// Aligned, for a terminal.
+    /// An aligned table, for terminals.
     Table,
-    /// One line per fact, for pipes.
+    /// Plain lines, for pipes.
     Plain,
-    /// For programs; stable.
+    /// JSON with stable fields.
     Json,
 }
 
 impl Output {
-    /// The format to use: the one that was asked for, or else a table on a terminal and plain lines elsewhere.
+    /// Returns the requested format. The default is a table on a terminal, and plain lines elsewhere.
     pub(super) fn or_default(asked: Option<Output>) -> Output {
         asked.unwrap_or_else(|| if std::io::stdout().is_terminal() { Output::Table } else { Output::Plain })
     }
 }
 
-/// A stream that ignores a closed pipe: the reader may leave early, as `head` does. The rest of the output is lost, but
-/// the command finishes its work, its records and its exit code as usual.
+/// A stream that ignores a closed pipe, as with `| head`. The remaining output is discarded, but the command still
+/// finishes, writes its files and returns its usual exit code.
 #[derive(Debug)]
 pub(super) struct Stream<W>(pub(super) W);
 
@@ -49,7 +49,7 @@ fn heard_or<T>(unheard: T, result: io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// One line of JSON.
+/// Prints one line of JSON.
 pub(super) fn json(out: &mut impl Write, value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(value).map_err(|error| Failure::internal(error.to_string()))?;
     writeln!(out, "{text}")?;
@@ -61,7 +61,7 @@ pub(super) fn line(out: &mut impl Write, text: impl std::fmt::Display) -> Result
     Ok(writeln!(out, "{}", escaped(&text.to_string()))?)
 }
 
-/// Rows of two or more columns: a table, or tab-separated.
+/// Prints rows as a table, or as tab-separated columns.
 pub(super) fn rows(
     out: &mut impl Write,
     output: Output,
@@ -87,7 +87,7 @@ pub(super) fn rows(
     Ok(())
 }
 
-/// `name  value` lines.
+/// Prints aligned `name  value` lines.
 pub(super) fn facts(out: &mut impl Write, facts: &[(&str, String)]) -> Result<(), Failure> {
     let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, value) in facts {
@@ -96,7 +96,7 @@ pub(super) fn facts(out: &mut impl Write, facts: &[(&str, String)]) -> Result<()
     Ok(())
 }
 
-/// Counts by id, as in `id 3, id 4`.
+/// Formats counts by ID, as in `id 3, id 4`.
 pub(super) fn counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> String {
     let words: Vec<String> = counts.into_iter().map(|(id, count)| format!("{id} {count}")).collect();
     if words.is_empty() { "none".to_owned() } else { words.join(", ") }

@@ -1,16 +1,16 @@
-//! Suggests what was probably meant, for errors about an unknown name or a number that is written as a text.
+//! Suggestions for error messages about an unknown name, or a number that was written as a string.
 
-/// Suggest a known name only if it is at least this similar (Jaro-Winkler, 0 to 1) …
+/// The minimum Jaro-Winkler similarity (0 to 1) for suggesting a name.
 const SIMILARITY_MIN: f64 = 0.75;
-/// … and if it takes no more edits than this, or than a third of its letters: Jaro-Winkler takes any two names that
-/// begin alike for similar.
+/// The maximum edit distance for a suggestion, or a third of the name's length if that is larger. Jaro-Winkler alone
+/// rates any two names with a common prefix as similar.
 const EDITS: usize = 2;
-/// The similarity of a part to the whole name, as `kill` to `node.kill`: just below that of equal words.
+/// The score for matching one part of a name, such as `kill` in `node.kill`. It is just below an exact match.
 const OF_A_PART: f64 = 0.99;
 /// Longer words get no suggestion, because comparing them takes quadratic time.
 const TYPO_BYTES_MAX: usize = 256;
 
-/// `, did you mean …?`, if one of `known` is close to `word`.
+/// Returns `, did you mean …?` if a name in `known` is close to `word`, and an empty string otherwise.
 pub(crate) fn suggestion<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) -> String {
     let nearest = known
         .into_iter()
@@ -19,7 +19,7 @@ pub(crate) fn suggestion<'k>(word: &str, known: impl IntoIterator<Item = &'k str
     nearest.map_or_else(String::new, |(_, name)| format!(", did you mean `{name}`?"))
 }
 
-/// The one of `known` that is close to `word`, or else all of them.
+/// Suggests the name in `known` that is closest to `word`, or lists all names if none is close.
 pub(super) fn nearest_or_all(word: &str, known: &[&str]) -> String {
     match suggestion(word, known.iter().copied()) {
         nothing if nothing.is_empty() => format!("; known: {}", known.join(", ")),
@@ -27,7 +27,7 @@ pub(super) fn nearest_or_all(word: &str, known: &[&str]) -> String {
     }
 }
 
-/// How probably `name` was meant by `word`; `None` if it was not.
+/// Scores how likely `word` is a typo of `name`. Returns `None` if they are too different.
 fn similarity(word: &str, name: &str) -> Option<f64> {
     if word.len().max(name.len()) > TYPO_BYTES_MAX {
         return None;
@@ -62,8 +62,8 @@ const SIZES: &[(&str, f64)] = &[
 /// Units of numbers that are neither times nor sizes.
 const SHARES: &[(&str, f64)] = &[("%", 0.01)];
 
-/// What `key`, with its sections, takes instead of `text`: `300` for `0.3 s`, `[3, 5]` for `3..5`. The key's name says its
-/// unit.
+/// Converts `text` to the syntax that the dotted `key` expects, such as `300` for `0.3 s` or `[3, 5]` for `3..5`. The
+/// unit is derived from the key's name.
 pub(super) fn plain(key: &str, text: &str, is_whole: bool) -> Option<String> {
     match text.split_once("..") {
         Some((low, high)) => {
@@ -87,7 +87,7 @@ fn number(key: &str, text: &str, is_whole: bool) -> Option<f64> {
     let unit = unit.trim();
     let factor = if unit.is_empty() { 1.0 } else { units.iter().find(|(name, _)| *name == unit)?.1 };
     let number: f64 = number.replace('_', "").parse().ok()?;
-    // Rounds off the error of binary fractions, so that 29% is 0.29.
+    // Round away floating-point error, so that 29% is 0.29.
     let number = (number * factor * 1e6).round() / 1e6;
     (!is_whole || number.fract() == 0.0).then_some(number)
 }

@@ -1,7 +1,7 @@
-//! The places of a simulated world: its Raft groups, and the ids, names and addresses of their nodes.
+//! The Raft groups ("places") of a simulated cluster, and the IDs, names and addresses of their nodes.
 //!
-//! Every node of a world has another id, which tells its group: a group that stands alone has `n1`…, the controllers
-//! have `s1`…, the group 100 of a sharded store has `g100n1`…. So a name, an address and a place follow from an id.
+//! Node IDs are unique across groups, and determine the node's group, name and address. A standalone group has the
+//! nodes `n1`…, the controllers are `s1`…, and group 100 of a sharded store has `g100n1`….
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,21 +12,21 @@ use eraft::types::{GroupId, NodeId};
 use super::Cluster;
 use crate::plural::count;
 
-/// The first group of a sharded store; the others follow.
+/// The ID of a sharded store's first group. Further groups are numbered consecutively.
 pub const FIRST_GROUP: u64 = 100;
-/// Groups of one world at most, or groups that operators of controllers alone may name.
+/// The maximum number of groups in a cluster, or that operators may name in a controller-only scenario.
 pub const GROUPS_MAX: u64 = 100;
 /// The port of every node.
 const PORT: u16 = 7000;
-/// The numbers of the controllers begin after this.
+/// Controller IDs start after this number.
 const CTRLERS: u64 = 500;
-/// The ids of a group's nodes begin after this number times the gid.
+/// A group's node IDs start after its group ID multiplied by this number.
 const PER_GROUP: u64 = 10;
 
-/// A Raft group of a world.
+/// A Raft group in a simulated cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Place {
-    /// The only group there is.
+    /// The single group of an unsharded cluster.
     Alone,
     /// The controllers.
     Ctrlers,
@@ -35,7 +35,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// Its node with this number, from 1 to 9.
+    /// Returns the ID of this group's node `number`, from 1 to 9.
     pub fn node(self, number: u64) -> NodeId {
         NodeId(match self {
             Place::Alone => number,
@@ -53,7 +53,7 @@ impl Place {
         }
     }
 
-    /// Reads `ctrlers` or `g101`.
+    /// Parses `ctrlers` or a group name such as `g101`.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "ctrlers" => Some(Place::Ctrlers),
@@ -72,18 +72,18 @@ impl fmt::Display for Place {
     }
 }
 
-/// Reads `g101`.
+/// Parses a group name such as `g101`.
 pub fn parse_group(text: &str) -> Option<GroupId> {
     let group = text.strip_prefix('g')?.parse().ok()?;
     (FIRST_GROUP..FIRST_GROUP + GROUPS_MAX).contains(&group).then_some(GroupId(group))
 }
 
-/// The group with this number, counted from 0.
+/// Returns the ID of the group with this 0-based index.
 pub fn group(number: u64) -> GroupId {
     GroupId(FIRST_GROUP + number)
 }
 
-/// The groups of a world, each with its nodes. Those of all but the controllers include the spare machines.
+/// Returns every group with its nodes. Groups other than the controllers include their spare machines.
 pub fn of(cluster: &Cluster) -> Vec<(Place, Vec<NodeId>)> {
     let of_size = |place: Place, nodes: u64| (place, (1..=nodes).map(|number| place.node(number)).collect());
     let nodes = cluster.nodes + cluster.spares;
@@ -94,7 +94,7 @@ pub fn of(cluster: &Cluster) -> Vec<(Place, Vec<NodeId>)> {
     std::iter::once(of_size(Place::Ctrlers, cluster.ctrlers)).chain(groups).collect()
 }
 
-/// A cluster in words, for messages.
+/// Describes a cluster for messages.
 pub fn described(cluster: &Cluster) -> String {
     let nodes = count(cluster.nodes, "node");
     let ctrlers = count(cluster.ctrlers, "controller");
@@ -130,7 +130,7 @@ pub fn nodes(parties: &[Party]) -> impl Iterator<Item = NodeId> + '_ {
     })
 }
 
-/// The node of this name.
+/// Parses a node name.
 pub fn node_of(name: &str) -> Option<NodeId> {
     let number = |text: &str| text.parse::<u64>().ok().filter(|number| (1..PER_GROUP).contains(number));
     if let Some(text) = name.strip_prefix('s') {
@@ -139,14 +139,14 @@ pub fn node_of(name: &str) -> Option<NodeId> {
     if let Some((group, text)) = name.split_once('n').filter(|(group, _)| !group.is_empty()) {
         return Some(Place::Group(parse_group(group)?).node(number(text)?));
     }
-    // The number may be one that the group does not have; the caller checks that.
+    // The caller checks that the group has a node with this number.
     name.strip_prefix('n')?.parse().ok().filter(|number| (1..CTRLERS).contains(number)).map(NodeId)
 }
 
-/// The numbers of operators, among those of clients, begin after this; those of a script's clients after 200.
+/// Operators' client numbers start after this value. A script's clients start after 200.
 pub const OPERATORS: u64 = 100;
 
-/// The name of a client: `c1`…, of an operator `o1`….
+/// Returns the name of a client (`c1`…) or an operator (`o1`…).
 pub fn client_name(number: u64) -> String {
     match number {
         OPERATORS..200 => format!("o{}", number - OPERATORS),
@@ -154,7 +154,7 @@ pub fn client_name(number: u64) -> String {
     }
 }
 
-/// The number of the client of this name.
+/// Parses a client or operator name into its client number.
 pub fn client_of(name: &str) -> Option<u64> {
     let number = |text: &str| text.parse().ok().filter(|number| *number > 0);
     match name.strip_prefix('o') {
@@ -174,14 +174,14 @@ pub fn address(node: NodeId) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, group as u8, number as u8)), PORT)
 }
 
-/// The node of a group that serves shards at this address.
+/// Returns the shard group node that has this address.
 pub fn at(address: SocketAddr) -> Option<NodeId> {
     let IpAddr::V4(ip) = address.ip() else { return None };
     let [_, _, group, number] = ip.octets().map(u64::from);
     (group >= FIRST_GROUP).then(|| Place::Group(GroupId(group)).node(number))
 }
 
-/// Replaces ids of nodes in `text`, such as `n501`, by their names. Code that knows nothing of places prints the ids.
+/// Replaces node IDs in `text`, such as `n501`, with node names. Product code prints only the IDs.
 pub fn renamed(text: &str) -> String {
     let mut renamed = String::with_capacity(text.len());
     let mut rest = text;

@@ -1,7 +1,7 @@
-//! Reads a scenario's TOML with every value's place, so that an error names file, line, column and key.
+//! Reads a scenario's TOML and tracks each value's position, so that errors give the file, line, column and key.
 //!
-//! A [`Section`] is told its keys when it is opened and refuses all others at once, naming the nearest known one:
-//! a typo is never taken for a default.
+//! A [`Section`] is opened with its allowed keys. It rejects any other key and suggests the closest match, so a typo
+//! never silently selects a default.
 
 use std::fmt;
 use std::ops::{Range, RangeInclusive};
@@ -14,18 +14,18 @@ use super::hint::{nearest_or_all, plain, suggestion};
 use super::setting::{Number, Setting, check_bounds};
 use super::{TABLES, text};
 
-/// What is wrong with a scenario, and where.
+/// An error in a scenario, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScenarioError {
-    /// The file, as it was named.
+    /// The file name as the user gave it.
     pub file: String,
-    /// Counted from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// In characters, counted from 1.
+    /// The 1-based column, in characters.
     pub column: usize,
-    /// The key with its sections, `cluster.nodes`; empty for the file as a whole.
+    /// The dotted key path, such as `cluster.nodes`. Empty if the error concerns the whole file.
     pub key: String,
-    /// What is wrong and what would be right.
+    /// A description of the problem and its fix.
     pub message: String,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Source<'t> {
 }
 
 impl Source<'_> {
-    /// An error about the bytes at `span`.
+    /// Creates an error at `span`. Input that the key or the message quotes is escaped and shortened.
     pub(super) fn error(&self, span: Range<usize>, key: &str, message: impl Into<String>) -> ScenarioError {
         let before = self.text.get(..span.start).unwrap_or(self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -62,7 +62,7 @@ impl Source<'_> {
         }
     }
 
-    /// The text as a table.
+    /// Parses the text as TOML.
     pub(super) fn parse(&self) -> Result<Spanned<DeTable<'_>>, ScenarioError> {
         if self.text.len() > text::BYTES_MAX {
             return Err(self.error(
@@ -82,7 +82,7 @@ impl Source<'_> {
     }
 }
 
-/// One table of the file. A table that is not there reads as empty: every key has its default.
+/// One table of the file. A missing table is treated as empty, so every key has its default.
 #[derive(Clone)]
 pub(super) struct Section<'t> {
     source: Source<'t>,
@@ -92,7 +92,7 @@ pub(super) struct Section<'t> {
 }
 
 impl<'t> Section<'t> {
-    /// The file's root, which may hold `keys`.
+    /// Opens the root table, which may contain only `keys`.
     pub(super) fn root(
         source: Source<'t>,
         table: &'t Spanned<DeTable<'t>>,
@@ -102,12 +102,12 @@ impl<'t> Section<'t> {
         root.refuse_unknown(keys)
     }
 
-    /// The key of this section and `key` in it.
+    /// Returns the dotted path of `key` in this section.
     fn path_of(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
 
-    /// The section, if it has no other keys than `keys`.
+    /// Returns the section, or an error if it has a key that is not in `keys`.
     pub(super) fn refuse_unknown(self, keys: &[&str]) -> Result<Self, ScenarioError> {
         let unknown = self
             .table
@@ -131,8 +131,7 @@ impl<'t> Section<'t> {
         ))
     }
 
-    /// A hint that names the tables which have the key `name`, for a key that was written into another table or above all of
-    /// them.
+    /// For a key in the wrong table, returns a hint that names the tables it belongs in.
     fn home(&self, name: &str) -> Option<String> {
         // Keys of faults and steps are unrelated to settings of the same name.
         if self.path.contains(['[', '.']) {
@@ -143,7 +142,8 @@ impl<'t> Section<'t> {
         (!homes.is_empty()).then(|| format!("; it is a key of {}", homes.join(" and ")))
     }
 
-    /// What is wrong with `[random_faults.net.loss]`: for TOML it is the table `loss` in a table `net`.
+    /// Returns a hint for an unquoted dotted name. TOML parses `[random_faults.net.loss]` as a table `loss` inside a
+    /// table `net`.
     fn unquoted(&self, name: &str, keys: &[&str]) -> Option<String> {
         let inner = self.value(name)?.get_ref().as_table()?;
         let is_meant = |known: &str| {
@@ -157,12 +157,12 @@ impl<'t> Section<'t> {
         self.table.and_then(|table| table.get(key))
     }
 
-    /// True if `key` is there.
+    /// Whether `key` is present.
     pub(super) fn has(&self, key: &str) -> bool {
         self.value(key).is_some()
     }
 
-    /// An error about `key`, or about the section if the key is not there.
+    /// Creates an error at `key`, or at the section if the key is absent.
     pub(super) fn error(&self, key: &str, message: impl Into<String>) -> ScenarioError {
         let span = self.value(key).map_or(self.span.clone(), Spanned::span);
         self.source.error(span, &self.path_of(key), message)
@@ -172,7 +172,7 @@ impl<'t> Section<'t> {
         self.error(key, format!("expected {expected}, found {}", described(value)))
     }
 
-    /// The table `key`, which may hold `keys`.
+    /// Opens the table `key`, which may contain only `keys`.
     pub(super) fn section(&self, key: &str, keys: &[&str]) -> Result<Self, ScenarioError> {
         let path = self.path_of(key);
         let Some(value) = self.value(key) else {
@@ -189,12 +189,12 @@ impl<'t> Section<'t> {
         Ok(Self { source: self.source, path, span: value.span(), table: Some(table) })
     }
 
-    /// The tables `[[key]]`, in order, which may hold `keys`.
+    /// Opens the tables `[[key]]` in order. Each may contain only `keys`.
     pub(super) fn sections(&self, key: &str, keys: &[&str]) -> Result<Vec<Self>, ScenarioError> {
         self.tables(key)?.into_iter().map(|section| section.refuse_unknown(keys)).collect()
     }
 
-    /// The tables `[[key]]`, in order. Their keys are not checked.
+    /// Opens the tables `[[key]]` in order, without checking their keys.
     pub(super) fn tables(&self, key: &str) -> Result<Vec<Self>, ScenarioError> {
         let Some(value) = self.value(key) else { return Ok(Vec::new()) };
         let Some(array) = value.get_ref().as_array() else {
@@ -206,7 +206,7 @@ impl<'t> Section<'t> {
         numbered.map(|(number, value)| self.table_at(value, format!("{path}[{number}]"))).collect()
     }
 
-    /// A number, a range `[low, high]` or `{ choices = […] }`.
+    /// Reads a number, a range `[low, high]` or `{ choices = […] }`.
     pub(super) fn setting<T: Number>(
         &self,
         key: &str,
@@ -273,14 +273,14 @@ impl<'t> Section<'t> {
         Ok(number)
     }
 
-    /// A text.
+    /// Reads a string.
     pub(super) fn text(&self, key: &str) -> Result<Option<&'t str>, ScenarioError> {
         let Some(value) = self.value(key) else { return Ok(None) };
         let text = value.get_ref().as_str();
         text.map(Some).ok_or_else(|| self.wrong_type(key, value.get_ref(), "a text"))
     }
 
-    /// One of `words`.
+    /// Reads a string that must be one of `words`, and returns the associated value.
     pub(super) fn word<T>(&self, key: &str, words: &[(&str, T)]) -> Result<Option<T>, ScenarioError>
     where
         T: Clone,
@@ -296,14 +296,14 @@ impl<'t> Section<'t> {
         }
     }
 
-    /// True or false.
+    /// Reads a boolean.
     pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, ScenarioError> {
         let Some(value) = self.value(key) else { return Ok(None) };
         let flag = value.get_ref().as_bool();
         flag.map(Some).ok_or_else(|| self.wrong_type(key, value.get_ref(), "true or false"))
     }
 
-    /// A list of texts; a single text is a list of one.
+    /// Reads a list of strings. A single string is treated as a list of one.
     pub(super) fn texts(&self, key: &str) -> Result<Option<Vec<&'t str>>, ScenarioError> {
         let Some(value) = self.value(key) else { return Ok(None) };
         if let Some(text) = value.get_ref().as_str() {

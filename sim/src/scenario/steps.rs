@@ -1,7 +1,7 @@
 //! Reads the steps of a scenario: `steps = [{ do = "one_leader", as = "first" }, …]`.
 //!
-//! `step.rs` says which words there are, and which function here reads which key. A name must have been given by an
-//! earlier step.
+//! `step.rs` defines the step types and maps each key to a reader method in this file. A step can refer only to names
+//! that an earlier step defined.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -16,10 +16,10 @@ use super::who::Who;
 use super::{Cluster, CommandKind};
 use crate::scenario::places;
 
-/// Words that need controllers.
+/// Step types that require controllers.
 const PLACEMENT_WORDS: [&str; 5] = ["operate", "placement", "placed", "history", "settled"];
 
-/// Words that need a cluster without controllers.
+/// Step types that require a cluster without controllers.
 const ALONE_WORDS: [&str; 4] = ["takes_deletes", "takes_all", "turn_bit", "compare"];
 
 /// The maximum number of times that one step runs: the product of `times` over all the `repeat` steps around it.
@@ -38,7 +38,7 @@ pub(super) struct Scope {
     clients: BTreeSet<String>,
 }
 
-/// Reads `steps` of a scenario with this cluster.
+/// Reads and validates the `steps` of a scenario for `cluster`.
 pub(super) fn read(root: &Section<'_>, cluster: &Cluster) -> Result<Vec<Step>, ScenarioError> {
     let mut scope = Scope { cluster: cluster.clone(), names: BTreeSet::new(), clients: BTreeSet::new() };
     let steps = read_list(root, &mut scope)?;
@@ -80,7 +80,7 @@ fn read_list(section: &Section<'_>, scope: &mut Scope) -> Result<Vec<Step>, Scen
 
 fn read_step(section: Section<'_>, scope: &mut Scope) -> Result<Step, ScenarioError> {
     let words: Vec<_> = WORDS.iter().map(|word| (word.word, word)).collect();
-    // A step without `do` probably has a made-up key in its place, so this error comes before that about unknown keys.
+    // Report a missing `do` before unknown keys, because the unknown key is probably a wrong guess at `do`.
     let Some(word) = section.word("do", &words)? else {
         let message = "missing: what is to be done? As in { do = \"crash\", nodes = \"n1\" }";
         return Err(section.error("do", message));
@@ -172,7 +172,7 @@ impl Reader<'_, '_> {
         self.range(key, 0..=self.scope.cluster.shards - 1)?.ok_or_else(|| self.missing(key))
     }
 
-    /// All nodes of a group, if the step does not say how many.
+    /// Reads a node count, which defaults to the size of a group.
     pub(super) fn number_of_nodes(&self, key: &str) -> Result<u64, ScenarioError> {
         let all = self.scope.cluster.nodes;
         self.number(key, 1..=all, all)
@@ -195,7 +195,7 @@ impl Reader<'_, '_> {
         read_list(self.section, self.scope)
     }
 
-    /// The name that the step gives to a node.
+    /// Reads the name that the step assigns to a node.
     pub(super) fn new_name(&self, key: &str) -> Result<Option<String>, ScenarioError> {
         let Some(name) = self.section.text(key)? else { return Ok(None) };
         match Who::parse(name) {
@@ -241,7 +241,7 @@ impl Reader<'_, '_> {
         if self.section.has(key) { self.nodes(key) } else { Ok(Vec::new()) }
     }
 
-    /// Exactly one node.
+    /// Reads a reference to exactly one node.
     pub(super) fn node(&self, key: &str) -> Result<Who, ScenarioError> {
         let text = self.text(key)?;
         match self.who(key, &text)? {
@@ -252,7 +252,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// The node that a `pick` leaves out.
+    /// Reads the node that a `pick` excludes.
     pub(super) fn optional_node(&self, key: &str) -> Result<Option<Who>, ScenarioError> {
         if !self.section.has(key) {
             return Ok(None);
@@ -263,7 +263,7 @@ impl Reader<'_, '_> {
         self.node(key).map(Some)
     }
 
-    /// The name of the script's client. If the step names none, it is `client`, which reaches all nodes.
+    /// Reads the name of a script client. The default is `client`, which can reach all nodes.
     pub(super) fn client(&self, key: &str) -> Result<String, ScenarioError> {
         match self.section.text(key)? {
             None => Ok("client".to_owned()),
@@ -275,7 +275,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Lists of commands, each `join g100; leave g101`.
+    /// Reads lists of commands, each written like `join g100; leave g101`.
     pub(super) fn operators_commands(&self, key: &str) -> Result<Vec<Vec<CommandKind>>, ScenarioError> {
         let texts = self.section.texts(key)?.filter(|texts| !texts.is_empty());
         let one = |text: &str| {

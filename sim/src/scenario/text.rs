@@ -1,7 +1,7 @@
-//! The text of a scenario's file, however it was saved.
+//! Reads and decodes a scenario file.
 //!
-//! TOML is UTF-8. Windows also writes UTF-16, and a byte-order mark before both; older editors write a code page, which
-//! nothing in the file names: such a file is refused with the line, since a guess might change what it says.
+//! TOML is UTF-8, but Windows tools also write UTF-16 and byte-order marks, so those are accepted. A file in a legacy
+//! code page is rejected with a line number, because guessing the code page could change its meaning.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -29,7 +29,7 @@ pub fn read(path: &Path) -> Result<String, String> {
         Some(place) => format!("{file}: {error}; did you mean {}?", place.display()),
         None => format!("{file}: {error}; `cargo sim list` shows the scenarios that there are"),
     })?;
-    // An empty file would be a scenario with all defaults, but more likely it was not saved.
+    // An empty file is a valid scenario with all defaults, but it is more likely an unsaved file.
     if bytes.trim_ascii().is_empty() {
         return Err(format!("{file}: the file is empty; `cargo sim new NAME` writes one to begin with"));
     }
@@ -40,15 +40,15 @@ pub fn read(path: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// `path` with `.toml` appended, for a scenario that was named without its ending.
+/// Returns `path` with `.toml` appended, for a scenario that was named without its extension.
 pub(crate) fn with_ending(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".toml");
     PathBuf::from(name)
 }
 
-/// Looks for a file that is not at `path`: with `.toml` appended, or from a folder above the current one, where the command
-/// may have been printed.
+/// Looks for a missing file with `.toml` appended, and relative to each parent directory, where a printed command may
+/// have been meant to run.
 pub(crate) fn elsewhere(path: &Path) -> Option<PathBuf> {
     let whole = with_ending(path);
     if whole.is_file() {
@@ -59,7 +59,7 @@ pub(crate) fn elsewhere(path: &Path) -> Option<PathBuf> {
     (1..folders).filter(|_| path.is_relative()).map(above).find(|place| place.exists())
 }
 
-/// The text, or a line and what is wrong there.
+/// Decodes the file. An error is a line number and a message.
 fn decode(bytes: &[u8]) -> Result<String, (usize, String)> {
     let utf16 = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
         let units = bytes.chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or_default()]));
@@ -80,7 +80,8 @@ fn decode(bytes: &[u8]) -> Result<String, (usize, String)> {
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())
 }
 
-/// What a text editor or a web page may have made of a character, if that is why the text at `place` is no TOML.
+/// Explains a syntax error at `place` that an editor or a copy from a web page may have caused, such as typographic
+/// quotes.
 pub(super) fn lookalike(text: &str, place: usize) -> Option<&'static str> {
     let line = line_at(text, place)?;
     if line.starts_with("```") {
@@ -89,7 +90,7 @@ pub(super) fn lookalike(text: &str, place: usize) -> Option<&'static str> {
     if text.contains('\r') && !text.contains('\n') {
         return Some("the lines end as on an old Mac: save the file with line ends of Unix or Windows");
     }
-    // Within quotes these are ordinary text.
+    // These characters are valid inside strings.
     let outside: String = line.split('"').step_by(2).collect();
     let found = outside.split('#').next()?.chars().find(|character| !character.is_ascii())?;
     Some(match found {
@@ -104,7 +105,7 @@ pub(super) fn lookalike(text: &str, place: usize) -> Option<&'static str> {
     })
 }
 
-/// What to write in the line at `place`, if it is one such as `safety_ms = 5s` or `nodes = 3..5`.
+/// Suggests the correct syntax if the line at `place` looks like `safety_ms = 5s` or `nodes = 3..5`.
 pub(super) fn number(text: &str, place: usize) -> Option<String> {
     let (key, value) = line_at(text, place)?.split('#').next()?.split_once('=')?;
     let (key, value) = (key.trim(), value.trim());
@@ -140,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_there_is_looked_for_where_it_may_have_been_meant() {
-        // Unit tests run in the folder of their crate.
+        // Unit tests run in their crate's directory.
         let said = |path: &str| read(Path::new(path)).unwrap_err();
         assert!(said("scenarios/standard.toml").ends_with("; did you mean ../scenarios/standard.toml?"));
         assert!(said("tests/data/short").ends_with("; did you mean tests/data/short.toml?"));

@@ -73,7 +73,7 @@ fn an_example_without_its_comment_signs_is_a_file() {
             let given: toml::Table = toml::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}"));
             let (key, value) = given.into_iter().next().unwrap();
             let flag = &flags(&Cli::command())[&key];
-            // A flag without a default has the name of its value in this place.
+            // For a flag without a default, the example shows a placeholder.
             if default_of(flag).is_some() {
                 assert_eq!(check(flag, value.as_str().unwrap()), Ok(()), "{line}");
             }
@@ -81,7 +81,7 @@ fn an_example_without_its_comment_signs_is_a_file() {
     }
 }
 
-/// The table of docs/SETTINGS.md.
+/// Generates the table in docs/SETTINGS.md.
 fn table() -> String {
     let command = Cli::command();
     let mut rows: Vec<(Arg, Vec<&str>)> = Vec::new();
@@ -111,7 +111,7 @@ fn table() -> String {
     table
 }
 
-/// With `WRITE_DOCS=1` the page is brought up to date instead.
+/// With `WRITE_DOCS=1`, the test regenerates the table instead of checking it.
 #[test]
 fn the_page_of_settings_has_them_all() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/SETTINGS.md");

@@ -1,20 +1,20 @@
-//! A map of the history: what a client asked or learned, or what another process, such as the nemesis, did. What its
-//! value means is not looked at here, because that depends on the model, which is known only when all requests are.
+//! Parses one entry of a Jepsen history: a client event, or a note from another process such as the nemesis. Values are
+//! interpreted later, because the model is known only after all entries have been read.
 
 use crate::models::event::EventType;
 use crate::read::edn::{Datum, Form, Place};
 use crate::read::lines::Malformed;
 
-/// A map.
+/// One entry of the history.
 pub(super) enum Entry {
     Event(Told),
     Note { content: serde_json::Value, line: usize },
 }
 
-/// What a client's map says.
+/// A client event whose value has not been interpreted yet.
 pub(super) struct Told {
     pub(super) kind: EventType,
-    /// `None` stands for the request of the open operation. Only a transaction of unknown outcome may leave it out.
+    /// The operation name. `None` refers to the pending operation, and occurs only in `:fail` and `:info` events.
     pub(super) request: Option<String>,
     pub(super) process: u64,
     pub(super) key: Option<Form>,
@@ -24,7 +24,7 @@ pub(super) struct Told {
     pub(super) places: Places,
 }
 
-/// Where the parts of an event are, for errors.
+/// The positions of an event's fields, for error messages.
 #[derive(Clone, Copy)]
 pub(super) struct Places {
     pub(super) whole: Place,
@@ -34,24 +34,24 @@ pub(super) struct Places {
 }
 
 impl Told {
-    /// Whether it asks for one of these.
+    /// Whether the operation name is one of `requests`.
     pub(super) fn asks(&self, requests: &[&str]) -> bool {
         self.request.as_deref().is_some_and(|request| requests.contains(&request))
     }
 }
 
-/// The parts of an event that is a tuple, `[process type f value]`, as older tests of Knossos write it.
+/// The fields of a tuple event, `[process type f value]`, as used in older Knossos tests.
 const TUPLE: [&str; 4] = ["process", "type", "f", "value"];
 
-/// The error for a map that is no event but a verdict on a history.
+/// The error for a map that holds checker results.
 const RESULT: &str =
     "this file contains checker results, not a history; check history.edn in the same directory instead";
 
-/// The error for an `Operation` of porcupine, written as JSON.
+/// The error for a Porcupine `Operation` serialized as JSON.
 const OPERATION: &str = "this is a Porcupine Operation, whose Input and Output are specific to your model; convert each \
      to an invoke and an ok event, ordered by Call and Return (see docs/HISTORIES.md)";
 
-/// Reads a map, or a tuple. `last_index` is the `:index` of the one before.
+/// Parses a map or a tuple. `last_index` is the `:index` of the previous entry.
 pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, Malformed> {
     let place = form.place;
     let named;
@@ -107,7 +107,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         None => must("f")?,
     };
     let time = match field("time")?.filter(|time| time.datum != Datum::Nil) {
-        // It is for people only; what was made by hand may have -1.
+        // The time is informational. Handwritten histories may use -1.
         Some(time) => {
             let nanoseconds: Option<f64> = number(time);
             nanoseconds.ok_or_else(|| time.place.malformed("expected a time in nanoseconds"))?;
@@ -117,7 +117,8 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
     };
     let number = match &process.datum {
         Datum::Keyword(name) => return Ok(note(name, request, value, time, place)),
-        // JSON has no keywords, so this may be a client: its operations must not become notes without a word.
+        // JSON has no keywords, so a string can also name a client. Only `:info` events become notes, so that client
+        // operations are never dropped silently.
         Datum::Text(name) if kind_of == EventType::Info && name.parse::<u64>().is_err() => {
             return Ok(note(name, request, value, time, place));
         }
@@ -146,7 +147,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         time,
         places,
     };
-    // What did not happen, or may not have, has a value that says why at most.
+    // The value of a failed or indeterminate operation is at most an error description.
     match kind_of {
         EventType::Fail | EventType::Info if is_transaction || named_request.is_none() => told.request = None,
         EventType::Fail | EventType::Info => {}
@@ -167,7 +168,7 @@ fn has_micro_operations(value: &Form) -> bool {
     matches!(&value.datum, Datum::Vector(operations) if operations.iter().all(is_micro_operation))
 }
 
-/// Whether these are the parts of a tuple. An answer without a value may end before it.
+/// Whether `parts` is a tuple event. The value is optional.
 fn is_tuple(parts: &[Form]) -> bool {
     matches!(parts.len(), 3 | 4) && kind_of(&parts[1]).is_some()
 }
@@ -182,7 +183,7 @@ fn kind_of(form: &Form) -> Option<EventType> {
     }
 }
 
-/// A name: a keyword, or a string, which it is in JSON.
+/// Returns the text of a keyword, or of a string, which is its JSON equivalent.
 fn word(form: &Form) -> Option<&str> {
     match &form.datum {
         Datum::Keyword(name) | Datum::Text(name) => Some(name),
@@ -190,7 +191,7 @@ fn word(form: &Form) -> Option<&str> {
     }
 }
 
-/// What a transaction like `[[:append 1 2]]` consists of, as a request with a key and a value.
+/// Extracts the operation name, key and value from a single-operation transaction such as `[[:append 1 2]]`.
 fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str, Form, Form), Malformed> {
     let wrong = |message: &str| places.value.malformed(message);
     let expected = "expected a transaction, such as [[:append 1 2]] or [[:r 1 nil]]";
@@ -216,7 +217,7 @@ fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str,
     Ok((request, key.clone(), value.clone()))
 }
 
-/// The value of a keyword in a map; an error if it is there twice.
+/// Looks up a keyword in a map. A duplicate key is an error.
 pub(super) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a Form>, Malformed> {
     let is_it = |pair: &&[Form]| matches!(&pair[0].datum, Datum::Keyword(keyword) if keyword == name);
     let mut pairs = fields.chunks_exact(2).filter(is_it);
@@ -227,7 +228,7 @@ pub(super) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a For
     }
 }
 
-/// A whole number.
+/// Parses a number, with or without the `N` suffix.
 pub(super) fn number<N: std::str::FromStr>(form: &Form) -> Option<N> {
     match &form.datum {
         Datum::Atom(atom) => atom.strip_suffix('N').unwrap_or(atom).parse().ok(),
@@ -251,7 +252,7 @@ fn note(process: &str, request: &Form, value: Option<&Form>, time: Option<u64>, 
     Entry::Note { content, line: place.line }
 }
 
-/// A form as text, for notes and messages.
+/// Formats a form for notes and messages.
 fn shown(form: &Form) -> String {
     let all = |forms: &[Form]| forms.iter().map(shown).collect::<Vec<_>>().join(" ");
     match &form.datum {

@@ -1,7 +1,7 @@
-//! What the value of an event means, which depends on the model.
+//! Interprets the value of an event according to the model.
 //!
-//! Invariant: whether operations have keys, and whether values are strings, is the same in the whole history, so that a
-//! value that happens to look like a tuple, or `1` and `"1"`, are never mixed up without a word.
+//! Invariant: the use of keys and the use of strings must be consistent across the history. Otherwise a value could be
+//! mistaken for a `[key value]` tuple, or `1` for `"1"`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,12 +13,12 @@ use crate::read::jepsen_edn::entry::{Told, field, number};
 use crate::read::lines::Malformed;
 use crate::value::Value;
 
-/// What the values of a history hold beside the value itself. The requests tell it: an answer may look like something else.
+/// The tuples that wrap a history's values. They are inferred from invocations, because results can be ambiguous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tuples {
     /// `[key value]`.
     pub(super) keyed: bool,
-    /// `[version value]`, behind the key if there is one. In a request the version is `nil`.
+    /// `[version value]`, nested inside the key tuple if there is one. Invocations have a `nil` version.
     versioned: bool,
 }
 
@@ -28,7 +28,8 @@ impl Tuples {
         if let Some(keyed) = asked.clone().filter(|told| told.asks(&VERSIONED)).find_map(is_versioned) {
             return Tuples { keyed, versioned: true };
         }
-        // A read that was filled in with its answer may look like a tuple, so it is asked only where nothing else can be.
+        // A read invocation may be filled in with its result, which can look like a tuple. Use reads only if there are
+        // no other operations.
         let is_read = |told: &&Told| told.asks(&["read"]);
         let only_reads = asked.clone().all(|told| is_read(&told));
         let mut telling = asked.filter(|told| only_reads || !is_read(told));
@@ -36,7 +37,7 @@ impl Tuples {
         Tuples { keyed, versioned: false }
     }
 
-    /// What is read, without the key and the version.
+    /// Returns the event's value without its key and version.
     pub(super) fn content(self, told: &Told) -> Option<Form> {
         let inner = |held: bool, value: Form| match pair(&value) {
             Some((_, inner)) if held => inner,
@@ -47,14 +48,14 @@ impl Tuples {
     }
 }
 
-/// The requests of a lock, which is modelled as a register: `acquire` succeeds only if it finds the register free.
+/// The operations of a lock, which is modelled as a register: `acquire` succeeds only if the register is free.
 pub(super) const LOCK_REQUESTS: [&str; 2] = ["acquire", "release"];
 
-/// The values of a lock's register: at first, and while a process holds the lock.
+/// The values of a lock's register: unlocked (the initial value) and locked.
 pub(super) const FREE: &str = "free";
 const HELD: &str = "held";
 
-/// What a request finds a lock to be, and what it leaves; `None` if it is not of a lock.
+/// Returns the expected and the new value for a lock operation, or `None` for other operations.
 fn lock_change(request: &str) -> Option<[&'static str; 2]> {
     match request {
         "acquire" => Some([FREE, HELD]),
@@ -63,12 +64,12 @@ fn lock_change(request: &str) -> Option<[&'static str; 2]> {
     }
 }
 
-/// The requests that may have versions in their values.
+/// The operations whose values may have versions.
 const VERSIONED: [&str; 5] = ["read", "write", "cas", "get", "put"];
 
-/// Whether the value of a request has a key before its version; `None` if it has no version.
+/// Returns whether a key precedes the version in an invocation's value, or `None` if there is no version.
 fn is_versioned(told: &Told) -> Option<bool> {
-    // What a cas expects may be nil, so there the value behind the version is a pair too.
+    // A cas may expect nil, so its value counts as versioned only if a pair follows the version.
     let holds = |(version, value): &(Form, Form)| {
         version.datum == Datum::Nil && (!told.asks(&["cas"]) || pair(value).is_some())
     };
@@ -76,7 +77,7 @@ fn is_versioned(told: &Told) -> Option<bool> {
     if holds(&outer) { Some(false) } else { pair(&outer.1).filter(holds).map(|_| true) }
 }
 
-/// What must be the same in the whole history.
+/// Converts events, and tracks the properties that must be consistent across the history.
 pub(super) struct Meaning {
     model: ModelKind,
     tuples: Tuples,
@@ -90,7 +91,7 @@ impl Meaning {
         Meaning { model, tuples, values_are_text: None, keys_are_text: None, keyed: None }
     }
 
-    /// The event in the words of the model.
+    /// Converts a Jepsen event to the model's native event.
     pub(super) fn event(&mut self, told: Told) -> Result<Event, Malformed> {
         let model = self.model;
         let Told { kind, process, places, .. } = told;
@@ -102,7 +103,7 @@ impl Meaning {
         }
         let name = event.f.clone().unwrap_or_default();
         let is_answer = kind == EventType::Ok;
-        // What was not done is a :fail.
+        // Jepsen records an unsuccessful cas or transfer as :fail, so :ok means success.
         event.swapped = (is_answer && name == "cas").then_some(true);
         event.moved = (is_answer && name == "transfer").then_some(true);
         let has_key = match model {
@@ -140,7 +141,8 @@ impl Meaning {
                 tuple.place.malformed("expected [version value], as in the other operations of this history")
             };
             let (version, held) = pair(&tuple).ok_or_else(expected)?;
-            // Versions rise with every write, so they tell the order as an index does. Where nothing was written there is none.
+            // Versions increase with every write, so they order operations like a log index. An unwritten register has
+            // no version.
             let is_first = version.datum == Datum::Nil && held.datum == Datum::Nil;
             event.index = if is_first { Some(0) } else { number(&version) }.filter(|_| is_answer);
             value = Some(held);
@@ -148,7 +150,7 @@ impl Meaning {
         let Some(value) = value else { return Ok(event) };
         let is_nil = value.datum == Datum::Nil;
         match (model, &name[..]) {
-            // A delete has nothing to say.
+            // A delete has no value.
             (_, "delete") if is_nil => {}
             (ModelKind::Counter, "add") => event.amount = Some(whole(&value)?),
             // A counter or set that is stored under a key reads as nil until the first add creates the key.
@@ -174,7 +176,7 @@ impl Meaning {
         Ok(event)
     }
 
-    /// Either all operations of a history have keys or none has.
+    /// Checks that either all operations have keys or none do.
     pub(super) fn keyed(&mut self, keyed: bool, place: Place) -> Result<(), Malformed> {
         match self.keyed.replace(keyed) {
             Some(before) if before != keyed => {
@@ -195,7 +197,7 @@ impl Meaning {
         scalar(form, &mut self.values_are_text, "values")
     }
 
-    /// What is in a set, a vector or a list.
+    /// Returns the elements of a set, vector or list.
     fn elements(&mut self, form: &Form) -> Result<Vec<Value>, Malformed> {
         match &form.datum {
             Datum::Set(forms) | Datum::Vector(forms) | Datum::List(forms) => {
@@ -210,7 +212,7 @@ impl Meaning {
     }
 }
 
-/// What `model` calls a request.
+/// Translates a Jepsen operation name to the one that `model` uses.
 fn name_in(model: ModelKind, request: String) -> Cow<'static, str> {
     match (model, &request[..]) {
         (ModelKind::Kv, "read") => "get".into(),
@@ -220,7 +222,7 @@ fn name_in(model: ModelKind, request: String) -> Cow<'static, str> {
     }
 }
 
-/// The key and the value of an operation. The tuple of a cas is `[key [expected new]]` or `[key expected new]`.
+/// Splits an operation's key from its value. A keyed cas is `[key [expected new]]` or `[key expected new]`.
 fn split(is_cas: bool, key: Option<Form>, value: Option<Form>) -> (Option<Form>, Option<Form>) {
     let Some(tuple) = value.as_ref().filter(|_| key.is_none()) else { return (key, value) };
     match (pair(tuple), &tuple.datum) {
@@ -268,7 +270,7 @@ fn whole(form: &Form) -> Result<i64, Malformed> {
     number(form).ok_or_else(|| form.place.malformed("expected an integer"))
 }
 
-/// What is moved: from, to, and how much.
+/// Parses a transfer into its source, destination and amount.
 fn transfer(form: &Form) -> Result<(u32, u32, i64), Malformed> {
     let expected = || form.place.malformed("expected a transfer, such as {:from 0, :to 1, :amount 5}");
     let Datum::Map(fields) = &form.datum else { return Err(expected()) };
@@ -277,7 +279,7 @@ fn transfer(form: &Form) -> Result<(u32, u32, i64), Malformed> {
     Ok((account("from")?, account("to")?, whole(part("amount")?)?))
 }
 
-/// What every account of a bank has.
+/// Parses a map of account balances.
 pub(super) fn balances(form: &Form) -> Result<BTreeMap<u32, i64>, Malformed> {
     let expected =
         |form: &Form| form.place.malformed("expected a map of account balances, such as {0 10, 1 0}");

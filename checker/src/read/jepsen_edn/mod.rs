@@ -1,12 +1,12 @@
-//! The history that Jepsen stores (`history.edn`): maps, one after the other or in one vector; or the same as JSON.
+//! Reads Jepsen's `history.edn`, or its JSON equivalent: a sequence of maps, optionally inside one vector.
 //!
-//! `{:type :invoke, :f :write, :process 0, :value 3, :time 123, :index 0}`, with or without the tag of a record, or
-//! `[0 :invoke :write 3]`. The requests of the usual workloads are known: registers, stores, sets, counters, queues, banks, locks,
-//! and lists that are appended to by transactions of one operation. What else a value may hold says [`meaning`].
+//! An event is `{:type :invoke, :f :write, :process 0, :value 3, :time 123, :index 0}`, with an optional record tag, or
+//! `[0 :invoke :write 3]`. The supported workloads are registers, key-value stores, sets, counters, queues, banks,
+//! locks, and list-append with single-operation transactions. See [`meaning`] for how values are interpreted.
 //!
 //! Invariants:
-//! - as in Jepsen, `:fail` says of every request, of a `:cas` too, that it did not happen;
-//! - what a process does that has no number, such as the nemesis, is a note.
+//! - As in Jepsen, `:fail` means that the operation did not take effect. This includes `:cas`.
+//! - Events of a non-numeric process, such as the nemesis, become notes.
 
 mod entry;
 mod meaning;
@@ -32,10 +32,10 @@ use crate::read::lines::{Line, Malformed};
 use crate::read::source::{Guess, Source};
 use crate::read::{AnyHistory, json};
 
-/// Requests that only a store has.
+/// Operations that only a key-value store has.
 const STORE_REQUESTS: [&str; 4] = ["get", "put", "append", "delete"];
 
-/// What the other objects are asked for.
+/// The operations of the other workloads.
 const OTHER_REQUESTS: [&str; 9] =
     ["read", "write", "cas", "acquire", "release", "add", "transfer", "enqueue", "dequeue"];
 
@@ -49,7 +49,7 @@ pub(crate) fn recognises(text: &str) -> bool {
     is_entry(text) || sequence.is_some_and(is_sequence)
 }
 
-/// Whether a text goes on as `[0 :invoke :read nil]` does behind the bracket.
+/// Whether `text` looks like the inside of a tuple such as `[0 :invoke :read nil]`.
 fn is_tuple(text: &str) -> bool {
     let kind = text.split([' ', ',', '\t']).filter(|word| !word.is_empty()).nth(1);
     matches!(kind, Some(":invoke" | ":ok" | ":fail" | ":info"))
@@ -57,20 +57,21 @@ fn is_tuple(text: &str) -> bool {
 
 /// Whether a text begins like a map, a record or a comment.
 fn is_entry(text: &str) -> bool {
-    // Printed for people, a map may begin with its brace alone. JSON Lines have whole objects.
+    // A pretty-printed map may have its brace alone on a line. JSON Lines always has complete objects.
     let map = text.strip_prefix('{').map(str::trim_start);
     let map = map.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'));
     let record = text.starts_with('#') && text.contains('{');
     map || record || text.starts_with(';')
 }
 
-/// Fields that only this project's own format has. What they say would be lost here.
+/// Fields that exist only in the native format. This reader would silently drop them.
 const OWN_FIELDS: [&str; 12] = [
     "expected", "swapped", "deleted", "changed", "found", "elements", "moved", "balances", "sum", "list",
     "config", "refused",
 ];
 
-/// Reads a history from EDN that begins on `line`; `source` names the model, or the requests tell.
+/// Reads a history from EDN text that starts at `line`. The model comes from `source`, or is inferred from the
+/// operations.
 pub(crate) fn read(
     text: &str,
     line: usize,
@@ -85,7 +86,7 @@ pub(crate) fn read(
     history_of(entries, source)
 }
 
-/// Reads the same from JSON.
+/// Reads a Jepsen history from JSON objects.
 pub(crate) fn read_json(objects: &[Line], source: &Source) -> Result<(AnyHistory, Option<Guess>), Malformed> {
     let mut last_index = None;
     let entry = |object: &Line| {
@@ -164,7 +165,7 @@ fn history_of(entries: Vec<Entry>, source: &Source) -> Result<(AnyHistory, Optio
     Ok((history, guess))
 }
 
-/// What clients did.
+/// Returns the client events, without notes.
 fn events(entries: &[Entry]) -> impl Iterator<Item = &Told> + Clone {
     entries.iter().filter_map(|entry| match entry {
         Entry::Event(told) => Some(told),
@@ -172,7 +173,7 @@ fn events(entries: &[Entry]) -> impl Iterator<Item = &Told> + Clone {
     })
 }
 
-/// Refuses a workload of which no model is known.
+/// Rejects a workload that has no matching model.
 fn is_known(entries: &[Entry]) -> Result<(), Malformed> {
     let is_strange =
         |told: &&Told| told.request.is_some() && !told.asks(&STORE_REQUESTS) && !told.asks(&OTHER_REQUESTS);
@@ -189,7 +190,7 @@ fn is_known(entries: &[Entry]) -> Result<(), Malformed> {
     }
 }
 
-/// The model that the requests are of, and which of them told it.
+/// Infers the model from the operations.
 fn model_of(entries: &[Entry], tuples: Tuples) -> Guess {
     let events = || events(entries);
     let asks = |requests: &[&str]| events().any(|told| told.asks(requests));
@@ -231,8 +232,8 @@ fn model_of(entries: &[Entry], tuples: Tuples) -> Guess {
     }
 }
 
-/// What the accounts of a bank have at first: what a read showed that had ended before any transfer began. A transfer that
-/// failed does not count.
+/// Infers a bank's initial balances from a read that completed before any transfer was invoked. Failed transfers are
+/// ignored.
 fn balances_at_first(entries: &[Entry]) -> Result<BTreeMap<u32, i64>, Malformed> {
     let events = || events(entries).enumerate();
     let mut ends = BTreeMap::new();
@@ -261,7 +262,7 @@ fn balances_at_first(entries: &[Entry]) -> Result<BTreeMap<u32, i64>, Malformed>
     }
 }
 
-/// The forms of the file, or of the one vector or list that it consists of.
+/// Calls `take` for each top-level form, or for each element if the file is a single vector or list.
 fn each_form(
     text: &str,
     line: usize,
@@ -278,7 +279,7 @@ fn each_form(
     } else {
         None
     };
-    // What begins with a process is an event itself.
+    // A vector that starts with a process is a tuple event, not a collection of events.
     if end == Some(b']') && reader.skip_blank()?.is_some_and(|next| next == b':' || next.is_ascii_digit()) {
         (reader, end) = (first, None);
     }
@@ -359,7 +360,7 @@ fn add<M: Wire>(
     }
 }
 
-/// A completion must name the request that is open, and may repeat what was asked, but not ask for something else.
+/// Checks that a completion matches the pending operation in every field that it repeats.
 fn same_request<M: Wire>(model: &M, op: &M::Op, event: &mut Event, places: Places) -> Result<(), Malformed> {
     let mut asked = Event::new(event.process, EventType::Invoke);
     model.encode_op(op, &mut asked);
@@ -373,7 +374,7 @@ fn same_request<M: Wire>(model: &M, op: &M::Op, event: &mut Event, places: Place
         let message = format!("the pending operation of process {} is {key}", event.process);
         return Err(places.value.malformed(message));
     }
-    // These our own format does not repeat, so the model would refuse them.
+    // Remove these fields, because the model rejects them in a native completion.
     let repeated = (event.from.take(), event.to.take(), event.amount.take());
     if repeated != (None, None, None) && repeated != (asked.from, asked.to, asked.amount) {
         let asked = model.describe(op, None);
