@@ -1,4 +1,4 @@
-//! Models whose operations may end in several ways.
+//! Tests of nondeterministic models.
 
 mod common;
 
@@ -9,7 +9,7 @@ use eraft_checker::models::stateright::FromStateright;
 use eraft_checker::{History, HistoryBuilder, Options, Verdict, check};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-/// A die: a roll may show any face, a look must show the face that was rolled last.
+/// A die. A roll may produce any face, and a look must return the last rolled face.
 #[derive(Clone)]
 struct Die;
 
@@ -47,7 +47,7 @@ fn a_die_may_fall_anyhow_but_lies_still() {
     assert_eq!(verdict(&[(true, 0), (false, 7)]), Verdict::Violation);
 }
 
-/// A register that may lose a write, and forget that it was ever written, without a word to its clients.
+/// A register that may silently lose a write, or reset to its unwritten state.
 #[derive(Clone)]
 struct Forgetful;
 
@@ -72,7 +72,7 @@ impl Choices for Forgetful {
     }
 }
 
-/// Operations that overlap at random, some of unknown outcome, with answers that are often possible.
+/// Generates randomly overlapping operations with plausible results, some with unknown outcome.
 fn random_history(rng: &mut Rng) -> History<ForgetfulOp, u8> {
     let mut builder = HistoryBuilder::new();
     let mut open: [Option<ForgetfulOp>; 3] = [None; 3];
@@ -118,7 +118,7 @@ fn choices_are_explored_as_brute_force_does() {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Thermometer(i32);
 
-/// A degree to set, or a read.
+/// A temperature to set, or a read.
 type ThermometerOp = Option<i32>;
 
 impl SequentialSpec for Thermometer {

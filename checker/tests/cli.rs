@@ -1,4 +1,4 @@
-//! The command: exit codes, and what it prints where.
+//! Tests of the `eraft-check` command: its exit codes, standard output and standard error.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -87,7 +87,7 @@ fn exit_codes() {
         (&["--steps", "1", "legal"], 5),
         (&["--memory", "1B", "legal"], 5),
         (&["--timeout", "0s", "legal"], 5),
-        // A violation is certain, whatever else happens; a file that cannot be read outweighs one that is undecided.
+        // A violation takes precedence over an unreadable file, which takes precedence over an undecided one.
         (&["legal", "stale", "broken"], 1),
         (&["broken", "legal"], 2),
         (&["--steps", "1", "legal", "broken"], 2),
@@ -171,7 +171,7 @@ fn a_picture_is_drawn_of_one_history() {
         assert_eq!(std::fs::exists(&picture).unwrap(), drawn, "{args:?}");
         assert_eq!(stderr(&output).is_empty(), drawn, "{args:?}: {}", stderr(&output));
     }
-    // A verdict does not depend on the picture.
+    // The verdict is printed even if the timeline cannot be written.
     assert!(stdout(&files.run(&["stale", "--html", "absent/x"])).starts_with("stale: violation"));
 }
 
@@ -276,7 +276,7 @@ fn every_flag_may_come_from_the_environment() {
     std::fs::write(files.path("noisy"), format!("{STALE}noise\n")).unwrap();
     assert_eq!(run(&[("ERAFT_FOLLOW", "1")], &["noisy"]).status.code(), Some(1));
     assert_eq!(run(&[("ERAFT_FOLLOW", "0")], &["noisy"]).status.code(), Some(2));
-    // What is set for checks does not get in the way of anything else.
+    // Variables for checking do not affect the subcommands.
     let settings = [("ERAFT_MODEL", "kv"), ("ERAFT_TIMEOUT", "5s"), ("ERAFT_OPERATIONS", "3")];
     let generated = run(&settings, &["generate"]);
     assert_eq!((generated.status.code(), stdout(&generated).lines().count()), (Some(0), 7), "{generated:?}");
@@ -360,7 +360,7 @@ fn what_there_is_not_is_not_written() {
         );
         assert!(!files.path("core").exists() && !files.path("order").exists(), "{args:?}");
     }
-    // To ask for both is to ask for whichever there is.
+    // With both options, only the file that applies to the verdict is written.
     let both = files.run(&["--minimize", "core", "--witness", "order", "stale"]);
     assert_eq!(both.status.code(), Some(1));
     assert!(files.path("core").exists() && !files.path("order").exists());
@@ -421,7 +421,7 @@ fn a_history_is_followed_to_its_first_violation() {
     let files = Files::new();
     let legal = files.run(&["--follow", "legal"]);
     assert_eq!(legal.status.code(), Some(0), "{legal:?}");
-    // What comes behind the violation is not read any more, so it does not matter that it is broken.
+    // The malformed line after the violation is never read.
     std::fs::write(files.path("stale-then-broken"), format!("{STALE}{{")).unwrap();
     let stale = files.run(&["--follow", "stale-then-broken"]);
     assert_eq!(stale.status.code(), Some(1), "{stale:?}");
@@ -437,7 +437,7 @@ fn a_history_is_followed_to_its_first_violation() {
 #[test]
 fn what_had_returned_is_not_called_concurrent() {
     let files = Files::new();
-    // A comparison is searched: contents do not tell what it did.
+    // A compare-and-set forces a search, because the fast paths do not handle it.
     let lines = [
         r#"{"format":"eraft-history","version":1,"model":"kv"}"#,
         r#"{"process":1,"type":"invoke","f":"put","key":"a","value":"1"}"#,

@@ -1,4 +1,4 @@
-//! The model of a shard controller, which may spread the shards in any even way, against brute force over all of them.
+//! Compares the shard controller model, which allows any balanced placement, with brute force over all placements.
 
 mod common;
 
@@ -11,7 +11,7 @@ use eraft_checker::models::controller::{Configuration, Controller, ControllerOp,
 use eraft_checker::{History, HistoryBuilder, Options, Verdict, check, minimize};
 use stateright::semantics::SequentialSpec;
 
-/// Unless `ERAFT_CROSSCHECK` asks for more.
+/// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 3_000;
 
 const SHARDS: usize = 3;
@@ -36,7 +36,7 @@ fn a_controller_spreads_evenly_and_remembers() {
     let seen = config(1, &[1, 2], [1, 2, 1]);
     assert_eq!(verdict(&[both.clone(), query(seen.clone())]), Verdict::Linearizable);
     assert_eq!(verdict(&[both.clone(), query(config(1, &[1, 2], [2, 2, 1]))]), Verdict::Linearizable);
-    // Three shards of one group, a group that is not there, a number that is not, another placement than before.
+    // Invalid results: an unbalanced placement, an unknown group, an unknown config number, and a changed placement.
     for wrong in [
         config(1, &[1, 2], [1, 1, 1]),
         config(1, &[1, 2], [1, 2, 3]),
@@ -51,7 +51,7 @@ fn a_controller_spreads_evenly_and_remembers() {
     let after = query(config(2, &[1, 2], [1, 1, 1]));
     assert_eq!(verdict(&[both.clone(), moved.clone(), after.clone()]), Verdict::Linearizable);
     assert_eq!(verdict(&[both.clone(), query(seen), moved, after]), Verdict::Linearizable);
-    // What one configuration shows is known of another from the same spread, whichever is asked for first.
+    // A query of one configuration constrains the others from the same rebalance, in either query order.
     let moved = (ControllerOp::Move { shard: 0, group: 1 }, ControllerRet::Done);
     let first = (ControllerOp::Query(Some(1)), config(1, &[1, 2], [2, 1, 1]));
     for (shards, expected) in [([1, 2, 2], Verdict::Violation), ([1, 1, 1], Verdict::Linearizable)] {
@@ -63,7 +63,7 @@ fn a_controller_spreads_evenly_and_remembers() {
     }
 }
 
-/// A controller that spreads the shards in turn, which is one of the ways that the model permits.
+/// A controller that assigns shards round-robin, which is one of the placements that the model allows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct TestController(Vec<Configuration>);
 
@@ -130,7 +130,7 @@ fn controller_request(rng: &mut Rng, _: usize) -> ControllerOp {
     }
 }
 
-/// All states after `op`, with the answer: a join or a leave may spread the shards in any even way.
+/// Returns every possible state and result after `op`. A join or leave may produce any balanced placement.
 fn controllers_after(before: &TestController, op: &ControllerOp) -> (Vec<TestController>, ControllerRet) {
     let mut after = before.clone();
     let ret = after.invoke(op);
@@ -159,7 +159,7 @@ fn controllers_after(before: &TestController, op: &ControllerOp) -> (Vec<TestCon
     (placements.into_iter().map(with).collect(), ret)
 }
 
-/// Tries all orders, and all ways to spread the shards.
+/// Tries all orders and all placements.
 fn some_controller(history: &History<ControllerOp, ControllerRet>) -> bool {
     has_order(history, &TestController::new(), |state, op, expected| {
         let (after, ret) = controllers_after(state, op);

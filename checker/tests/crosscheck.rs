@@ -1,5 +1,5 @@
-//! The checker against brute force and against stateright's tester, on random small histories; and its reductions
-//! against the same search without them, on larger ones.
+//! Compares the checker with brute force and with Stateright's tester on small random histories. On larger ones,
+//! compares the search with and without its reductions.
 
 mod common;
 
@@ -11,7 +11,7 @@ use eraft_checker::models::whole::Whole;
 use eraft_checker::{Class, Model, Options, Value, Verdict, check, linearize};
 use stateright::semantics::SequentialSpec;
 
-/// Unless `ERAFT_CROSSCHECK` asks for more.
+/// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const SMALL_HISTORIES: u64 = 8_000;
 const LARGER_HISTORIES: u64 = 1_500;
 
@@ -77,13 +77,13 @@ fn sample(seed: u64, shape: impl FnOnce(&mut Rng) -> Shape) -> KvHistory {
 
 #[test]
 fn equal_to_brute_force_and_to_stateright() {
-    // Verdicts, of all histories and of those with unknown outcomes: [illegal, legal].
+    // Verdict counts as [illegal, legal], for all histories and for those with unknown outcomes.
     let (mut seen, mut seen_unknown) = ([0; 2], [0; 2]);
     for seed in 0..histories(SMALL_HISTORIES) {
         let history = sample(seed, Shape::small);
         let expected = brute_force(&history);
         assert_eq!(stateright(&history), expected, "the oracles differ, seed {seed}: {history:#?}");
-        // Not confirmed by another search, which would hide mistakes.
+        // Disable the confirming search, which would mask bugs.
         let verdict = check(&Kv::new(), &history, &Options { confirm: false, ..Options::default() }).verdict;
         assert_eq!(verdict == Verdict::Linearizable, expected, "seed {seed}: {history:#?}");
         let whole =

@@ -1,4 +1,4 @@
-//! The same history gives the same bytes: over runs, and over threads.
+//! Checks that output is identical across runs and thread counts.
 
 mod common;
 
@@ -29,7 +29,7 @@ fn sample(seed: u64) -> KvHistory {
     history
 }
 
-/// Everything that is told of a history.
+/// Returns all output for a history.
 fn told(history: &KvHistory, jobs: usize) -> (Verdict, String) {
     let options = Options { jobs, confirm: false, ..Options::default() };
     let report = check(&Kv::new(), history, &options);
@@ -40,7 +40,7 @@ fn told(history: &KvHistory, jobs: usize) -> (Verdict, String) {
     (report.verdict, told)
 }
 
-/// More operations than the fast paths leave to one thread.
+/// Enough operations for the fast paths to use several threads.
 const MANY_OPERATIONS: usize = 60_000;
 
 #[test]
@@ -71,7 +71,7 @@ fn the_same_bytes_when_partitions_are_decided_in_parallel() {
                 assert!(decide(jobs) == first, "run {run}, {jobs} threads");
             }
         }
-        // These take longer than all else; of smaller histories they are made in every run.
+        // These outputs are the slowest to produce. Every run produces them for smaller histories.
         assert!(told(&history, 1) == told(&history, 2), "{verdict}");
         plant_stale_read(&mut rng, &mut history);
     }

@@ -1,4 +1,4 @@
-//! Jepsen's EDN: what is understood, and where what is not is refused.
+//! Tests of the Jepsen EDN reader: accepted input, and the positions of errors.
 
 use eraft_checker::models::kv::{KvOp, KvRet};
 use eraft_checker::models::register::{RegisterOp, RegisterRet};
@@ -179,7 +179,7 @@ fn check_with(initial: &str, text: &str) -> Result<Report, Malformed> {
     source.read(&mut text.as_bytes()).map(|history| history.check(&Options::default()))
 }
 
-/// As the test of a register in ZooKeeper begins: it is 0 before the first operation.
+/// Jepsen's ZooKeeper register test starts with the value 0.
 const BEGINS_AT_ZERO: &str = r#"
 {:type :invoke, :f :read, :value nil, :process 0, :time 1000, :index 0}
 {:type :invoke, :f :write, :value 3, :process 1, :time 1500, :index 1}
@@ -199,14 +199,14 @@ fn a_register_may_begin_with_a_value() {
     let wrong = check_with("1", BEGINS_AT_ZERO).unwrap();
     assert_eq!(wrong.verdict, Verdict::Violation);
     assert!(!wrong.reason.unwrap().contains(hint));
-    // What was read after an answer was not there from the start.
+    // A value that is read after another operation completed gets no `--initial` hint.
     let stale = read(STALE).unwrap().check(&Options::default());
     assert!(!stale.reason.unwrap().contains(hint));
     let error = check_with("0", "{:type :invoke, :process 0, :f :add, :value 1}").unwrap_err();
     assert!(error.message.contains("always starts empty"), "{error}");
 }
 
-/// What comes between the operations of any test: a nemesis, a failure, and a client that learns nothing.
+/// Events that occur in any test: a nemesis event, a failure and a timeout.
 fn disturbed(request: &str, unknown: &str, rest: &str) -> String {
     format!(
         r#"
@@ -221,7 +221,7 @@ fn disturbed(request: &str, unknown: &str, rest: &str) -> String {
     )
 }
 
-/// One operation after the other: requests with their values, and the answers.
+/// Builds a sequential history from requests, their values and their results.
 fn sequence(steps: &[(&str, &str, &str)]) -> String {
     let step = |(number, (request, asked, answered)): (usize, &(&str, &str, &str))| {
         let (index, process) = (10 + 2 * number, number % 3);
@@ -277,14 +277,14 @@ fn the_usual_workloads_are_known() {
         let report = history.check(&Options::default());
         assert_eq!((report.verdict, report.unknown, report.failed), (Verdict::Linearizable, 1, 1), "{model}");
         assert!(text.contains(right));
-        // The one that comes last, as the first may be the request.
+        // Use the last match, because the first may be in the invocation.
         let at = text.rfind(right).unwrap();
         let text = format!("{}{wrong}{}", &text[..at], &text[at + right.len()..]);
         assert_eq!(verdict(&text), Verdict::Violation, "{model}");
     }
 }
 
-/// An answer that no bank and no set gives is a violation by the system, and no mistake in the file.
+/// A result that no bank or set can return is a violation, not a parse error.
 #[test]
 fn impossible_answers_are_violations() {
     let transfer = "{:from 0, :to 1, :amount 5}";
@@ -319,7 +319,7 @@ fn only_json_lines_are_followed() {
     );
 }
 
-/// Porcupine's form is that of whole lines, which may be EDN with more fields otherwise.
+/// Porcupine's format requires an exact line layout. Lines with more fields are EDN.
 #[test]
 fn a_store_with_more_fields_is_not_porcupines() {
     let text = r#"{:process 0, :type :invoke, :f :put, :key "x", :value "1", :node "n1"}
@@ -431,7 +431,7 @@ proptest! {
         let _ = read_history(&bytes[..], Format::Auto, None);
     }
 
-    /// A line that is lost may make a history, but half of a line never does.
+    /// Losing a whole line may leave a valid history, but a truncated line is always an error.
     #[test]
     fn a_cut_line_is_refused(at: usize) {
         let text = STALE.trim();
@@ -441,7 +441,7 @@ proptest! {
     }
 }
 
-/// A map with the fields of porcupine's form and others is not of that form.
+/// A map with Porcupine's fields plus others is not in Porcupine's format.
 #[test]
 fn other_fields_do_not_become_part_of_a_key() {
     let event = |process: u64, kind: &str, request: &str, node: &str, value: &str| {
@@ -460,7 +460,7 @@ fn other_fields_do_not_become_part_of_a_key() {
     let legal = [put(0, "\"1\"", "n1"), get("\"1\"", "n2")].concat();
     assert_eq!(verdict(&legal), Verdict::Linearizable);
     assert_eq!(verdict(&legal.replace(", :f ", ", :time 5, :f ")), Verdict::Linearizable);
-    // The format is known from the first line, so what follows must not be bent into it.
+    // The first line determines the format, and later lines must not be misparsed to fit it.
     let plain = legal.replacen(", :node \"n1\"", "", 1);
     let error = read(&plain).unwrap_err();
     assert_eq!((error.line, error.message.contains("--format jepsen-edn")), (2, true), "{error}");

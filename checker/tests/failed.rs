@@ -1,4 +1,4 @@
-//! A failed operation that an answer shows is named in the reason; no other failed operation is.
+//! Checks that the reason names a failed operation if, and only if, a result observed its effect.
 
 use eraft_checker::{AnyHistory, Format, Options, read_history};
 
@@ -10,7 +10,7 @@ fn reason(history: &AnyHistory) -> String {
     history.check(&Options::default()).reason.unwrap()
 }
 
-/// An operation in Jepsen's EDN, with how it ended.
+/// Formats an operation and its completion as Jepsen EDN.
 fn asked(process: u64, request: &str, value: &str, end: &str, answer: &str) -> String {
     format!(
         "{{:process {process}, :type :invoke, :f {request}, :value {value}}}\n\
@@ -30,7 +30,7 @@ fn failed(request: &str, value: &str) -> String {
     asked(2, request, value, ":fail", value)
 }
 
-/// A value that is read although its write failed is explained by that, and not by what was there at first.
+/// A read of a value whose write failed is attributed to that write, and not to an initial value.
 #[test]
 fn a_failed_operation_that_happened_is_named() {
     for (failed, read_request) in [
@@ -49,7 +49,7 @@ fn a_failed_operation_that_happened_is_named() {
     }
 }
 
-/// What was read had been there, or others explain it.
+/// No failed operation is named if the value existed earlier or other operations explain it.
 #[test]
 fn a_failed_operation_that_explains_nothing_is_not_named() {
     let stale = [ok(":write", "2"), ok(":write", "3"), failed(":cas", "[1 2]"), read_as(":read", "nil", "2")];
@@ -105,20 +105,20 @@ fn a_later_write_of_the_same_value_explains_nothing() {
         reason.contains("the value matches a request of process 2 that was recorded as failed"),
         "{reason}"
     );
-    // Only what is appended is put together.
+    // Only appended values are concatenated.
     let digits =
         [ok(":write", "1"), ok(":write", "2"), failed(":write", "12"), read_as(":read", "nil", "12")];
     assert!(self::reason(&read(&digits.concat())).contains("was recorded as failed"));
-    // Another operation may have written the same, so none is named; but the value was not there at first either.
+    // Another operation may have written the same value, so none is named. There is no `--initial` hint either.
     let open = "{:process 3, :type :invoke, :f :append, :value [1 \"a\"]}\n";
     let twice = [open, &failed(":append", "[1 \"a\"]"), &read_as(":get", "[1 nil]", "[1 \"aa\"]")].concat();
     assert!(!self::reason(&read(&twice)).contains("--initial"));
-    // A compare-and-set that found something else would have left something else.
+    // A compare-and-set with a mismatch would not have written this value.
     let mismatch = [failed(":cas", "[3 4]"), failed(":read", "nil"), read_as(":read", "nil", "0")];
     assert!(self::reason(&read(&mismatch.concat())).contains("--initial"));
 }
 
-/// Wherever lines end, and in the small history too.
+/// The failed operation is named for any line layout, and in the minimized history.
 #[test]
 fn a_failed_operation_stays_with_the_violation() {
     let text = "{:process 1, :type :invoke, :f :read, :value nil}

@@ -1,5 +1,5 @@
-//! The fast paths against brute force, on random small histories of each kind that they are made for; and what they say
-//! about a violation.
+//! Compares the fast paths with brute force on small random histories of each supported kind, and checks their
+//! explanations.
 
 mod common;
 
@@ -9,7 +9,7 @@ use common::{KvHistory, Rng, assert_engines_agree, histories};
 use eraft_checker::models::kv::Kv;
 use eraft_checker::{Options, Report, Verdict, check};
 
-/// For each kind, unless `ERAFT_CROSSCHECK` asks for more.
+/// The default number of histories per kind. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 8_000;
 
 fn shape(rng: &mut Rng, gets: usize, appends: usize, values: usize) -> Shape {
@@ -49,7 +49,7 @@ fn compare(name: &str, gets: usize, appends: usize, values: usize, fast_percent_
     for seed in 0..histories {
         let history = sample(seed, gets, appends, values);
         let expected = brute_force(&history);
-        // Not confirmed by another search, which would hide mistakes.
+        // Disable the confirming search, which would mask bugs.
         let report = check(&Kv::new(), &history, &Options { confirm: false, ..Options::default() });
         let verdict = if expected { Verdict::Linearizable } else { Verdict::Violation };
         assert_eq!(report.verdict, verdict, "{name}, seed {seed}: {report:#?} {history:#?}");

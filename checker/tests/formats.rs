@@ -1,4 +1,4 @@
-//! Reading and writing: whatever is not a history is refused, at the right place, and never by a panic.
+//! Tests of reading and writing. Invalid input must be rejected at the right position, without a panic.
 
 mod common;
 
@@ -20,7 +20,7 @@ fn kv(text: &str) -> Result<KvHistory, Malformed> {
     }
 }
 
-/// The events after a header; the error's place is that in the events.
+/// Returns the error for `events` after a header. The line number is relative to the events.
 fn refused(events: &str) -> (usize, usize, String) {
     let error = kv(&format!("{HEADER}\n{events}")).expect_err(events);
     (error.line - 1, error.column, error.message)
@@ -173,7 +173,7 @@ fn the_header_and_the_request_must_agree() {
     assert!(read(cas, Some(ModelKind::Register)).is_err());
 }
 
-/// A file of each of the other models: it reads back as it is written, and has the verdict.
+/// For each remaining model, a file round-trips and gets the expected verdict.
 #[test]
 fn the_other_models_have_files_too() {
     let header = |model: &str| format!("{{\"format\":\"eraft-history\",\"version\":1,\"model\":{model}}}\n");
@@ -262,7 +262,7 @@ fn what_a_bank_cannot_be_asked_is_refused() {
         let message = refused(&bank.replacen(right, wrong, 1));
         assert!(message.starts_with(error), "{message}");
     }
-    // Without a header the balances at first are not known.
+    // Without a header, the initial balances are unknown.
     let (_, events) = bank.split_once('\n').unwrap();
     let error = read_history(events.as_bytes(), Format::Auto, Some(ModelKind::Bank)).unwrap_err();
     assert!(error.to_string().contains("requires the initial balances"), "{error}");
@@ -285,11 +285,11 @@ fn other_formats_refuse_what_they_do_not_understand() {
         let error = read_history(text.as_bytes(), Format::Auto, None).expect_err(line);
         assert_eq!((error.line, error.column), place, "{line}: {error}");
     }
-    // What is one line has columns all the same.
+    // Errors in single-line input still have a column.
     let array = r#"[{"process":0,"type":"invoke","f":"read"}, {"process":0,"type":"OK"}]"#;
     let error = read_history(array.as_bytes(), Format::Auto, None).unwrap_err();
     assert_eq!((error.line, error.column), (1, 44), "{error}");
-    assert!(error.message.ends_with("found OK"), "{error}");
+    assert!(error.message.ends_with("not OK"), "{error}");
     // What an editor leaves at the end of a line makes it no other format, in which a key would be missing at first.
     let padded = "{:process 1, :type :invoke, :f :get, :key \"a\", :value nil}  \n\
                   {:process 1, :type :ok, :f :get, :key \"a\", :value \"\"}  \n";
@@ -309,7 +309,7 @@ fn other_formats_refuse_what_they_do_not_understand() {
     }
 }
 
-/// `:read 12` and `:read 1` are both whole; only the end of the line tells that nothing was cut off.
+/// `:read 12` and `:read 1` are both valid, so only the line break shows that the line is complete.
 #[test]
 fn a_log_that_was_cut_has_no_verdict() {
     let begins = "INFO  jepsen.util - 0\t:invoke\t:write\t12\nINFO  jepsen.util - 0\t:ok\t:write\t12\n\
@@ -330,7 +330,7 @@ fn a_log_that_was_cut_has_no_verdict() {
 /// Process, request, answer, index, and the ranks of the events.
 type Content = (u64, KvOp, Option<KvRet>, Option<u64>, usize, Option<usize>);
 
-/// What a history says, without the places in the file.
+/// Returns a history's content without its file positions.
 fn content(history: &KvHistory) -> Vec<Content> {
     let mut events: Vec<usize> = history.operations.iter().map(|operation| operation.invoked.event).collect();
     events.extend(history.operations.iter().filter_map(|operation| operation.returned()).map(|at| at.event));
@@ -395,7 +395,7 @@ proptest! {
     }
 }
 
-/// A history of each form, to be damaged.
+/// Returns a history in each format, for the tests to corrupt.
 const DAMAGED: [&str; 11] = [
     "INFO  jepsen.util - 0\t:invoke\t:cas\t[3 0]\nINFO  jepsen.util - 0\t:ok\t:cas\t[3 0]\n",
     "{:process 1, :type :invoke, :f :get, :key \"a\", :value nil}\n",
@@ -438,7 +438,7 @@ const DAMAGED: [&str; 11] = [
 "#,
 ];
 
-/// Whatever can be read can be checked, made small and drawn.
+/// Any readable history can be checked, minimized and rendered.
 fn survives(bytes: &[u8]) {
     let options = Options { steps_max: 10_000, ..Options::default() };
     if let Ok(history) = read_history(bytes, Format::Auto, None) {

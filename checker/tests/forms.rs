@@ -1,4 +1,4 @@
-//! The forms in which people keep Jepsen's histories.
+//! Tests of the variants in which Jepsen histories are stored.
 
 use eraft_checker::{AnyHistory, Format, Malformed, ModelKind, Options, Source, Verdict, read_history};
 
@@ -10,8 +10,7 @@ fn verdict(text: &str) -> Verdict {
     read(text).unwrap().check(&Options::default()).verdict
 }
 
-/// A history in a form that people have, the verdict on it, the model that it is taken for, and another answer that makes it a
-/// violation.
+/// A sample history, its verdict, its inferred model, and a change to one result that makes it a violation.
 const FORMS: [(&str, &str, &str, (&str, &str)); 17] = [
     (
         "values with versions, by key",
@@ -167,7 +166,7 @@ fn forms_that_people_have_are_read() {
     }
 }
 
-/// Our own format is the same however it is printed, and has the lines of the file.
+/// The native format parses the same in any JSON layout, and keeps the file's line numbers.
 #[test]
 fn json_lines_may_be_printed_over_several_lines() {
     let text = r#"{"format":"eraft-history","version":1,"model":"register"}
@@ -181,7 +180,7 @@ fn json_lines_may_be_printed_over_several_lines() {
         let report = read(text).unwrap_or_else(|error| panic!("{error}: {text}")).check(&Options::default());
         assert_eq!((report.verdict, report.core[0].invoked_line), (Verdict::Violation, line), "{text}");
     }
-    // Without a header it may be of two kinds: what is said of the model decides, and what cannot be of the other.
+    // Without a header, the input could be native or Jepsen JSON. The specified model and the fields decide.
     let (_, events) = text.split_once('\n').unwrap();
     let named = read_history(events.as_bytes(), Format::Auto, Some(ModelKind::Register)).unwrap();
     assert_eq!(named.check(&Options::default()).verdict, Verdict::Violation);
@@ -192,7 +191,7 @@ fn json_lines_may_be_printed_over_several_lines() {
     assert!(read(own).unwrap_err().message.contains("--model"));
 }
 
-/// What is not read says what it is and what to do.
+/// The error for an unsupported file names its type and the fix.
 #[test]
 fn forms_that_are_not_read_are_named() {
     for (text, message) in [

@@ -1,4 +1,4 @@
-//! What the first line of a history says of everything in it: the value that is there at first.
+//! Tests of the initial value in a history's header.
 
 use eraft_checker::{Format, Options, Report, Source, Value, Verdict, read_history};
 

@@ -1,4 +1,5 @@
-//! Hints that are wrong: with [`Options::confirm`] they never lead to a wrong verdict, and what they hide is undecided at worst.
+//! Tests of incorrect model hints. With [`Options::confirm`], they can cause an undecided verdict but never a wrong
+//! one.
 
 mod common;
 
@@ -12,28 +13,28 @@ use eraft_checker::{
 
 const HISTORIES: u64 = 2_000;
 
-/// What is wrong.
+/// The kind of incorrect hint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lie {
     /// Every operation is of this class.
     Class(Class),
-    /// Every operation writes one and the same content.
+    /// Every operation claims to write the same value.
     Writes,
-    /// Every operation reads one and the same content.
+    /// Every operation claims to read the same value.
     Reads,
-    /// A get says that it reads the opposite of what there was: nothing for something, something for nothing.
+    /// A get claims that a present key was missing, and the reverse.
     Opposite,
-    /// A put says that it appends.
+    /// A put claims to be an append.
     Appends,
-    /// An append says that it writes.
+    /// An append claims to be a write.
     Overwrites,
-    /// Every key has this content at first.
+    /// Every key claims to have this initial value.
     Initial,
-    /// An append may happen in place without an effect.
+    /// An in-place append has no effect.
     Apply,
 }
 
-/// The store's model with a lie.
+/// The store's model with an incorrect hint.
 #[derive(Clone)]
 struct Lying {
     kv: Kv,
@@ -99,7 +100,7 @@ fn sample(seed: u64) -> KvHistory {
     history
 }
 
-/// How often the verdict is wrong without a confirmation; with one it never is.
+/// Counts the wrong verdicts without confirmation, and asserts that there are none with it.
 fn wrong_verdicts(lie: Option<Lie>) -> usize {
     let model = Lying { kv: Kv::new(), lie };
     let mut wrong = 0;
@@ -123,7 +124,7 @@ fn what_is_confirmed_is_right_whatever_the_hints_say() {
     for class in [Class::ReadOnly, Class::BlindWrite, Class::General] {
         println!("{class:?}: {} wrong", wrong_verdicts(Some(Lie::Class(class))));
     }
-    // These lies lead to wrong verdicts without a confirmation, so they really test it.
+    // These hints cause wrong verdicts without confirmation, so they do exercise it.
     for lie in [Lie::Reads, Lie::Opposite, Lie::Appends, Lie::Initial] {
         let wrong = wrong_verdicts(Some(lie));
         println!("{lie:?}: {wrong} wrong");
@@ -132,7 +133,7 @@ fn what_is_confirmed_is_right_whatever_the_hints_say() {
     println!("{:?}: {} wrong", Lie::Writes, wrong_verdicts(Some(Lie::Writes)));
 }
 
-/// Debug builds look.
+/// Debug builds compare `apply` with `step`.
 #[cfg(debug_assertions)]
 #[test]
 #[should_panic(expected = "apply and step differ")]
@@ -144,7 +145,7 @@ fn a_step_in_place_that_is_another_step_is_caught() {
     check(&Lying { kv: Kv::new(), lie: Some(Lie::Apply) }, &history.finish(), &Options::default());
 }
 
-/// What is followed is forgotten by what the contents tell, if that leads to the same state.
+/// The online checker prunes by the value hints only if that leads to the same state.
 #[test]
 fn what_is_followed_is_right_whatever_the_contents_tell() {
     let verdict = |read: &str| {
@@ -162,7 +163,7 @@ fn what_is_followed_is_right_whatever_the_contents_tell() {
     assert_eq!((verdict("12"), verdict("2")), (Verdict::Linearizable, Verdict::Violation));
 }
 
-/// A violation that the hints make obvious, and that costs more without them than a confirmation may.
+/// A violation that is obvious with hints, but exceeds the confirmation's step limit without them.
 #[test]
 fn what_cannot_be_confirmed_is_undecided() {
     let mut history = HistoryBuilder::new();

@@ -1,4 +1,4 @@
-//! Histories of the size that the simulator records: decided within milliseconds, legal or not.
+//! Checks that histories of the size that the simulator records are decided quickly, with either verdict.
 
 mod common;
 
@@ -11,7 +11,7 @@ use eraft_checker::{Options, Report, Role, Verdict, check};
 
 const SEEDS: u64 = 10;
 
-/// More than ten times what these histories take, so that a step backwards shows.
+/// Over ten times what these histories need, so that only a real regression fails the test.
 const STEPS_MAX: u64 = 2_000_000;
 
 fn report(name: &str, history: &KvHistory) -> Report {

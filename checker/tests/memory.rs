@@ -1,4 +1,4 @@
-//! What a check needs above its input, counted by the allocator.
+//! Measures the memory that a check uses beyond its input, with a counting allocator.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ use eraft_checker::{AnyHistory, Online, OnlineOptions, Options, Verdict};
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
-/// The system's allocator, with the bytes in use.
+/// Wraps the system allocator and counts the bytes in use.
 struct Counting;
 
 // SAFETY: every call is passed on to the system's allocator as it is.
@@ -31,7 +31,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// The most that a check of such a history needs at a time, for each operation.
+/// Returns the peak memory of a check, per operation.
 fn bytes_per_operation(shape: &Shape) -> usize {
     let history = generate(shape, 1);
     let before = LIVE.load(Ordering::Relaxed);
@@ -43,7 +43,7 @@ fn bytes_per_operation(shape: &Shape) -> usize {
     bytes
 }
 
-/// The most that following such a history needs at a time; what it is fed from is not counted.
+/// Returns the peak memory of an online check, excluding its input.
 fn bytes_online(shape: &Shape) -> usize {
     let AnyHistory::Register(model, history) = generate(shape, 1) else { panic!("{shape:?} is no register") };
     let mut events: Vec<(usize, usize)> = Vec::with_capacity(2 * history.operations.len());
@@ -69,7 +69,7 @@ fn bytes_online(shape: &Shape) -> usize {
     bytes
 }
 
-/// One test, because it counts what all threads allocate.
+/// This is a single test, because the allocator counts all threads.
 #[test]
 fn memory_above_the_input() {
     let unique = Shape { operations: 200_000, keys: 0, clients: 20, ..Shape::default() };
@@ -79,7 +79,7 @@ fn memory_above_the_input() {
     let (short, long) =
         (bytes_per_operation(&repeated), bytes_per_operation(&Shape { operations: 400_000, ..repeated }));
     assert!(short <= 16 && long <= short + short / 10, "{short}, {long}");
-    // Following needs no more for a longer history.
+    // An online check's memory does not grow with the history's length.
     for shape in [Shape { clients: 5, ..unique }, repeated] {
         let (short, long) = (bytes_online(&shape), bytes_online(&Shape { operations: 400_000, ..shape }));
         assert!(short < 8 << 20 && long <= short + short / 10, "{short}, {long}: {shape:?}");

@@ -1,5 +1,4 @@
-//! What must not change a verdict: a history that is linearizable stays so when less is known of it, and one that is not
-//! stays so when more is.
+//! Metamorphic tests. Removing information keeps a history linearizable, and adding information preserves a violation.
 
 mod common;
 
@@ -28,7 +27,7 @@ fn medium(rng: &mut Rng) -> Shape {
     }
 }
 
-/// Another name for a value, of the same length, so that what begins another value still does.
+/// Renames a value without changing its length, so that prefix relations are preserved.
 fn renamed(value: &Value) -> Value {
     let bytes: Vec<u8> = value.as_bytes().iter().map(|byte| byte ^ 0x40).collect();
     Value::new(&bytes)
@@ -52,7 +51,7 @@ fn rename(history: &KvHistory) -> KvHistory {
     history
 }
 
-/// Lets an operation begin before the event that came before its invocation, if that was another's.
+/// Moves an invocation before the preceding event, if that event belongs to another process.
 fn widen(rng: &mut Rng, history: &mut KvHistory) {
     let chosen = rng.below(history.operations.len());
     let at = history.operations[chosen].invoked.event;
@@ -70,7 +69,7 @@ fn widen(rng: &mut Rng, history: &mut KvHistory) {
     }
 }
 
-/// What was known when `event` was about to happen.
+/// Returns the history just before `event`.
 fn prefix(history: &KvHistory, event: usize) -> KvHistory {
     let mut prefix = history.clone();
     prefix.operations.retain(|operation| operation.invoked.event < event);
@@ -153,7 +152,7 @@ fn a_violation_begins_at_one_return_and_stays_and_is_told_no_later() {
         let begins = (0..=last_event(&history) + 1)
             .find(|event| verdict(&prefix(&history, *event)) == Verdict::Violation)
             .expect("the whole history is a violation");
-        // The report may be ahead of the first prefix that is a violation: it knows all answers.
+        // The report can locate the violation earlier than the first failing prefix, because it knows all results.
         let report = check(&Kv::new(), &history, &Options::default());
         let unplaceable = history.operations.iter().find(|operation| {
             let line = operation.returned().map(|returned| returned.event + 1);

@@ -1,4 +1,4 @@
-//! What is told of a violation is a violation by itself, and what proves a history linearizable is verified.
+//! Checks that a reported core is itself a violation, and that witnesses verify.
 
 mod common;
 
@@ -10,11 +10,11 @@ use eraft_checker::{Flaw, Options, Outcome, Report, Role, Verdict, check, linear
 
 const HISTORIES: u64 = 2_000;
 
-/// Operations in a core, and in most of them.
+/// Limits on the size of any core, and of a typical one.
 const CORE_MAX: usize = 41;
 const USUAL_CORE_MAX: usize = 6;
 
-/// Without the second search, which would hide mistakes of the first.
+/// Disables the confirming search, which would mask bugs in the first.
 fn options() -> Options {
     Options { confirm: false, ..Options::default() }
 }
@@ -40,7 +40,7 @@ fn sample(seed: u64) -> KvHistory {
     history
 }
 
-/// The operations of the core alone.
+/// Returns a history with only the core's operations.
 fn core_of(history: &KvHistory, report: &Report) -> KvHistory {
     let mut core = history.clone();
     core.operations.retain(|operation| {
@@ -53,7 +53,7 @@ fn core_of(history: &KvHistory, report: &Report) -> KvHistory {
     core
 }
 
-/// What was known right before the answer that the report calls impossible.
+/// Returns the history just before the result that the report calls impossible.
 fn before_answer(history: &KvHistory, report: &Report) -> KvHistory {
     let line = report.core[0].returned_line;
     let mut returns = history.operations.iter().filter_map(|operation| operation.returned());
@@ -94,7 +94,7 @@ fn every_core_is_a_violation_by_itself() {
         assert!(!brute_force(&small), "seed {seed}: {small:#?} of {history:#?}");
         minimized += 1;
         smaller += usize::from(small.operations.len() * 2 <= history.operations.len());
-        // Nothing but what was recorded, except that answers may be missing.
+        // The minimized history contains only recorded operations, some possibly without their results.
         for operation in &small.operations {
             let same = |whole: &&eraft_checker::Operation<_, _>| whole.invoked == operation.invoked;
             let whole = history.operations.iter().find(same).unwrap();
@@ -111,8 +111,8 @@ fn every_core_is_a_violation_by_itself() {
     assert!(prefixes * 10 > minimized * 9, "{prefixes} of {minimized}");
 }
 
-/// If the whole history were linearizable, so would be what is left: so where it is linearizable but for one answer, that
-/// answer, that of a read, must be left.
+/// Minimization preserves linearizability. If only one read's result is wrong, the minimized history must therefore
+/// keep that read.
 #[test]
 fn what_is_left_holds_the_wrong_answer() {
     for seed in 0..HISTORIES {
@@ -124,7 +124,7 @@ fn what_is_left_holds_the_wrong_answer() {
         let wrong = history.operations.iter().zip(&whole.operations).find(|(wrong, right)| wrong != right);
         let (wrong, _) = wrong.expect("a violation is not the legal history");
         if !matches!(wrong.op, KvOp::Get { .. }) {
-            // Its answer decides what may be left out.
+            // The operation's result determines what can be removed.
             continue;
         }
         assert!(small.operations.contains(wrong), "seed {seed}: {small:#?} without {wrong:#?}");

@@ -1,5 +1,5 @@
-//! Every model against brute force over an independent implementation of the same object, on random small histories with
-//! unknown outcomes; also through the adapter from stateright.
+//! Compares every model, and the Stateright adapter, with brute force over an independent implementation. The histories
+//! are small and random, and include unknown outcomes.
 
 mod common;
 
@@ -25,10 +25,10 @@ use eraft_checker::{
 };
 use stateright::semantics::SequentialSpec;
 
-/// For each model, unless `ERAFT_CROSSCHECK` asks for more.
+/// The default number of histories per model. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 3_000;
 
-/// What is known of a history after it was fed event by event.
+/// Returns the online checker's result after feeding it the history event by event.
 fn followed<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: OnlineOptions) -> Report {
     let mut events: Vec<(usize, usize)> = Vec::new();
     for (number, operation) in history.operations.iter().enumerate() {
@@ -38,7 +38,7 @@ fn followed<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: Onli
     events.sort_unstable();
     let mut online = Online::new(model.clone(), options);
     for (event, number) in events {
-        // A process for each operation, so that those of unknown outcome can stay open.
+        // Use one process per operation, so that operations with unknown outcome can stay pending.
         let (process, operation) = (number as u64, &history.operations[number]);
         if event == operation.invoked.event {
             online.invoke(process, operation.op.clone(), 0, None).unwrap();
@@ -49,7 +49,7 @@ fn followed<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: Onli
     online.report().clone()
 }
 
-/// In place, a step leads to the same state.
+/// Checks that the in-place `apply` gives the same state as `step`.
 fn assert_applies_as_it_steps<M: Model>(model: &M, history: &History<M::Op, M::Ret>) {
     let mut state = model.init();
     for operation in &history.operations {
@@ -64,7 +64,7 @@ fn assert_applies_as_it_steps<M: Model>(model: &M, history: &History<M::Op, M::R
     }
 }
 
-/// Where a model tells sums, they add up to what it shows.
+/// Checks that a model's tally hints add up to the results of its reads.
 fn assert_adds_up<M: Model>(model: &M, history: &History<M::Op, M::Ret>) {
     let (mut state, mut sum) = (model.init(), 0_i64);
     for operation in &history.operations {
@@ -90,7 +90,7 @@ where
     S::Op: Clone + Eq + Hash + Debug + Send + Sync,
     S::Ret: Clone + Eq + Hash + Debug + Send + Sync,
 {
-    // Not confirmed by another search, which would hide mistakes.
+    // Disable the confirming search, which would mask bugs.
     let options = Options { confirm: false, ..Options::default() };
     let often = OnlineOptions { probe_every: 3, confirm: false, ..OnlineOptions::default() };
     let mut seen = [0; 2];
@@ -102,7 +102,7 @@ where
         assert_eq!(report.verdict, verdict, "{name}, seed {seed}: {report:#?} {history:#?}");
         let online = followed(model, &history, often);
         assert_eq!(online.verdict, verdict, "{name}, seed {seed}, online: {online:#?} {history:#?}");
-        // A check that runs out of steps may know less, but nothing wrong.
+        // A check that reaches its step limit may be undecided, but never wrong.
         let steps_max = 1 + seed % 40;
         let starved = followed(model, &history, OnlineOptions { steps_max, probe_every: 2, ..often }).verdict;
         assert!([verdict, Verdict::Undecided].contains(&starved), "{name}, seed {seed}, {steps_max} steps");
@@ -172,7 +172,7 @@ fn register() {
     compare("cas-register", &Register::with_cas(), &object, request(3, 30));
 }
 
-/// A key of a store that does not say whether a deletion found anything.
+/// One key of a store whose deletes do not report whether the key existed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct TestKey(Option<Value>);
 
@@ -201,7 +201,7 @@ impl SequentialSpec for TestKey {
     }
 }
 
-/// Values that are empty or begin like others, and perhaps one that is there at first.
+/// Uses values that are empty or prefixes of each other, and sometimes an initial value.
 #[test]
 fn store() {
     let text = |rng: &mut Rng| Value::from(["", "a", "b", "ab"][rng.below(4)]);

@@ -1,4 +1,4 @@
-//! Checking while events arrive: the first impossible return is told, exactly, and a snapshot is a fork.
+//! Tests of the online checker. It reports exactly the first impossible return, and a clone is an independent fork.
 
 mod common;
 
@@ -15,10 +15,10 @@ use eraft_checker::{
     Report, Value, Verdict, check, follow_jsonl, read_history,
 };
 
-/// Unless `ERAFT_CROSSCHECK` asks for more.
+/// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 3_000;
 
-/// What happens to the operation with this number.
+/// An event of the operation with this index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
     Invoke(usize),
@@ -27,8 +27,8 @@ enum Event {
     Info(usize),
 }
 
-/// The events in order. Operations of unknown outcome are given up right before their process goes on, and those in
-/// `failed` fail at the event that is told.
+/// Returns the events in order. An operation with unknown outcome ends just before its process continues, and those in
+/// `failed` fail at the given event.
 fn events<O, R>(history: &History<O, R>, failed: &[(usize, usize)]) -> Vec<Event> {
     let mut events = Vec::new();
     let mut left_open = std::collections::BTreeMap::new();
@@ -49,7 +49,7 @@ fn events<O, R>(history: &History<O, R>, failed: &[(usize, usize)]) -> Vec<Event
     events.into_iter().map(|(.., event)| event).collect()
 }
 
-/// Feeds one event; says whether a violation is known after it.
+/// Feeds one event. Returns whether a violation is known afterwards.
 fn feed<M: Model>(online: &mut Online<M>, history: &History<M::Op, M::Ret>, event: Event) -> bool {
     let (Event::Invoke(number) | Event::Ok(number) | Event::Fail(number) | Event::Info(number)) = event;
     let operation = &history.operations[number];
@@ -68,7 +68,7 @@ fn feed<M: Model>(online: &mut Online<M>, history: &History<M::Op, M::Ret>, even
     online.violation().is_some()
 }
 
-/// What is known after the first `count` events.
+/// Returns the history after the first `count` events.
 fn known(history: &KvHistory, events: &[Event]) -> KvHistory {
     let mut known = history.clone();
     let seen = |event: Event| events.contains(&event);
@@ -92,7 +92,7 @@ fn sample(seed: u64) -> (KvHistory, Vec<Event>) {
     for _ in 0..[0, 1, 1, 2][rng.below(4)] {
         corrupt(&mut rng, &mut history);
     }
-    // Some that are said to have failed, rightly or not.
+    // Mark some operations as failed, correctly or not.
     let mut failed = Vec::new();
     for (number, operation) in history.operations.iter().enumerate() {
         if let Some(returned) = operation.returned().filter(|_| rng.percent(8)) {
@@ -107,12 +107,12 @@ fn exact() -> OnlineOptions {
     OnlineOptions { probe_every: 1, ..unconfirmed() }
 }
 
-/// As in release builds: whatever is wrong shows.
+/// Use the options of release builds, which mask no bugs.
 fn unconfirmed() -> OnlineOptions {
     OnlineOptions { confirm: false, ..OnlineOptions::default() }
 }
 
-/// The number of events after which a violation is known, and what is told of it then.
+/// Returns the number of events after which a violation is detected, and its report.
 fn first_violation(history: &KvHistory, events: &[Event], options: OnlineOptions) -> Option<(usize, Report)> {
     let mut online = Online::new(Kv::new(), options);
     for (number, event) in events.iter().enumerate() {
@@ -125,8 +125,8 @@ fn first_violation(history: &KvHistory, events: &[Event], options: OnlineOptions
     (report.verdict == Verdict::Violation).then(|| (events.len(), report.clone()))
 }
 
-/// Whether `events` of one key are linearizable, and the number of returns before the first that is impossible. An event is
-/// a process, a request, and its answer if it is one.
+/// Returns whether the `events` of one key are linearizable, and the number of returns before the first impossible one.
+/// An event is a process, a request and, for a completion, its result.
 fn told(events: &[(u64, &str, Option<&str>)]) -> (Verdict, Option<usize>) {
     let mut text = "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}\n".to_owned();
     for (process, request, answer) in events {
@@ -146,7 +146,8 @@ fn told(events: &[(u64, &str, Option<&str>)]) -> (Verdict, Option<usize>) {
     (report.verdict, report.prefix)
 }
 
-/// While the deletion is open it may be what the read saw. That it deleted nothing is what cannot be.
+/// While the delete is pending, it can explain the read. The violation is its result, which says that it deleted
+/// nothing.
 #[test]
 fn a_deletion_without_an_answer_may_be_what_a_read_saw() {
     let events = |read| {
@@ -167,7 +168,7 @@ fn a_deletion_without_an_answer_may_be_what_a_read_saw() {
     assert_eq!(told(&events(",\"value\":\"0x\"")), (Verdict::Violation, Some(3)));
 }
 
-/// What a followed history begins with is written again, and something else is its beginning.
+/// The initial value is written again after pruning has made another value the starting state.
 #[test]
 fn what_was_there_at_first_may_be_written_again() {
     let mut events = vec![(0, "append 1", None), (0, "append", Some(""))];
@@ -188,7 +189,7 @@ fn a_violation_is_told_at_the_very_return() {
         let at = found.as_ref().map(|(at, _)| *at);
         assert_eq!(at, impossible, "seed {seed}: {events:?} {history:#?}");
         seen[usize::from(impossible.is_none())] += 1;
-        // Told later, it is the same.
+        // A later check gives the same result.
         let later = first_violation(&history, &events, unconfirmed());
         let told = |found: Option<(usize, Report)>| {
             found.map(|(_, report)| (report.prefix, report.core.into_iter().next()))
@@ -208,7 +209,7 @@ fn a_violation_is_told_at_the_very_return() {
     assert!(seen.iter().all(|count| *count > 500), "{seen:?}");
 }
 
-/// Long enough for most of a history to be forgotten, with contents that tell the operations apart, and sometimes not.
+/// Uses histories that are long enough to be mostly pruned, with both unique and repeated values.
 #[test]
 fn what_is_forgotten_does_not_matter() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
@@ -218,7 +219,7 @@ fn what_is_forgotten_does_not_matter() {
         let mut rng = Rng(seed);
         let gets = 30 + rng.below(50);
         let appends = [0, 10, 100 - gets][rng.below(3)];
-        // Appends beside these are too much for the search.
+        // Adding appends would make the search too expensive.
         let (deletes, cas) = if appends == 0 && rng.percent(40) { (3, 3) } else { (0, 0) };
         let shape = Shape {
             operations: 20 + rng.below(100),
@@ -277,7 +278,7 @@ fn as_lists(history: &KvHistory) -> History<ListOp, Option<Vec<Value>>> {
     History { operations: operations.collect(), failed: Vec::new(), notes: Vec::new() }
 }
 
-/// Of appends alone the history begins again and again behind a read, whatever is still open then or was given up.
+/// An append-only history is pruned after each read, even with pending or timed-out operations.
 #[test]
 fn a_history_that_begins_later_goes_on_like_the_whole() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
@@ -323,7 +324,7 @@ fn a_history_that_begins_later_goes_on_like_the_whole() {
     assert!(seen.iter().all(|count| *count > 200), "{seen:?}");
 }
 
-/// What a look costs does not grow with what was appended.
+/// The cost of an incremental check does not grow with the length of the appended value.
 #[test]
 fn appends_alone_are_followed_in_linear_time() {
     let family =
@@ -349,7 +350,7 @@ fn sets(family: &Family, seed: u64) -> History<WholeSetOp, WholeSetRet> {
     }
 }
 
-/// Elements are added again and again, and all additions but one of each are forgotten.
+/// Elements are added repeatedly, and all but one addition of each are pruned.
 #[test]
 fn a_set_goes_on_like_the_whole_without_what_it_had() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
@@ -389,7 +390,8 @@ fn a_set_goes_on_like_the_whole_without_what_it_had() {
     assert!(seen.iter().all(|count| *count > 200), "{seen:?}");
 }
 
-/// What a look costs grows with the elements of a set, and not with how often they were added or an addition failed.
+/// The cost of an incremental check grows with the size of a set, but not with the number of repeated or failed
+/// additions.
 #[test]
 fn a_set_is_followed_in_linear_time() {
     let family = Family { operations: 2_000, values: 10, reads: 20, clients: 10, ..Family::default() };

@@ -1,5 +1,5 @@
-//! The picture: what is in the file, how large it is, and that nothing in a history can get out of its place; and, in a
-//! browser, that the script draws without an error and can be steered.
+//! Tests of the HTML timeline: its content, its size and its escaping. Browser tests check that it renders without
+//! errors and responds to input.
 
 #[path = "common/browser.rs"]
 mod browser;
@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 const HOSTILE: &str =
     "</script><img src=x onerror=\"document.title='owned'\"><!-- & 'quoted' @@script@@ \\u003c";
 
-/// The goal for a hundred thousand operations.
+/// The size target for 100,000 operations.
 const PAGE_BYTES_MAX: usize = 2_000_000;
 
 fn page(text: &str, title: &str) -> String {
@@ -30,7 +30,7 @@ fn page(text: &str, title: &str) -> String {
     history.picture(&history.check(&options), title, &options)
 }
 
-/// A stale read between hostile strings, with every field that a picture shows.
+/// A stale read surrounded by hostile strings, with every field that the timeline displays.
 fn hostile() -> String {
     let hostile = serde_json::to_string(HOSTILE).unwrap();
     let lines = [
@@ -51,7 +51,7 @@ fn hostile() -> String {
     lines.join("\n")
 }
 
-/// What is between `start` and the first `end` after it.
+/// Returns the text between `start` and the next `end`.
 fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
     let from = text.find(start).expect(start) + start.len();
     &text[from..from + text[from..].find(end).expect(end)]
@@ -149,7 +149,7 @@ fn a_hundred_thousand_operations_stay_small_and_the_same() {
     };
     let mut history = legal(&mut rng, &shape);
     plant_stale_read(&mut rng, &mut history);
-    // Times as a recorder writes them, a different number of nanoseconds apart.
+    // Use realistic timestamps with irregular gaps.
     let mut time_ns = 1_700_000_000_000_000_000;
     let mut times = Vec::new();
     for _ in 0..2 * shape.operations + 100 {
@@ -189,7 +189,7 @@ fn histories_without_anything_to_draw() {
     }
 }
 
-/// A long quiet time around a violation does not hide it, whatever the axis is.
+/// A long idle period around a violation does not hide it on either axis.
 #[test]
 fn the_core_is_in_view_on_every_axis() {
     let mut lines = vec![r#"{"format":"eraft-history","version":1,"model":"register"}"#.to_owned()];
@@ -209,12 +209,13 @@ fn the_core_is_in_view_on_every_axis() {
             between(&dom, "data-view=\"", "\"").split(' ').map(|end| end.parse().unwrap()).collect();
         let guilty = if hash.contains("time") { 150_000_005_000.0 } else { 602.0 };
         assert!(view[0] < guilty && guilty < view[1], "{hash}: {view:?}");
-        // Not lost in the whole either.
+        // The violation is also visible when the whole history is shown.
         assert!(view[1] - view[0] < if hash.contains("time") { 5e9 } else { 100.0 }, "{hash}: {view:?}");
     }
 }
 
-/// A script that the test puts into a copy of the page whose policy is taken out: keys and the wheel.
+/// A script that simulates keys and the mouse wheel. The test injects it into a copy of the page without the content
+/// security policy.
 const DRIVER: &str = r#"<script>
 const root = document.documentElement;
 const span = () => root.dataset.view.split(' ').map(Number).reduce((left, right) => right - left);
@@ -249,11 +250,11 @@ fn the_script_draws_and_obeys() {
     let Some(dom) = in_browser(&page, "", "") else { return };
     assert!(dom.contains("data-ready=\"yes\"") && dom.contains("data-scope=\"key\""), "{dom:.400}");
     assert!(!dom.contains("<img") && !dom.contains("owned</title>"), "the history became markup");
-    // The rows of the key, the core as buttons, and the guilty read selected.
+    // Expect the key's rows, a button for each core operation, and the stale read selected.
     assert!(dom.contains("data-shown=\"4\"") && dom.contains("data-rows=\"3\""), "{dom:.400}");
     assert!(dom.contains("<button class=\"unplaceable\"") && dom.contains("this result is impossible"));
     assert!(dom.contains("Conflicting operations</h2>"));
-    // What made the state that was read too late, and what ended it.
+    // Expect the operations that wrote and overwrote the stale value.
     let when = between(&dom, "class=\"when\"", "</p>");
     assert!(when.contains("(process 1, line 3)") && when.contains("(process 1, line 6)"), "{when}");
 
@@ -271,7 +272,7 @@ fn the_script_draws_and_obeys() {
     assert!(driven.contains("data-driven=\"true true true core key true true\""), "{driven:.500}");
 }
 
-/// A script that selects one operation after the other, and writes down what is told about them.
+/// A script that selects each operation in turn and records its details.
 const READER: &str = r#"<script>
 (async () => {
   const root = document.documentElement;
@@ -293,14 +294,14 @@ const READER: &str = r#"<script>
 })();
 </script></body>"#;
 
-/// Texts are taken apart to be small; the script must put them together as they were.
+/// Texts are tokenized for compression, and the script must reassemble them exactly.
 #[test]
 fn every_operation_is_told_as_the_model_tells_it() {
     let (mut rng, model) = (Rng(7), Kv::new());
     let values = ["a b", "?", "\"quoted\" \\", " -> ok", "é\n", "", "1", "12", "put \"x\" ?", HOSTILE];
     let mut events = eraft_checker::HistoryBuilder::new();
     let (mut held, mut expected) = (std::collections::BTreeMap::new(), Vec::new());
-    // So many that most values are new, and only told by how long ago they were.
+    // Use enough operations that most values are encoded as back-references.
     for number in 0..1_000 {
         let key = Value::from(values[rng.below(3)]);
         let new = format!("{number} {}", values[rng.below(values.len())]);
@@ -339,7 +340,7 @@ fn every_operation_is_told_as_the_model_tells_it() {
     );
 }
 
-/// The document after the script has run; `None` if there is no browser.
+/// Returns the DOM after the script has run, or `None` if there is no browser.
 fn in_browser(page: &str, more: &str, hash: &str) -> Option<String> {
     let browser = browser()?;
     let directory = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! A reason is a reason: the operations that a sentence names are a violation by themselves, whatever the model, and
-//! whether the history was read as a whole or followed. The sentence names each of them, all that it needs, and no more.
+//! Checks the reasons in reports, for every model and for both offline and online checks. The operations that a reason
+//! names must form a violation on their own, and none may be superfluous.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +11,12 @@ use eraft_checker::{
 
 const HISTORIES: u64 = 150;
 
-/// Without the second search, which would hide mistakes of the first.
+/// Disables the confirming search, which would mask bugs in the first.
 fn options() -> Options {
     Options { confirm: false, ..Options::default() }
 }
 
-/// A few operations in the project's format, so that each has lines of its own; one read shows something old.
+/// Generates a small history in the native format, with one line per event and one stale read.
 fn sample(kind: ModelKind, seed: u64) -> String {
     let shape = Shape {
         operations: 5 + seed as usize % 12,
@@ -35,20 +35,20 @@ fn sample(kind: ModelKind, seed: u64) -> String {
     String::from_utf8(text).unwrap()
 }
 
-/// Whether the report says that these operations leave no order, rather than what was there at the time.
+/// Whether the report's core is a conflicting set, as opposed to a list of concurrent operations.
 fn is_proof(report: &Report) -> bool {
     let is_told = |evidence: &Evidence| matches!(evidence.role, Role::Unplaceable | Role::Conflict);
     report.verdict == Verdict::Violation && report.core.iter().all(is_told)
 }
 
-/// The header and the lines of these operations.
+/// Returns the header and the lines of the operations in `core`.
 fn only(text: &str, core: &[Evidence]) -> String {
     let events: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let mut lines = BTreeSet::from([1]);
     for Evidence { process, invoked_line, returned_line, .. } in core {
         lines.insert(*invoked_line);
-        // An operation without an answer may have a line that says so.
+        // An operation with unknown outcome may have an `info` line.
         let is_next = |event: &serde_json::Value| event["process"] == *process;
         let next = events[*invoked_line..].iter().position(is_next).map(|next| invoked_line + next);
         let gave_up = next.filter(|next| events[*next]["type"] == "info").map(|next| next + 1);
@@ -58,7 +58,7 @@ fn only(text: &str, core: &[Evidence]) -> String {
     kept.map(|(_, line)| format!("{line}\n")).collect()
 }
 
-/// The lines of the invocation and the end of each operation that has both.
+/// Returns the invocation and completion lines of each operation that has both.
 fn operations(events: &[serde_json::Value]) -> Vec<[usize; 2]> {
     let (mut open, mut ended) = (BTreeMap::new(), Vec::new());
     for (line, event) in (1..).zip(events).filter(|(_, event)| event["process"].is_u64()) {
@@ -72,7 +72,7 @@ fn operations(events: &[serde_json::Value]) -> Vec<[usize; 2]> {
     ended
 }
 
-/// Whether an operation with this answer has changed nothing.
+/// Whether an operation with this result left the state unchanged.
 fn is_read(request: &serde_json::Value, answer: &serde_json::Value) -> bool {
     let is_refused = ["swapped", "deleted", "changed", "moved"].iter().any(|field| answer[field] == false);
     let took_nothing =
@@ -81,8 +81,8 @@ fn is_read(request: &serde_json::Value, answer: &serde_json::Value) -> bool {
     is_refused || took_nothing || answer["refused"] == true || reads.iter().any(|read| request["f"] == *read)
 }
 
-/// The same history with the answers to the operations at these lines alone. What all others have read is left out, and
-/// what they may have changed is not known. Then anything may be missing in a queue; unless `others_took` what they say.
+/// Keeps the results of only the operations at `lines`. Other reads are removed, and other writes get an unknown
+/// outcome. A dequeue with unknown outcome could remove any element, so `others_took` keeps the results of dequeues.
 fn answered(text: &str, lines: &BTreeSet<usize>, others_took: bool) -> String {
     let mut events: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -111,7 +111,7 @@ fn assert_reason(name: &str, text: &str, report: &Report) {
     let reason = report.reason.as_deref().unwrap_or_default();
     let alone = verdict(&only(text, &report.core));
     assert_eq!(alone, Verdict::Violation, "{name}: {}\n{text}", report.explanation());
-    // Nor can anything else that was asked explain them.
+    // The other invoked operations cannot explain the core either.
     let lines: BTreeSet<usize> = report.core.iter().map(|evidence| evidence.invoked_line).collect();
     let all_told = verdict(&answered(text, &lines, true));
     assert_eq!(all_told, Verdict::Violation, "{name}: needs more{}\n{text}", report.explanation());
@@ -134,7 +134,7 @@ fn assert_reason(name: &str, text: &str, report: &Report) {
     assert_eq!(named, report.core.len(), "{name}: more is named{}\n{text}", report.explanation());
 }
 
-/// Without any of the reads that a report names, the others can be ordered.
+/// Asserts that removing any one read from the core makes the rest linearizable.
 fn assert_no_read_is_too_much(name: &str, text: &str, report: &Report) {
     let events: Vec<serde_json::Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -177,7 +177,7 @@ fn what_a_reason_names_is_a_violation_by_itself() {
     }
 }
 
-/// An element is taken twice before its enqueue returns.
+/// An element is dequeued twice before its enqueue returns.
 #[test]
 fn what_brought_an_element_is_named() {
     let text = r#"{"format":"eraft-history","version":1,"model":"queue"}

@@ -1,5 +1,5 @@
-//! Small histories in which every other operation may have timed out, against brute force: banks, counters, queues and
-//! stores.
+//! Compares the checker with brute force on small histories of banks, counters, queues and stores, in which up to half
+//! of the operations time out.
 
 mod common;
 
@@ -14,7 +14,7 @@ use eraft_checker::models::kv::{KvOp, KvRet};
 use eraft_checker::models::queue::{QueueOp, QueueRet};
 use eraft_checker::{AnyHistory, History, ModelKind, Operation, Options, Outcome, Value, Verdict};
 
-/// Unless `ERAFT_CROSSCHECK` asks for more.
+/// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 1_000;
 
 /// A few clients with many timeouts.
@@ -33,7 +33,7 @@ fn shape(seed: u64) -> Shape {
     }
 }
 
-/// Tries all orders, but not twice what is left in the same state.
+/// Tries all orders, memoizing on the remaining operations and the state.
 fn has_order<S, O, R>(
     operations: &[Operation<O, R>],
     first: S,
@@ -61,7 +61,7 @@ where
     false
 }
 
-/// How many were illegal and legal.
+/// The numbers of illegal and legal histories.
 #[derive(Debug, Default)]
 struct Seen([u64; 2]);
 
@@ -79,7 +79,7 @@ impl Seen {
     }
 }
 
-/// Exchanges two answers that show something.
+/// Swaps two results that contain an observed value.
 fn exchange<O, R: Clone>(seed: u64, history: &mut History<O, R>, shows: impl Fn(&R) -> bool) {
     let is_read = |number: &usize| history.operations[*number].ret().is_some_and(&shows);
     let reads: Vec<usize> = (0..history.operations.len()).filter(is_read).collect();

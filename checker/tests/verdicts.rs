@@ -1,5 +1,5 @@
-//! Histories of real systems with known verdicts. The data is not part of the repository; the test says so when it is
-//! absent. `ERAFT_HISTORY_DATA` names the folder that holds `porcupine/`.
+//! Checks histories of real systems that have known verdicts. The data is not in the repository, and the test prints a
+//! notice if it is missing. `ERAFT_HISTORY_DATA` names the directory that contains `porcupine/`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ fn data() -> Option<PathBuf> {
     folder.join("README.md").is_file().then_some(folder)
 }
 
-/// The rows of the table: `| etcd/etcd_000.log | not linearizable |`.
+/// Parses table rows such as `| etcd/etcd_000.log | not linearizable |`.
 fn expected(readme: &str) -> Vec<(String, Verdict)> {
     let row = |line: &str| {
         let mut cells = line.strip_prefix('|')?.split('|').map(str::trim);
@@ -28,7 +28,7 @@ fn expected(readme: &str) -> Vec<(String, Verdict)> {
     readme.lines().filter_map(row).collect()
 }
 
-/// The history without what the report does not name, if it says that these operations leave no order.
+/// Reduces the history to the report's core, if the core is a conflicting set.
 fn named(history: &AnyHistory, report: &Report) -> Option<AnyHistory> {
     fn keep<O, R>(history: &mut History<O, R>, report: &Report) {
         let is_named = |event: usize| report.core.iter().any(|evidence| evidence.invoked_event == event);

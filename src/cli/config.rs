@@ -51,7 +51,7 @@ pub(super) enum Config {
     /// Show every setting of a node and its source: environment, file or default.
     #[command(after_help = "Examples:
   eraft config show /etc/eraft.toml
-  eraft config show --node 10.0.0.1:5001             what counts at a running node
+  eraft config show --node 10.0.0.1:5001             the settings in effect on a running node
   eraft config show --service shard /etc/eraft.toml -o json")]
     Show {
         /// The config file. Without one, only the environment and the defaults apply.
@@ -71,9 +71,9 @@ pub(super) enum Config {
   eraft config set slow-request 200ms
   eraft config set log-level info,raft=debug --node 10.0.0.1:5001
 
-`eraft config show --node` says which settings change at once; the others count from a node's next start. To keep a change, write
-it into the node's file too: a node reads that again at SIGHUP, and then the file counts.
-Exit codes: 1 a node refused, 3 a node does not answer.")]
+`eraft config show --node` shows which settings apply immediately; the others need a restart. Changes are not persisted, so update
+the config file too. SIGHUP reloads the file and overrides runtime changes.
+Exit codes: 1 a node rejected the change, 3 a node is unreachable.")]
     Set(Set),
     /// Print an example config file with every setting, its description and its default.
     #[command(after_help = "Examples:

@@ -1,7 +1,7 @@
-//! Pages in a real browser.
+//! Loads pages in a real browser.
 //!
-//! Without Chromium there is nothing to look with: then each test says so and passes. `ERAFT_CHROMIUM` names one that is not
-//! in the path; `ERAFT_CHROMIUM=required` makes a missing one a failure, as it is where the browser should be.
+//! Without Chromium, each test prints a notice and passes. Set `ERAFT_CHROMIUM` to a binary that is not in `PATH`, or
+//! to `required` to make a missing browser a failure.
 
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The browser; `None`, with a message, if there is none.
+/// Returns the browser's path, or prints a notice and returns `None`.
 pub fn browser() -> Option<PathBuf> {
     let named = std::env::var_os("ERAFT_CHROMIUM");
     if let Some(named) = named.as_ref().filter(|named| *named != "required") {
@@ -20,7 +20,7 @@ pub fn browser() -> Option<PathBuf> {
     let files = std::env::split_paths(&path).flat_map(|folder| names.map(|name| folder.join(name)));
     let found = files.into_iter().find(|file| file.is_file());
     if found.is_none() {
-        // Past the capture of the tests' output: a test that looked at nothing must not look like one that did.
+        // Bypass the test harness's output capture, so that a skipped test is visible.
         let said =
             b"\nSKIPPED: a picture was not looked at: no Chromium in the path (apt install chromium)\n";
         let _ =
@@ -30,12 +30,12 @@ pub fn browser() -> Option<PathBuf> {
     found
 }
 
-/// The document after its script has run. Errors on the console fail.
+/// Returns the DOM after the page's script has run. A console error fails the test.
 pub fn document(browser: &Path, page: &Path, hash: &str) -> String {
     document_with(browser, page, hash, &[])
 }
 
-/// The same, with more options for the browser.
+/// Like the function above, with additional browser options.
 pub fn document_with(browser: &Path, page: &Path, hash: &str, options: &[&str]) -> String {
     let directory = tempfile::tempdir().unwrap();
     let (output, console) = (directory.path().join("dom"), directory.path().join("console"));

@@ -1,15 +1,15 @@
-//! A model behind a pointer, so that the engine is compiled once for all models that only have to be right.
+//! A type-erased model, so that the engine is compiled only once for all test models whose speed does not matter.
 
 use std::sync::{Arc, Mutex};
 
 use eraft_checker::{History, Model, Operation, Outcome};
 
-/// The steps of a model, with a number in place of each request, answer and state.
+/// A model's step function, with requests, results and states interned as numbers.
 trait Steps: Send + Sync {
     fn step(&self, state: u32, op: u32, ret: Option<u32>) -> Option<u32>;
 }
 
-/// What the numbers stand for.
+/// The interned values.
 struct Table<M: Model> {
     model: M,
     ops: Vec<M::Op>,
@@ -26,7 +26,7 @@ impl<M: Model> Steps for Table<M> {
     }
 }
 
-/// The number of `item`, which may be a new one.
+/// Interns `item` and returns its number.
 fn number<T: Clone + PartialEq>(known: &mut Vec<T>, item: &T) -> u32 {
     let place = known.iter().position(|other| other == item).unwrap_or_else(|| {
         known.push(item.clone());
@@ -54,7 +54,7 @@ impl Model for Erased {
     }
 }
 
-/// The model and the history, in numbers.
+/// Converts a model and its history to the type-erased form.
 pub fn erased<M: Model + 'static>(model: M, history: &History<M::Op, M::Ret>) -> (Erased, History<u32, u32>) {
     let (mut ops, mut rets) = (Vec::new(), Vec::new());
     let operations = history.operations.iter().map(|operation| Operation {

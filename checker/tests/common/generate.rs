@@ -1,5 +1,5 @@
-//! Random histories. A run of clients against a [`Store`] gives a history that is linearizable for certain; `corrupt`
-//! changes an answer, after which it may be or not.
+//! Generates random histories. Running clients against a [`Store`] always gives a linearizable history. `corrupt` then
+//! changes a result, which may or may not cause a violation.
 
 use eraft_checker::models::kv::{KvOp, KvRet};
 use eraft_checker::{History, HistoryBuilder, Outcome, Value};
@@ -7,15 +7,15 @@ use stateright::semantics::SequentialSpec;
 
 use super::{KvHistory, Rng, Store};
 
-/// What a run looks like.
+/// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub operations: usize,
     pub clients: usize,
     pub keys: usize,
-    /// Different values to write; 0 makes every value unique.
+    /// The number of distinct values to write, or 0 to make every value unique.
     pub values: usize,
-    /// So many operations get no answer.
+    /// The number of operations with unknown outcome.
     pub unknown: usize,
     /// Percent of the operations.
     pub gets: usize,
@@ -25,7 +25,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// A history that the slow oracles can judge.
+    /// Parameters for a history that is small enough for the brute-force oracles.
     pub fn small(rng: &mut Rng) -> Shape {
         let operations = 2 + rng.below(7);
         Shape {
@@ -42,7 +42,7 @@ impl Shape {
     }
 }
 
-/// A run of clients against `object`; then perhaps one answer is exchanged with another.
+/// Runs clients against `object`, and then possibly swaps two results.
 pub fn sample<S>(
     rng: &mut Rng,
     mut object: S,
@@ -102,15 +102,15 @@ enum Client {
     Executed(KvRet),
 }
 
-/// A run of clients against one store: linearizable.
+/// Runs clients against one store, which gives a linearizable history.
 pub fn legal(rng: &mut Rng, shape: &Shape) -> KvHistory {
     let mut builder = HistoryBuilder::new();
     let mut store = Store::default();
     let mut clients: Vec<Client> = (0..shape.clients).map(|_| Client::Idle).collect();
-    // Requests whose client has given up, but which may still be executed.
+    // Requests that have timed out but may still be executed.
     let mut adrift: Vec<KvOp> = Vec::new();
     let (mut asked, mut unknown_left) = (0, shape.unknown);
-    // As if every event had a line of its own.
+    // Give every event its own line number.
     let mut line = 0;
     while asked < shape.operations || clients.iter().any(|client| !matches!(client, Client::Idle)) {
         if !adrift.is_empty() && rng.percent(10) {
@@ -168,7 +168,7 @@ fn request(rng: &mut Rng, shape: &Shape, store: &Store, number: usize) -> KvOp {
     }
 }
 
-/// Changes one answer, or exchanges the answers of two gets.
+/// Changes one result, or swaps the results of two gets.
 pub fn corrupt(rng: &mut Rng, history: &mut KvHistory) {
     let read: Vec<usize> = (0..history.operations.len())
         .filter(|number| history.operations[*number].ret().is_some_and(|ret| !matches!(ret, KvRet::Done)))
@@ -189,8 +189,8 @@ pub fn corrupt(rng: &mut Rng, history: &mut KvHistory) {
     };
 }
 
-/// Makes a get return what another get of its key returned long before, although a third one in between returned
-/// something else; with unique values that is never linearizable. Says which operation it changed.
+/// Injects a stale read: a get returns the result of an earlier get, although a get between them returned something
+/// else. With unique values this is always a violation. Returns the changed operation.
 pub fn plant_stale_read(rng: &mut Rng, history: &mut KvHistory) -> usize {
     let gets: Vec<usize> = (0..history.operations.len())
         .filter(|number| matches!(history.operations[*number].ret(), Some(KvRet::Value(Some(_)))))

@@ -1,4 +1,4 @@
-//! Shared by the tests: a seeded generator of histories, an independent key-value store, and two slow oracles.
+//! Shared test support: a seeded history generator, an independent key-value store, and two slow oracles.
 #![allow(dead_code, reason = "no test uses all of it")]
 
 pub mod erased;
@@ -14,13 +14,14 @@ use stateright::semantics::SequentialSpec;
 
 pub type KvHistory = History<KvOp, KvRet>;
 
-/// How many histories a test looks at: `least`, unless `ERAFT_CROSSCHECK` asks for more.
+/// The number of histories to test: `least`, or more if `ERAFT_CROSSCHECK` is set.
 pub fn histories(least: u64) -> u64 {
     let asked = std::env::var("ERAFT_CROSSCHECK").ok().and_then(|count| count.parse().ok());
     asked.unwrap_or(least).max(least)
 }
 
-/// Every part of the engine comes to the verdict, without the others: small histories would never get as far as some of them.
+/// Checks that each algorithm reaches the verdict in isolation. Small histories would otherwise never reach some of
+/// them.
 pub fn assert_engines_agree<M: Model>(
     name: &str,
     model: &M,
@@ -36,7 +37,7 @@ pub fn assert_engines_agree<M: Model>(
     }
 }
 
-/// A small generator of random numbers (splitmix64), so that a seed always gives the same test.
+/// A small seeded RNG (splitmix64), which keeps the tests reproducible.
 pub struct Rng(pub u64);
 
 impl Rng {
@@ -58,7 +59,7 @@ impl Rng {
     }
 }
 
-/// A key-value store, written without looking at the model.
+/// A key-value store that is implemented independently of the model.
 #[derive(Clone, Debug, Default)]
 pub struct Store(pub BTreeMap<Value, Vec<u8>>);
 

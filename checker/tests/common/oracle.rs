@@ -1,4 +1,4 @@
-//! Two judges that share nothing with the checker: brute force, and stateright's tester.
+//! Two oracles that share no code with the checker: brute force, and Stateright's tester.
 
 use eraft_checker::{History, Operation};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
@@ -19,7 +19,8 @@ pub fn brute_force_of<S: SequentialSpec + Clone>(history: &History<S::Op, S::Ret
     })
 }
 
-/// Tries all orders, and in each all states that `step` permits after an operation: none, if it cannot have answered that.
+/// Tries all orders, and every state that `step` allows after each operation. `step` returns no states for an
+/// impossible result.
 pub fn has_order<S, O, R>(
     history: &History<O, R>,
     state: &S,
@@ -52,7 +53,7 @@ fn extend<S, O, R>(
     })
 }
 
-/// Asks stateright. An operation of unknown outcome stays in flight, on a thread of its own.
+/// Checks the history with Stateright. Each operation with unknown outcome stays in flight on its own thread.
 pub fn stateright(history: &KvHistory) -> bool {
     const OWN_THREADS: u64 = 1_000;
     let mut events = Vec::new();
