@@ -247,7 +247,11 @@ fn follow_file(file: &str, args: &Args) -> Result<Report, String> {
     if !matches!(args.format, Format::Auto | Format::Jsonl) {
         return Err(format!("{file}: --follow supports only the JSON Lines format"));
     }
-    let report = args.source().follow(&mut open(file)?, args.online_options());
+    let mut input = open(file)?;
+    if input.fill_buf().is_ok_and(|start| start.starts_with(&[0x1f, 0x8b])) {
+        return Err(format!("{file}: --follow cannot read gzip; decompress the file, or omit --follow"));
+    }
+    let report = args.source().follow(&mut input, args.online_options());
     report.map_err(|malformed| format!("{file}:{malformed}"))
 }
 

@@ -513,6 +513,7 @@ fn directory_resolves_to_a_compressed_history() {
         let output = files.run(&[folder]);
         assert!(stdout(&output).starts_with("store/latest/history.edn.gz: linearizable"), "{output:?}");
     }
+    assert!(stderr(&files.run(&["--follow", "store"])).contains("--follow cannot read gzip"));
 }
 
 #[test]

@@ -164,7 +164,10 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
 
 /// Whether `value` is a list of micro-operations, such as `[[:append 1 2] [:r 1 nil]]`.
 fn has_micro_operations(value: &Form) -> bool {
-    let is_micro_operation = |form: &Form| matches!(&form.datum, Datum::Vector(parts) if parts.len() == 3 && word(&parts[0]).is_some());
+    let is_micro_operation = |form: &Form| match &form.datum {
+        Datum::Vector(parts) => parts.len() == 3 && word(&parts[0]).is_some(),
+        _ => false,
+    };
     matches!(&value.datum, Datum::Vector(operations) if operations.iter().all(is_micro_operation))
 }
 
