@@ -289,8 +289,8 @@ fn other_formats_refuse_what_they_do_not_understand() {
     let array = r#"[{"process":0,"type":"invoke","f":"read"}, {"process":0,"type":"OK"}]"#;
     let error = read_history(array.as_bytes(), Format::Auto, None).unwrap_err();
     assert_eq!((error.line, error.column), (1, 44), "{error}");
-    assert!(error.message.ends_with("not OK"), "{error}");
-    // What an editor leaves at the end of a line makes it no other format, in which a key would be missing at first.
+    assert!(error.message.ends_with("found OK"), "{error}");
+    // Trailing whitespace must not change the detected format, because keys start out missing in the other formats.
     let padded = "{:process 1, :type :invoke, :f :get, :key \"a\", :value nil}  \n\
                   {:process 1, :type :ok, :f :get, :key \"a\", :value \"\"}  \n";
     let history = read_history(padded.as_bytes(), Format::Auto, None).unwrap();
