@@ -235,10 +235,10 @@ each group, use `eraft backup save`.")]
     /// Import keys from the output of `eraft export`, etcdctl or Redis dump tools.
     #[command(after_help = "Examples:
   eraft import all.jsonl
-  eraft import all.jsonl --dry-run       validate the file without writing
+  eraft import all.jsonl --dry-run       report all errors and write nothing
   etcdctl get --prefix '' -w json | eraft import - --from etcd
   redis-dump -d 0 | eraft import - --from redis --strings-only
-  rdb --command json --db 0 dump.rdb | eraft import - --from rdbtools
+  rdb --command json --escape raw --db 0 dump.rdb | eraft import - --from rdbtools --escape raw
 
 Existing keys are overwritten. Errors are reported with their line number. After an error, it is safe to import the
 same file again.")]

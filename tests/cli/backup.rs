@@ -317,5 +317,5 @@ fn any_bytes_are_exported_and_imported_and_mistakes_are_told_with_their_line() {
     other.run(&["get", "etcd"]).printed("yes");
     let redis = r#"{"db":0,"key":"l","ttl":-1,"type":"list","value":["x"],"size":1}"#;
     import(&["import", "-", "--from", "redis"], redis)
-        .failed(2, &["line 1", "\"l\" is a list", "--strings-only"]);
+        .failed(2, &["line 1", "\"l\" has the Redis type \"list\"", "--strings-only"]);
 }

@@ -19,6 +19,7 @@ mod endurance;
 mod fencing;
 mod growing;
 mod health;
+mod import;
 mod inspect;
 mod logs;
 mod member;

@@ -1,307 +1,419 @@
-//! The forms that `import` reads. All are read piece by piece, so a file may be larger than the memory.
+//! Parses the overall structure of each input format. Parsing is streamed, so a file may be larger than memory.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::io::Read;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io::{BufRead, BufReader, Read};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, de};
-use serde_json::Value;
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Unexpected, Visitor};
 
-use super::super::values::parse_hex;
+use super::super::values::{on_a_line, shown};
+use super::json::{Field, FieldSeed, Position, Tracked};
+use super::records::{self, Fields, Record};
+use super::{Escape, Form, input, strings};
 
-/// The form of the input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(in crate::cli) enum Form {
-    /// JSON Lines, as `eraft export` and `eraft scan -o json` print them.
-    Eraft,
-    /// What `etcdctl get --prefix "" -w json` prints.
-    Etcd,
-    /// Objects with key, type and value, as redis-dump and hdt3213/rdb print them.
-    Redis,
-    /// What `rdb --command json` of redis-rdb-tools prints: one object for each database.
-    Rdbtools,
+/// The maximum number of fields in a record.
+const FIELDS_MAX: usize = 256;
+/// The maximum number of distinct ignored fields that are reported.
+const IGNORED_MAX: usize = 10;
+/// An etcd dump that starts with this many keys without values is assumed to have no values at all.
+const VALUELESS_MAX: usize = 100_000;
+/// The maximum length of a message from the JSON parser, which may quote the input.
+const EXCERPT_CHARS: usize = 200;
+
+/// The hint for input that has the wrong structure.
+const CHECK_FROM: &str = "check that --from matches the tool that wrote the file";
+
+pub(super) struct Options {
+    pub form: Form,
+    pub escape: Option<Escape>,
+    pub allow_empty: bool,
+    pub allow_partial: bool,
+    /// Whether to continue after an invalid record, in order to find further errors.
+    pub keep_going: bool,
+    pub record_bytes_max: u64,
+    /// The name of the input in suggested commands.
+    pub file: String,
 }
 
-/// A key that was read.
 #[derive(Debug, PartialEq)]
-pub(super) struct Record {
-    /// The line on which it ends.
-    pub line: u64,
-    pub key: Vec<u8>,
-    /// `Err` names the type of a value that is no string.
-    pub value: Result<Vec<u8>, String>,
-    /// The key would have expired in its old store.
-    pub expires: bool,
+pub(super) enum Event {
+    Record(Record),
+    /// An error in the input. The message is safe to print.
+    Invalid(String),
+    /// The quoted name of an unknown field, when it first occurs.
+    IgnoredField(String),
 }
 
-/// Takes the records. An error ends the reading.
-type Sink<'a> = dyn FnMut(Record) -> Result<(), String> + 'a;
+/// Receives the events, and returns false to stop the parser.
+type Sink<'a> = dyn FnMut(Event) -> bool + 'a;
 
-/// Reads all records of `input`. The error says on which line it is.
-pub(super) fn read(input: impl Read, form: Form, sink: &mut Sink<'_>) -> Result<(), String> {
-    let line = Arc::new(AtomicU64::new(1));
-    let mut reader = Reader { form, line: line.clone(), sink, databases: 0, database: None };
-    let mut values = serde_json::Deserializer::from_reader(Counted { input, line });
-    loop {
-        // Is there another value? White space is skipped, and nothing else is taken.
-        match values.end() {
-            Ok(()) => return Ok(()),
-            Err(error) if error.is_io() => return Err(error.to_string()),
-            Err(_) => reader.deserialize_top(&mut values).map_err(|error| error.to_string())?,
+/// Parses `input` and passes its records and errors to `sink`. Returns false if parsing stopped before the end.
+pub(super) fn read(input: impl Read, options: &Options, sink: &mut Sink<'_>) -> bool {
+    let input = match input::open(input, options.form, &options.file) {
+        Ok(input) => BufReader::new(input),
+        Err(problem) => {
+            sink(Event::Invalid(problem));
+            return false;
         }
-    }
+    };
+    let position = &Position::default();
+    let mut parser = Parser { options, position, sink, state: State::default() };
+    parser.parse(Tracked::new(input, position, options.record_bytes_max)).is_ok()
 }
 
-/// Counts lines. The parser takes one byte after the other, so the count is exact.
-struct Counted<R> {
-    input: R,
-    line: Arc<AtomicU64>,
-}
+/// Parsing has stopped, and the reason has been reported.
+struct Stopped;
 
-impl<R: Read> Read for Counted<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        let read = self.input.read(buffer)?;
-        let lines = buffer[..read].iter().filter(|byte| **byte == b'\n').count();
-        if lines > 0 {
-            self.line.fetch_add(lines as u64, Ordering::Relaxed);
-        }
-        Ok(read)
-    }
-}
-
-struct Reader<'a, 'b> {
-    form: Form,
-    line: Arc<AtomicU64>,
+struct Parser<'a, 'b> {
+    options: &'a Options,
+    position: &'a Position,
     sink: &'a mut Sink<'b>,
-    /// The databases of `Rdbtools` that had keys.
-    databases: u64,
-    /// The database of `Redis` that the first record was of.
-    database: Option<u64>,
+    state: State,
 }
 
-impl Reader<'_, '_> {
-    fn deserialize_top<'de, D: Deserializer<'de>>(&mut self, values: D) -> Result<(), D::Error> {
-        match self.form {
-            Form::Eraft | Form::Redis => values.deserialize_any(Objects(self)),
-            Form::Etcd => values.deserialize_map(Answer(self)),
-            Form::Rdbtools => values.deserialize_seq(Databases(self)),
-        }
-    }
+#[derive(Default)]
+struct State {
+    is_stopped: bool,
+    /// The quoted key of the record being parsed, for syntax errors.
+    key: Option<String>,
+    ignored: BTreeSet<String>,
+    /// The Redis database of the first record.
+    database: Option<i128>,
+    /// The number of database objects seen in the output of redis-rdb-tools.
+    databases: i128,
+    /// The Redis keys that a dump tool may have altered, which are accepted only with `--escape none`.
+    ambiguous: BTreeSet<Vec<u8>>,
+    /// The number of keys in the current etcd response.
+    kvs: i128,
+    /// The number of keys that the previous etcd response contained and that it announced, if it was partial.
+    partial: Option<(i128, i128)>,
+    /// The leading etcd records without values. They are held back until a value shows that the dump is not keys-only.
+    valueless: Vec<Record>,
+    has_values: bool,
+}
 
-    fn take<E: de::Error>(
-        &mut self,
-        key: Vec<u8>,
-        value: Result<Vec<u8>, String>,
-        expires: bool,
-    ) -> Result<(), E> {
-        let line = self.line.load(Ordering::Relaxed);
-        (self.sink)(Record { line, key, value, expires }).map_err(E::custom)
-    }
-
-    fn object<E: de::Error>(&mut self, object: Object) -> Result<(), E> {
-        if self.form == Form::Eraft {
-            let value = object.value.ok_or_else(|| E::missing_field("value"))?;
-            return self.take(bytes(object.key, "key")?, Ok(bytes(value, "value")?), false);
-        }
-        let database = *self.database.get_or_insert(object.db);
-        if database != object.db {
-            return Err(E::custom(format!(
-                "a key of database {} after those of {database}; import one database at a time",
-                object.db
-            )));
-        }
-        let kind = object.kind.ok_or_else(|| E::missing_field("type"))?;
-        let value = match (&kind[..], object.value) {
-            ("string", Some(value)) => Ok(plain(value).map_err(E::custom)?),
-            ("string", None) => return Err(E::missing_field("value")),
-            _ => Err(kind),
+impl Parser<'_, '_> {
+    fn parse(&mut self, mut input: Tracked<'_, impl BufRead>) -> Result<(), Stopped> {
+        let shape = match self.options.form {
+            Form::Eraft | Form::Redis => Shape::Records,
+            Form::Etcd => Shape::Response,
+            Form::Rdbtools => Shape::Databases,
         };
-        let expires = object.expiration.is_some() || object.ttl.is_some_and(|seconds| seconds > 0);
-        self.take(plain(object.key).map_err(E::custom)?, value, expires)
-    }
-}
-
-/// One object of the forms that have a key in each. Unknown fields are passed over.
-#[derive(Deserialize)]
-struct Object {
-    key: Value,
-    value: Option<Value>,
-    #[serde(rename = "type")]
-    kind: Option<String>,
-    #[serde(default)]
-    db: u64,
-    ttl: Option<i64>,
-    expiration: Option<Value>,
-}
-
-/// Reads a text, or bytes as `{"base64":"…"}` or `{"hex":"…"}`.
-fn bytes<E: de::Error>(value: Value, name: &str) -> Result<Vec<u8>, E> {
-    let wrong = || format!("{name} should be a text, {{\"base64\":\"…\"}} or {{\"hex\":\"…\"}}");
-    match value {
-        Value::String(text) => Ok(text.into_bytes()),
-        Value::Object(fields) if fields.len() == 1 => match fields.into_iter().next() {
-            Some((form, Value::String(text))) if form == "base64" => decode(&text),
-            Some((form, Value::String(text))) if form == "hex" => {
-                parse_hex(&text).map(|bytes| bytes.to_vec()).map_err(E::custom)
+        let mut is_empty = true;
+        while let Some((first, line)) = input.next_value().map_err(|error| self.fatal(&error.to_string()))? {
+            is_empty = false;
+            self.position.start_record();
+            let parsed =
+                Node(self, shape).deserialize(&mut serde_json::Deserializer::from_reader(&mut input));
+            let Err(error) = parsed else { continue };
+            if self.state.is_stopped {
+                return Err(Stopped);
             }
-            _ => Err(E::custom(wrong())),
-        },
-        _ => Err(E::custom(wrong())),
-    }
-}
-
-/// Reads a string of Redis, which some tools print as a number.
-fn plain(value: Value) -> Result<Vec<u8>, String> {
-    match value {
-        Value::String(text) => Ok(text.into_bytes()),
-        Value::Number(number) if !number.is_f64() => Ok(number.to_string().into_bytes()),
-        // 1.10 would become 1.1.
-        Value::Number(number) => {
-            Err(format!("{number} may have been written with other digits: put it in quotes"))
+            if self.position.line() > line && !error.is_eof() {
+                input.unread_line_start();
+            }
+            let is_single_record = shape == Shape::Records && first != b'[';
+            let problem = self.describe(&error, Some(line).filter(|_| is_single_record));
+            if error.is_io() || !is_single_record {
+                return Err(self.fatal(&problem));
+            }
+            self.invalid(&problem)?;
+            input.skip_to_next_object().map_err(|error| self.fatal(&error.to_string()))?;
         }
-        other => Err(format!("a text was expected, not {other}")),
+        if is_empty && !self.options.allow_empty {
+            let problem = "the input is empty; check the command that produced it, or add --allow-empty";
+            self.emit(Event::Invalid(problem.to_owned()))?;
+        }
+        self.check_values()?;
+        self.check_complete(None)
+    }
+
+    /// Describes an error of the JSON parser in the record that starts on `first_line`, if that is known.
+    fn describe(&mut self, error: &serde_json::Error, first_line: Option<u64>) -> String {
+        // The parser's own position is relative to the current top-level value.
+        let text = error.to_string();
+        let text = text
+            .strip_suffix(&format!(" at line {} column {}", error.line(), error.column()))
+            .unwrap_or(&text);
+        let mut problem = self.state.key.take().map(|key| format!("key {key}: ")).unwrap_or_default();
+        let excerpt: String = text.chars().take(EXCERPT_CHARS).collect();
+        problem += &on_a_line(excerpt.as_bytes());
+        if excerpt.len() < text.len() {
+            problem.push('…');
+        }
+        if error.is_io() {
+            return problem;
+        }
+        problem += &format!(" at column {}", self.position.column());
+        if let Some(line) = first_line.filter(|line| *line != self.position.line()) {
+            problem += &format!(", in the record that starts on line {line}");
+        }
+        let hint = match error.classify() {
+            serde_json::error::Category::Eof => "the input is truncated",
+            serde_json::error::Category::Data => CHECK_FROM,
+            _ => "the input must be valid JSON in UTF-8 or UTF-16",
+        };
+        format!("{problem}; {hint}")
+    }
+
+    fn emit(&mut self, event: Event) -> Result<(), Stopped> {
+        let is_last = matches!(event, Event::Invalid(_)) && !self.options.keep_going;
+        self.state.is_stopped |= !(self.sink)(event) || is_last;
+        if self.state.is_stopped { Err(Stopped) } else { Ok(()) }
+    }
+
+    /// Reports an error that affects only the current record.
+    fn invalid(&mut self, problem: &str) -> Result<(), Stopped> {
+        self.emit(Event::Invalid(format!("line {}: {problem}", self.position.line())))
+    }
+
+    /// Reports an error after which parsing cannot usefully continue.
+    fn fatal(&mut self, problem: &str) -> Stopped {
+        self.state.is_stopped = true;
+        self.invalid(problem).err().unwrap_or(Stopped)
+    }
+
+    /// Checks and emits the record with these fields.
+    fn record(&mut self, fields: Fields) -> Result<(), Stopped> {
+        let Options { form, escape, .. } = *self.options;
+        self.position.start_record();
+        self.state.key = None;
+        if let Some(problem) = records::foreign_field(&fields, form, &self.options.file) {
+            return Err(self.fatal(&problem));
+        }
+        self.check_database(&fields)?;
+        let unknown: Vec<String> = fields
+            .keys()
+            .filter(|name| !records::is_known(name, form))
+            .map(|name| shown(name.as_bytes()))
+            .collect();
+        let may_be_altered = escape == Some(Escape::None)
+            && matches!(fields.get("key"), Some(Field::Text(key)) if strings::ambiguity(key, form).is_some());
+        self.state.has_values |= fields.contains_key("value");
+        let record = match records::convert(fields, form, escape, self.position.line()) {
+            Ok(record) => record,
+            Err(problem) => return self.invalid(&problem),
+        };
+        if record.value.is_ok() {
+            if may_be_altered && !self.state.ambiguous.insert(record.key.clone()) {
+                let key = shown(&record.key);
+                return self.invalid(&format!(
+                    "the key {key} occurs twice, so the dump tool has merged distinct binary keys; dump them with `rdb \
+                     --command json --escape raw` from redis-rdb-tools"
+                ));
+            }
+            for name in unknown {
+                if self.state.ignored.len() < IGNORED_MAX && self.state.ignored.insert(name.clone()) {
+                    self.emit(Event::IgnoredField(name))?;
+                }
+            }
+        }
+        if form == Form::Etcd && !self.state.has_values && !self.options.allow_partial {
+            self.state.valueless.push(record);
+            return if self.state.valueless.len() < VALUELESS_MAX { Ok(()) } else { self.check_values() };
+        }
+        for held in std::mem::take(&mut self.state.valueless) {
+            self.emit(Event::Record(held))?;
+        }
+        self.emit(Event::Record(record))
+    }
+
+    /// Rejects keys from a second Redis database, which could overwrite keys of the same name from the first.
+    fn check_database(&mut self, fields: &Fields) -> Result<(), Stopped> {
+        let (database, problem) = match (self.options.form, fields.get("db")) {
+            (Form::Rdbtools, _) => (self.state.databases, "select one with `rdb --db`"),
+            (Form::Redis, None) => (0, "import one database at a time"),
+            (Form::Redis, Some(Field::Integer(database))) => (*database, "import one database at a time"),
+            (Form::Redis, Some(_)) => return Err(self.fatal("the field `db` must be an integer")),
+            _ => return Ok(()),
+        };
+        if *self.state.database.get_or_insert(database) == database {
+            return Ok(());
+        }
+        Err(self.fatal(&format!("the dump contains more than one database; {problem}")))
+    }
+
+    /// Rejects an etcd dump in which no key has a value.
+    fn check_values(&mut self) -> Result<(), Stopped> {
+        let Some(first) = self.state.valueless.first() else { return Ok(()) };
+        Err(self.fatal(&format!(
+            "key {} has no value, and neither has any key after it; run etcdctl without --keys-only, or add \
+             --allow-partial to import empty values",
+            shown(&first.key)
+        )))
+    }
+
+    /// Rejects a partial etcd response unless the next response, which announces `next_count` keys, is its next page.
+    fn check_complete(&mut self, next_count: Option<i128>) -> Result<(), Stopped> {
+        let Some((kvs, count)) = self.state.partial.take() else { return Ok(()) };
+        // The next page starts either after the last key or with it.
+        if self.options.allow_partial
+            || next_count.is_some_and(|next| (0..=1).contains(&(next - (count - kvs))))
+        {
+            return Ok(());
+        }
+        let extent = if count > kvs {
+            format!("{kvs} of {count} keys")
+        } else {
+            format!("{kvs} keys and \"more\":true")
+        };
+        self.invalid(&format!(
+            "the etcd dump is partial: it has {extent}; run etcdctl without --limit and --count-only, or add \
+             --allow-partial"
+        ))
+    }
+
+    /// Parses a field value. Redis collections are discarded as they are read, so they may exceed the size limit.
+    fn field<'de, A: MapAccess<'de>>(&self, map: &mut A) -> Result<Field, A::Error> {
+        let is_redis = matches!(self.options.form, Form::Redis | Form::Rdbtools);
+        map.next_value_seed(FieldSeed(is_redis.then_some(self.position)))
+    }
+
+    fn parse_record<'de, A: MapAccess<'de>>(&mut self, mut map: A) -> Result<(), A::Error> {
+        let mut fields = Fields::new();
+        let mut repeated = None;
+        let mut bytes = 0;
+        while let Some(name) = map.next_key::<String>()? {
+            if ["header", "kvs"].contains(&&name[..])
+                && !fields.contains_key("key")
+                && self.options.form != Form::Etcd
+            {
+                let file = &self.options.file;
+                let problem = format!("this is output of etcdctl; run: eraft import {file} --from etcd");
+                return Err(abort(self.fatal(&problem)));
+            }
+            let field = self.field(&mut map)?;
+            // Collections restart the reader's count, so the retained fields need their own.
+            bytes += name.len()
+                + match &field {
+                    Field::Text(text) => text.len(),
+                    Field::Tagged(tag, text) => tag.len() + text.len(),
+                    _ => 0,
+                };
+            if fields.len() == FIELDS_MAX || bytes as u64 > self.options.record_bytes_max {
+                let problem =
+                    format!("the object is too large or has more than {FIELDS_MAX} fields; {CHECK_FROM}");
+                return Err(abort(self.fatal(&problem)));
+            }
+            if let ("key", Field::Text(key)) = (&name[..], &field) {
+                self.state.key = Some(shown(key.as_bytes()));
+            }
+            if fields.contains_key(&name) {
+                repeated = Some(shown(name.as_bytes()));
+            }
+            fields.insert(name, field);
+        }
+        let Some(name) = repeated else { return self.record(fields).map_err(abort) };
+        let key = self.state.key.take().map(|key| format!("key {key}: ")).unwrap_or_default();
+        self.position.start_record();
+        self.invalid(&format!("{key}the field {name} occurs twice; write one object per key")).map_err(abort)
+    }
+
+    fn parse_response<'de, A: MapAccess<'de>>(&mut self, mut map: A) -> Result<(), A::Error> {
+        let (mut is_response, mut more, mut count) = (false, false, None);
+        self.state.kvs = 0;
+        while let Some(name) = map.next_key::<String>()? {
+            is_response = ["header", "kvs", "more", "count"].contains(&&name[..]);
+            if !is_response {
+                break;
+            }
+            if name == "kvs" {
+                map.next_value_seed(Node(self, Shape::Kvs))?;
+                continue;
+            }
+            match (&name[..], self.field(&mut map)?) {
+                ("more", field) => more = field == Field::Bool(true),
+                ("count", Field::Integer(number)) => count = Some(number),
+                // The HTTP gateway of etcd prints 64-bit integers as strings.
+                ("count", Field::Text(number)) => count = number.parse::<i64>().ok().map(i128::from),
+                _ => {}
+            }
+        }
+        if !is_response {
+            return Err(abort(
+                self.fatal(&format!("this is not output of `etcdctl get -w json`; {CHECK_FROM}")),
+            ));
+        }
+        let kvs = self.state.kvs;
+        let count = count.unwrap_or(kvs);
+        self.check_complete(Some(count).filter(|count| *count > 0)).map_err(abort)?;
+        self.state.partial = (more || count > kvs).then_some((kvs, count));
+        Ok(())
+    }
+
+    fn parse_database<'de, A: MapAccess<'de>>(&mut self, mut map: A) -> Result<(), A::Error> {
+        self.state.databases += 1;
+        while let Some(key) = map.next_key::<String>()? {
+            self.state.key = Some(shown(key.as_bytes()));
+            let fields = [("key".to_owned(), Field::Text(key)), ("value".to_owned(), self.field(&mut map)?)];
+            self.record(fields.into()).map_err(abort)?;
+        }
+        Ok(())
     }
 }
 
-fn decode<E: de::Error>(text: &str) -> Result<Vec<u8>, E> {
-    BASE64.decode(text).map_err(|error| E::custom(format!("this is not base64: {error}")))
+/// Unwinds the JSON parser. The message is never shown.
+fn abort<E: de::Error>(_: Stopped) -> E {
+    E::custom("stopped")
 }
 
-/// An object, or an array of them.
-struct Objects<'r, 'a, 'b>(&'r mut Reader<'a, 'b>);
+/// The JSON value that is expected next.
+#[derive(Clone, Copy, PartialEq)]
+enum Shape {
+    /// A record or an array of records.
+    Records,
+    Record,
+    /// An etcd range response.
+    Response,
+    /// The array of records in an etcd response.
+    Kvs,
+    /// The array of databases that redis-rdb-tools prints.
+    Databases,
+    /// An object with one field per key.
+    Database,
+}
 
-impl<'de> Visitor<'de> for Objects<'_, '_, '_> {
+/// Parses one value of the given shape.
+struct Node<'p, 'a, 'b>(&'p mut Parser<'a, 'b>, Shape);
+
+impl<'de> DeserializeSeed<'de> for Node<'_, '_, '_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<(), D::Error> {
+        value.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Node<'_, '_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object with a key and a value")
+        f.write_str(match self.1 {
+            Shape::Records | Shape::Record => "an object with a key and a value",
+            Shape::Response => "an object with \"kvs\"",
+            Shape::Kvs => "an array of keys and values",
+            Shape::Databases => "an array with one object per database",
+            Shape::Database => "an object with the keys of a database",
+        })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        let object = Object::deserialize(de::value::MapAccessDeserializer::new(map))?;
-        self.0.object(object)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut objects: A) -> Result<(), A::Error> {
-        while let Some(object) = objects.next_element::<Object>()? {
-            self.0.object(object)?;
+        match self.1 {
+            Shape::Records | Shape::Record => self.0.parse_record(map),
+            Shape::Response => self.0.parse_response(map),
+            Shape::Database => self.0.parse_database(map),
+            Shape::Kvs | Shape::Databases => Err(de::Error::invalid_type(Unexpected::Other("object"), &self)),
         }
-        Ok(())
-    }
-}
-
-/// The answer of etcd to a range request.
-struct Answer<'r, 'a, 'b>(&'r mut Reader<'a, 'b>);
-
-impl<'de> Visitor<'de> for Answer<'_, '_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object with \"kvs\"")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let mut is_answer = false;
-        while let Some(field) = map.next_key::<String>()? {
-            is_answer |= ["header", "kvs", "count"].contains(&&field[..]);
-            if field == "kvs" {
-                map.next_value_seed(Kvs(self.0))?
-            } else {
-                map.next_value::<IgnoredAny>()?;
-            }
-        }
-        // An answer without keys has no "kvs".
-        if is_answer { Ok(()) } else { Err(A::Error::custom("this is no answer of etcdctl get -w json")) }
-    }
-}
-
-/// The keys in such an answer.
-struct Kvs<'r, 'a, 'b>(&'r mut Reader<'a, 'b>);
-
-impl<'de> DeserializeSeed<'de> for Kvs<'_, '_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, kvs: D) -> Result<(), D::Error> {
-        kvs.deserialize_seq(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Kvs<'_, '_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array of keys and values")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut kvs: A) -> Result<(), A::Error> {
-        /// An empty value is left out.
-        #[derive(Deserialize)]
-        struct Kv {
-            key: String,
-            #[serde(default)]
-            value: String,
-            lease: Option<Value>,
-        }
-        while let Some(Kv { key, value, lease }) = kvs.next_element()? {
-            let expires = lease.is_some_and(|lease| lease != 0 && lease != "0");
-            self.0.take(decode(&key)?, Ok(decode(&value)?), expires)?;
-        }
-        Ok(())
-    }
-}
-
-/// An array of databases.
-struct Databases<'r, 'a, 'b>(&'r mut Reader<'a, 'b>);
-
-impl<'de> Visitor<'de> for Databases<'_, '_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array with an object for each database")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut databases: A) -> Result<(), A::Error> {
-        while databases.next_element_seed(Database(self.0))?.is_some() {}
-        Ok(())
-    }
-}
-
-/// One database: its keys are the fields.
-struct Database<'r, 'a, 'b>(&'r mut Reader<'a, 'b>);
-
-impl<'de> DeserializeSeed<'de> for Database<'_, '_, '_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, database: D) -> Result<(), D::Error> {
-        database.deserialize_map(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Database<'_, '_, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object with the keys of a database")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut keys: A) -> Result<(), A::Error> {
-        let mut is_first = true;
-        while let Some((key, value)) = keys.next_entry::<String, Value>()? {
-            self.0.databases += u64::from(std::mem::take(&mut is_first));
-            if self.0.databases > 1 {
-                let reason = "there are several databases; let `rdb` print one of them, with --db";
-                return Err(A::Error::custom(reason));
-            }
-            let value = match value {
-                Value::Array(_) => Err("list or set".to_owned()),
-                Value::Object(_) => Err("hash or sorted set".to_owned()),
-                value => Ok(plain(value).map_err(A::Error::custom)?),
-            };
-            self.0.take(key.into_bytes(), value, false)?;
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
+        let element = match self.1 {
+            Shape::Records | Shape::Kvs => Shape::Record,
+            Shape::Databases => Shape::Database,
+            _ => return Err(de::Error::invalid_type(Unexpected::Other("array"), &self)),
+        };
+        while elements.next_element_seed(Node(self.0, element))?.is_some() {
+            self.0.state.kvs += i128::from(self.1 == Shape::Kvs);
         }
         Ok(())
     }

@@ -1,0 +1,146 @@
+//! Converts the fields of one JSON object into a record, and recognizes fields that belong to another format.
+
+use std::collections::BTreeMap;
+
+use super::super::values::shown;
+use super::json::Field;
+use super::{Escape, Form, strings};
+
+/// The fields of a JSON object.
+pub(super) type Fields = BTreeMap<String, Field>;
+
+/// A key and its value.
+#[derive(Debug, PartialEq)]
+pub(super) struct Record {
+    /// The line on which the record ends.
+    pub line: u64,
+    pub key: Vec<u8>,
+    /// The value, or the name of its Redis type if it is not a string.
+    pub value: Result<Vec<u8>, String>,
+    /// Whether the key had a TTL or lease in the source.
+    pub expires: bool,
+}
+
+const ETCD_FIELDS: [&str; 6] = ["key", "value", "create_revision", "mod_revision", "version", "lease"];
+const REDIS_FIELDS: [&str; 10] =
+    ["key", "value", "db", "type", "ttl", "expiration", "size", "encoding", "lru", "lfu"];
+const REDIS_TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+
+/// Whether `name` is a field of the records in `form`.
+pub(super) fn is_known(name: &str, form: Form) -> bool {
+    match form {
+        Form::Eraft | Form::Rdbtools => ["key", "value"].contains(&name),
+        Form::Etcd => ETCD_FIELDS.contains(&name),
+        Form::Redis => REDIS_FIELDS.contains(&name),
+    }
+}
+
+/// Returns an error message if a field shows that the input is not in `form`, so that ignoring the field would store the
+/// wrong bytes. Suggested commands refer to the input as `file`.
+pub(super) fn foreign_field(fields: &Fields, form: Form, file: &str) -> Option<String> {
+    let text = |name: &str| match fields.get(name) {
+        Some(Field::Text(text)) => text.to_ascii_lowercase(),
+        _ => String::new(),
+    };
+    let is_encoding = |text: &str| ["base64", "b64", "hex"].iter().any(|encoding| text.contains(encoding));
+    fields.keys().find_map(|name| {
+        let (source, fix) = match &name[..] {
+            "encoding" if is_encoding(&text(name)) => ("an encoded value", None),
+            name if is_known(name, form) => return None,
+            "create_revision" | "mod_revision" | "createRevision" | "modRevision" | "lease"
+                if form != Form::Etcd =>
+            {
+                (
+                    "a record from etcd, whose keys and values are base64",
+                    Some(
+                        "pass the unmodified output of `etcdctl get -w json` to `eraft import - --from etcd`"
+                            .to_owned(),
+                    ),
+                )
+            }
+            "flags" if form == Form::Eraft => (
+                "output of `consul kv export`, whose values are base64",
+                Some(format!(
+                    "run: jq -c '.[] | {{key, value: {{base64: .value}}}}' {file} | eraft import -"
+                )),
+            ),
+            "db" | "ttl" | "expiration" | "type"
+                if form == Form::Eraft && (name != "type" || REDIS_TYPES.contains(&&text(name)[..])) =>
+            {
+                ("a Redis dump", Some(format!("run `eraft import {file} --from redis`, or remove the field")))
+            }
+            name if is_encoding(&name.to_ascii_lowercase()) => ("an encoded value", None),
+            // etcd omits empty values, so a value under another name would be imported as empty.
+            _ if form == Form::Etcd && !fields.contains_key("value") => (
+                "a format other than etcd's",
+                Some("use the unmodified output of `etcdctl get -w json`".to_owned()),
+            ),
+            _ => return None,
+        };
+        let fix = fix.unwrap_or_else(|| {
+            r#"use eraft's format, with bytes as {"base64":"…"} or {"hex":"…"}"#.to_owned()
+        });
+        Some(format!("the field {} indicates {source}; {fix}", shown(name.as_bytes())))
+    })
+}
+
+/// Converts the fields of an object in `form`. The error names the key if there is one.
+pub(super) fn convert(
+    mut fields: Fields,
+    form: Form,
+    escape: Option<Escape>,
+    line: u64,
+) -> Result<Record, String> {
+    let decode = |field| match form {
+        Form::Eraft => strings::eraft(field),
+        Form::Etcd => strings::etcd(field),
+        Form::Redis | Form::Rdbtools => strings::redis(field, form, escape),
+    };
+    let key = fields.remove("key").ok_or("missing field `key`; for another tool's format, use --from")?;
+    let value = fields.remove("value");
+    let expires = fields.get("expiration").is_some_and(|time| *time != Field::Null)
+        || matches!(fields.get("ttl"), Some(Field::Integer(1..)))
+        || fields.get("lease").is_some_and(|lease| match lease {
+            Field::Text(id) => id != "0",
+            id => !matches!(id, Field::Null | Field::Integer(0)),
+        });
+    let spelled = match &key {
+        Field::Text(text) => text.clone(),
+        _ => String::new(),
+    };
+    let kind = match (form, fields.remove("type"), &value) {
+        (Form::Redis, Some(Field::Text(kind)), _) => Some(kind).filter(|kind| kind != "string"),
+        (Form::Redis, ..) => {
+            let key = shown(spelled.as_bytes());
+            return Err(format!("key {key}: missing field `type`; if this is not a Redis dump, omit --from"));
+        }
+        (Form::Rdbtools, _, Some(Field::Array)) => Some("list or set".to_owned()),
+        (Form::Rdbtools, _, Some(Field::Object | Field::Tagged(..))) => Some("hash or sorted set".to_owned()),
+        _ => None,
+    };
+    if let Some(kind) = kind {
+        // This key is never written, so its exact bytes do not matter.
+        return Ok(Record { line, key: spelled.into_bytes(), value: Err(kind), expires });
+    }
+    let key = decode(key).map_err(|problem| match &spelled[..] {
+        "" => format!("the key {problem}"),
+        spelled => format!("the key {} {problem}", shown(spelled.as_bytes())),
+    })?;
+    let base64 = match (&value, fields.get("size")) {
+        (Some(Field::Text(text)), Some(Field::Integer(size)))
+            if form == Form::Redis && fields.contains_key("ttl") =>
+        {
+            strings::redis_dump_base64(text, *size)
+        }
+        _ => None,
+    };
+    let value = match (base64, value) {
+        (Some(bytes), _) => bytes,
+        (None, Some(value)) => {
+            decode(value).map_err(|problem| format!("key {}: the value {problem}", shown(&key)))?
+        }
+        (None, None) if form == Form::Etcd => Vec::new(),
+        (None, None) => return Err(format!("key {}: missing field `value`", shown(&key))),
+    };
+    Ok(Record { line, key, value: Ok(value), expires })
+}

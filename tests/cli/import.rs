@@ -1,0 +1,65 @@
+//! Tests of how `import` reports errors and counts.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::support::{Server, Single, addresses, eraft, free_ports, run, serve};
+
+/// Starts a node that accepts values of up to 100 bytes.
+fn strict_node(directory: &Path) -> Single {
+    let port = free_ports(1);
+    let mut command = serve(1, &addresses(port, 1), &directory.join("data"));
+    Single { server: Server::start(command.args(["--value-bytes-max", "100"])).0, port }
+}
+
+/// Writes a file with the keys `k0`, `k1`, … and values of the given sizes, and returns its path.
+fn input(directory: &Path, sizes: &[usize]) -> String {
+    let line = |(key, size): (usize, &usize)| {
+        format!("{}\n", json!({ "key": format!("k{key}"), "value": "x".repeat(*size) }))
+    };
+    let path = directory.join("input.jsonl");
+    fs::write(&path, sizes.iter().enumerate().map(line).collect::<String>()).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+#[test]
+fn import_writes_exactly_the_records_before_a_refused_value() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = strict_node(directory.path());
+    let file = input(directory.path(), &[1, 1, 101, 1, 1]);
+    node.run(&["import", &file]).failed(1, &["line 3", "\"k2\"", "; 2 keys were written before the error"]);
+    node.run(&["scan"]).printed("k0\tx\nk1\tx\n");
+}
+
+#[test]
+fn import_dry_run_reports_every_value_above_the_limit_of_the_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = strict_node(directory.path());
+    let said = node.run(&["import", &input(directory.path(), &[101, 100, 200]), "--dry-run"]);
+    assert_eq!(said.code, Some(1), "{said:?}");
+    for words in ["line 1: key \"k0\"", "line 3: key \"k2\"", "at most 100 ", "found 2 errors"] {
+        assert!(said.err.contains(words), "{words}: {said:?}");
+    }
+    node.run(&["scan"]).printed("");
+}
+
+#[test]
+fn import_dry_run_without_a_cluster_says_that_limits_were_not_checked() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = input(directory.path(), &[7]);
+    let said = run(eraft().args(["import", &file, "--dry-run"]));
+    assert_eq!((said.code, said.text()), (Some(0), "read 1 keys, written 0\n"), "{said:?}");
+    assert!(said.err.contains("not checked") && said.err.contains("value 7 bytes"), "{said:?}");
+    run(eraft().args(["import", &file])).failed(2, &["--ctrlers"]);
+}
+
+#[test]
+fn import_escapes_control_characters_in_file_names_and_types() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("a\u{1b}[2J");
+    fs::write(&file, r#"{"key":"k","type":"\u001b[31m"}"#).unwrap();
+    let said = run(eraft().args(["import", "--dry-run", "--from", "redis"]).arg(file));
+    said.failed(2, &["a\\x1b[2J", "\\x1b[31m"]);
+}
