@@ -35,7 +35,7 @@ fn with_free_ports(script: &str) -> String {
     let pairs = ports.keys().zip(first..);
     // No port of the README is in the range of the new ones, so no port is replaced twice.
     pairs.fold(script.to_owned(), |script, (old, new)| {
-        assert!(!(first..first + NODES).contains(&old.parse().expect("a port")));
+        assert!(!(first..first + NODES).contains(&old.parse::<u16>().expect("a port")));
         script.replace(&format!("{HOST}{old}"), &format!("{HOST}{new}"))
     })
 }
