@@ -10,6 +10,7 @@ mod dial;
 #[cfg(not(madsim))]
 pub(crate) mod direct;
 pub mod frames;
+pub(crate) mod hello;
 pub mod link;
 pub mod names;
 pub mod observe;

@@ -19,6 +19,7 @@ use super::options::Options;
 use super::snapshots::{Receiving, Travelled, answer_frame, receive};
 use crate::env::caller::Caller;
 use crate::env::frames::{Joiner, Splitter};
+use crate::env::hello::{HANDSHAKE_MAX, first_message};
 use crate::env::link::{Channel, Frames, Party, Route};
 use crate::env::{Surroundings, channel_frames, incoming, spawn};
 use crate::machine::StateMachine;
@@ -215,7 +216,7 @@ impl<M: StateMachine> Handle<M> {
     }
 
     async fn snapshot_hello(&self, frames: &mut Payloads, caller: &Caller) -> Result<NodeId, String> {
-        let hello = first(frames).await?;
+        let hello = first_message(frames, HANDSHAKE_MAX).await?;
         let content = pb::SnapshotFrame::decode(hello).map_err(|error| error.to_string())?.content;
         let Some(pb::snapshot_frame::Content::Hello(hello)) = content else {
             return Err("protocol error: the stream did not start with a hello".to_owned());
@@ -294,18 +295,13 @@ impl Context {
 
 /// The hello that a stream of batches begins with.
 async fn hello(frames: &mut Payloads) -> Result<pb::Hello, String> {
-    match pb::Batch::decode(first(frames).await?).map_err(|error| error.to_string())?.content {
+    match pb::Batch::decode(first_message(frames, HANDSHAKE_MAX).await?)
+        .map_err(|error| error.to_string())?
+        .content
+    {
         Some(pb::batch::Content::Hello(hello)) => Ok(hello),
         _ => Err("protocol error: the stream did not start with a hello".to_owned()),
     }
-}
-
-/// Returns the first message of a stream. It does not pass the link hook, because it belongs to connecting.
-async fn first(frames: &mut Payloads) -> Result<Bytes, String> {
-    let frame = frames.next().await.ok_or("the stream ended before its first message")?;
-    Joiner::default()
-        .join(frame.map_err(|status| status.message().to_owned())?)?
-        .ok_or_else(|| "protocol error: the first message spans several frames".to_owned())
 }
 
 #[cfg(test)]

@@ -67,6 +67,10 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
             of_status(|status| match status.role.as_str() {
                 FENCED => Err(status.notice.clone()),
                 "waiting" => Err(format!("the node has not joined a group yet: {}", status.notice)),
+                _ if status.members.iter().any(|member| member.id == status.node_id && member.closed) => {
+                    Err("clients cannot connect, because the node's certificate chain is not valid"
+                        .to_owned())
+                }
                 _ => Ok(()),
             }),
         ),
@@ -153,6 +157,18 @@ mod tests {
         assert!(is_well(Question::Lives, &said, false));
         let (is_ready, page) = told(&checks(Question::Ready, &said, false), false);
         assert!(!is_ready && page.contains("[-] caught_up: 40 behind\n"), "{page}");
+    }
+
+    #[test]
+    fn readiness_fails_once_the_certificate_of_the_node_has_expired() {
+        let is_ready = |expired| {
+            let member =
+                |id| crate::proto::admin::MemberStatus { id, closed: id == expired, ..Default::default() };
+            let status =
+                Status { node_id: 1, leader: 2, members: vec![member(1), member(2)], ..Status::default() };
+            is_well(Question::Ready, &Said::Status(Box::new(status)), false)
+        };
+        assert!(!is_ready(1) && is_ready(2));
     }
 
     #[test]

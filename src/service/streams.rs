@@ -20,6 +20,7 @@ use super::requests::Work;
 use super::{ClientService, Served};
 use crate::env::caller::Caller;
 use crate::env::frames::{Joiner, Splitter};
+use crate::env::hello::{HANDSHAKE_MAX, first_message};
 use crate::env::incoming;
 use crate::env::link::{Channel, Frames, Party, Route};
 use crate::env::trace::TraceId;
@@ -36,10 +37,7 @@ pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Sen
 
 impl<M: Served> ClientService<M> {
     async fn hello(&self, requests: &mut (impl Requests + Unpin)) -> Result<Party, String> {
-        let frame = requests.next().await.ok_or("the stream ended before its first message")?;
-        let frame = frame.map_err(|status| status.message().to_owned())?;
-        let hello =
-            Joiner::default().join(frame)?.ok_or("protocol error: the first message spans several frames")?;
+        let hello = first_message(requests, HANDSHAKE_MAX).await?;
         self.check(&pb::ClientHello::decode(hello).map_err(|error| error.to_string())?)
     }
 

@@ -6,12 +6,8 @@
 
 use std::io;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use crate::env::BoxFuture;
-
-/// The time allowed for the whole handshake, counted from when the connection is accepted.
-pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// The length of the fixed string that starts an HTTP/2 connection. A direct stream's preface is equally long.
 const PREFACE_BYTES: usize = 24;
