@@ -98,7 +98,7 @@ groups:
           description: >-
             If the node is running, check the network between it and {{ $labels.instance }}. On Kubernetes, check whether
             its pod is Pending.
-          manual: TROUBLESHOOTING.md#a-node-is-cut-off
+          manual: TROUBLESHOOTING.md#a-node-is-partitioned
       - alert: EraftMemberBehind
         expr: eraft_raft_follower_lag_entries > 10000
         for: 10m
