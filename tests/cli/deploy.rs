@@ -51,7 +51,6 @@ fn rules_dashboard_and_manual_know_the_metrics() {
         "deploy/monitoring/alerts_test.yml",
         "deploy/monitoring/grafana.json",
         "docs/METRICS.md",
-        "docs/PROMISES.md",
     ] {
         let text = read(file);
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

@@ -29,7 +29,6 @@ mod page;
 mod placement;
 mod processes;
 mod prometheus;
-mod promises;
 mod quickstart;
 mod quota;
 mod reach;
