@@ -18,16 +18,17 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn rust_files(directory: &Path, files: &mut Vec<PathBuf>) {
+/// Collects the files below `directory` that have the extension `wanted`.
+fn files_below(directory: &Path, wanted: &str, files: &mut Vec<PathBuf>) {
     let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
     paths.sort();
     for path in paths {
         if path.is_dir() {
             if !path.ends_with("target") {
-                rust_files(&path, files);
+                files_below(&path, wanted, files);
             }
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+        } else if path.extension().is_some_and(|extension| extension == wanted) {
             files.push(path);
         }
     }
@@ -45,7 +46,7 @@ fn is_test_only(file: &str) -> bool {
 /// Returns the product code below `directory`, without comments, test modules and test files.
 fn code_below(directory: &str) -> Vec<Line> {
     let mut files = Vec::new();
-    rust_files(&root().join(directory), &mut files);
+    files_below(&root().join(directory), "rs", &mut files);
     let mut lines = Vec::new();
     for path in files {
         let file = path.strip_prefix(root()).expect("below the root").to_string_lossy().replace('\\', "/");
@@ -281,7 +282,12 @@ fn node_code_does_nothing_that_a_seed_does_not_decide() {
         "std::fs",
         "std::env",
     ];
-    ban(&node, &sources, "it differs from run to run of one seed (docs/DESIGN_SIMULATION.md)", is_real_only);
+    ban(
+        &node,
+        &sources,
+        "it differs from run to run of one seed (docs/internals/DESIGN_SIMULATION.md)",
+        is_real_only,
+    );
     let clocks = ["tokio::time", "std::time::Instant", "Instant::now", "SystemTime"];
     let may_read_clocks = |file: &str| is_real_only(file) || file == "src/env/timers.rs";
     ban(&node, &clocks, "clock faults reach only what goes through env/timers.rs", may_read_clocks);
@@ -355,7 +361,7 @@ fn every_version_knows_what_is_in_the_log() {
         found == known,
         "a member of an earlier version cannot apply what it does not know, and its state would differ from then on. Raise \
          LOG_VERSION in src/replica/identity.rs, and propose it only if `Handle::all_apply` says so, as \
-         src/service/shardkv/worker/configs.rs does; say in docs/OPERATIONS.md, \"Versions\", what waits for that; \
+         src/service/shardkv/worker/configs.rs does; say in docs/operate/OPERATIONS.md, \"Versions\", what waits for that; \
          then write {KNOWN_LOG} anew with WRITE_DOCS=1. In the log there is now:\n{found}"
     );
 }
@@ -378,13 +384,14 @@ fn files_in(text: &str) -> Vec<&str> {
 fn pages_name_and_link_to_files_that_exist() {
     let mut files = vec![root().join("build.rs")];
     for directory in ["src", "sim", "checker", "torture", "tests", "benches", "examples"] {
-        rust_files(&root().join(directory), &mut files);
+        files_below(&root().join(directory), "rs", &mut files);
     }
-    let pages = fs::read_dir(root().join("docs")).expect("the folder is there");
-    for page in pages
-        .map(|entry| entry.expect("an entry").path())
-        .chain(["README.md", "CONTRIBUTING.md"].map(|name| root().join(name)))
-    {
+    let mut pages = ["README.md", "README_cn.md", "CONTRIBUTING.md"].map(|name| root().join(name)).to_vec();
+    for directory in ["docs", "results"] {
+        files_below(&root().join(directory), "md", &mut pages);
+    }
+    assert!(pages.len() > 30, "only {} pages were found", pages.len());
+    for page in pages {
         let text = fs::read_to_string(&page).expect("a page");
         for name in files_in(&text) {
             assert!(files.iter().any(|file| file.ends_with(name)), "{}: there is no {name}", page.display());
@@ -415,10 +422,17 @@ fn every_swarm_and_every_test_of_a_command_is_run() {
 
 #[test]
 fn chinese_pages_have_the_code_blocks_of_the_english_ones() {
-    let pages = ["README", "docs/BACKUP", "docs/DEPLOYMENT", "docs/LOGS", "docs/OPERATIONS", "docs/SETTINGS"];
+    let pages = [
+        "README",
+        "docs/operate/BACKUP",
+        "docs/operate/DEPLOYMENT",
+        "docs/operate/LOGS",
+        "docs/operate/OPERATIONS",
+        "docs/reference/SETTINGS",
+    ];
     let english: BTreeSet<String> =
         pages.iter().flat_map(|page| code_blocks(&format!("{page}.md"))).collect();
-    for page in ["README_cn.md", "docs/QUICKSTART_cn.md"] {
+    for page in ["README_cn.md", "docs/operate/QUICKSTART_cn.md"] {
         for block in code_blocks(page) {
             assert!(english.contains(&block), "{page}: copy this block from the English page again:{block}");
         }

@@ -9,7 +9,7 @@
 //!
 //! Each history is checked in a separate process. Two times are reported, both without parsing: the wall-clock time per check
 //! in the fastest batch, and the mean CPU time per check, which is less sensitive to other load on the machine.
-//! `docs/PERFORMANCE.md` describes the method.
+//! `docs/reference/PERFORMANCE.md` describes the method.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -148,7 +148,7 @@ fn read_timings(file: &Path) -> Result<BTreeMap<String, Timing>, String> {
     for (at, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
         let place = format!("{}:{}", file.display(), at + 1);
         let timing: Timing = serde_json::from_str(line).map_err(|error| {
-            format!("{place}: invalid timing: {error}; see docs/PERFORMANCE.md for the format")
+            format!("{place}: invalid timing: {error}; see docs/reference/PERFORMANCE.md for the format")
         })?;
         if timing.micros <= 0.0 || timing.processor_micros <= 0.0 {
             return Err(format!("{place}: `micros` and `processor_micros` must be greater than 0"));

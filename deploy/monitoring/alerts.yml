@@ -1,5 +1,6 @@
 # Prometheus alert rules. `critical` means that clients or data are affected now or imminently, and `warning` that they are not
-# affected yet. The `manual` annotation names the runbook section. The `job` and `group` labels come from prometheus.yml.
+# affected yet. The `manual` annotation names the runbook section, relative to docs/ in the repository or to
+# /usr/share/doc/eraft. The `job` and `group` labels come from prometheus.yml.
 groups:
   - name: eraft-availability
     rules:
@@ -11,7 +12,7 @@ groups:
           summary: Group {{ $labels.group }} has lost its majority
           description: >-
             Only {{ $value }} of its nodes can be scraped, so the group cannot serve requests. Restart the other nodes.
-          manual: TROUBLESHOOTING.md#no-majority
+          manual: operate/TROUBLESHOOTING.md#no-majority
       # A Pending pod has no address and is not a scrape target, so its `up` series ends instead of dropping to 0. A shard group
       # that had handed over all of its shards was removed on purpose.
       - alert: EraftGroupMissing
@@ -26,7 +27,7 @@ groups:
           description: >-
             Prometheus scraped this group within the last day but now finds none of its nodes. On Kubernetes, check whether
             its pods are Pending or were deleted.
-          manual: MONITORING.md#missing-targets
+          manual: operate/MONITORING.md#missing-targets
       - alert: EraftNoTargets
         expr: absent(up{job=~"eraft.*"})
         for: 5m
@@ -36,7 +37,7 @@ groups:
           description: >-
             No job whose name starts with "eraft" has a target. Either no pod is running or the scrape configuration is
             wrong.
-          manual: MONITORING.md#missing-targets
+          manual: operate/MONITORING.md#missing-targets
       - alert: EraftNoLeader
         expr: max by (job, group) (eraft_raft_has_leader) == 0
         for: 30s
@@ -45,7 +46,7 @@ groups:
           summary: Group {{ $labels.group }} has no leader
           description: >-
             No running node knows a leader. A majority is down, still starting or partitioned. Run `eraft inspect`.
-          manual: TROUBLESHOOTING.md#no-majority
+          manual: operate/TROUBLESHOOTING.md#no-majority
       - alert: EraftCommitStalled
         expr: >-
           eraft_raft_is_leader == 1
@@ -58,7 +59,7 @@ groups:
           description: >-
             The leader {{ $labels.instance }} has had uncommitted entries for over a minute without progress. Look for
             stalled disks, on which eraft_log_sync_seconds_count stops increasing.
-          manual: TROUBLESHOOTING.md#where-to-look
+          manual: operate/TROUBLESHOOTING.md#where-to-look
       - alert: EraftNodeDown
         expr: up{job=~"eraft.*"} == 0
         for: 2m
@@ -68,7 +69,7 @@ groups:
           description: >-
             Its admin port does not respond. If the node exited, its last log line gives the reason. A group of three
             becomes unavailable if another node fails.
-          manual: TROUBLESHOOTING.md#a-node-is-down
+          manual: operate/TROUBLESHOOTING.md#a-node-is-down
       - alert: EraftNodeUnresponsive
         expr: eraft_node_responsive == 0
         for: 10m
@@ -78,7 +79,7 @@ groups:
           description: >-
             The node is still opening its stores, or its event loop is stuck. `/readyz?verbose` on its admin port shows
             which. Check its log and its disk.
-          manual: MONITORING.md#readiness
+          manual: operate/MONITORING.md#readiness
       - alert: EraftNodeCatchingUp
         expr: eraft_raft_caught_up == 0 and eraft_raft_has_leader == 1
         for: 15m
@@ -88,7 +89,7 @@ groups:
           description: >-
             The node is not ready, and a rolling update waits for it. Do not stop another member of the group until it has
             caught up.
-          manual: MONITORING.md#readiness
+          manual: operate/MONITORING.md#readiness
       - alert: EraftMemberSilent
         expr: eraft_raft_follower_answers == 0
         for: 2m
@@ -98,7 +99,7 @@ groups:
           description: >-
             If the node is running, check the network between it and {{ $labels.instance }}. On Kubernetes, check whether
             its pod is Pending.
-          manual: TROUBLESHOOTING.md#a-node-is-partitioned
+          manual: operate/TROUBLESHOOTING.md#a-node-is-partitioned
       - alert: EraftMemberBehind
         expr: eraft_raft_follower_lag_entries > 10000
         for: 10m
@@ -108,7 +109,7 @@ groups:
           description: >-
             The member is not catching up, so the group may stall if another member fails. Compare its
             eraft_log_sync_seconds with that of the other members.
-          manual: METRICS.md#what-to-look-at
+          manual: reference/METRICS.md#what-to-look-at
       # Use the median, because a new node replays the whole log, including the no-op entries of all past leaders.
       - alert: EraftLeaderUnsteady
         expr: >-
@@ -119,7 +120,7 @@ groups:
           description: >-
             Each leader change pauses requests. Look for packet loss, or for a node that is too busy to send heartbeats on
             time.
-          manual: METRICS.md#what-to-look-at
+          manual: reference/METRICS.md#what-to-look-at
       - alert: EraftCertificateEnds
         expr: 0 < eraft_tls_certificate_ends_seconds < time() + 14 * 86400
         labels: { severity: warning }
@@ -128,7 +129,7 @@ groups:
           description: >-
             After expiry, new connections fail, including those between nodes. Open connections keep working. Replace the
             certificate and key files.
-          manual: SECURITY.md#renewal
+          manual: operate/SECURITY.md#renewal
 
   - name: eraft-shards
     rules:
@@ -141,7 +142,7 @@ groups:
           description: >-
             A shard in Pulling is unavailable unless another group still serves it. Run `eraft inspect` to see which shards
             are affected and which group they are waiting for.
-          manual: TROUBLESHOOTING.md#a-shard-is-not-served
+          manual: operate/TROUBLESHOOTING.md#a-shard-is-not-served
 
   - name: eraft-disks
     rules:
@@ -155,7 +156,7 @@ groups:
           description: >-
             The group has reached its `--quota` or is low on disk space; `eraft status` shows which. Writes resume
             automatically once there is space.
-          manual: TROUBLESHOOTING.md#a-full-disk
+          manual: operate/TROUBLESHOOTING.md#a-full-disk
       - alert: EraftReplicaDiffered
         expr: eraft_store_differed == 1
         labels: { severity: critical }
@@ -164,7 +165,7 @@ groups:
           description: >-
             The stored data was corrupted, so check the host's disk and memory. If a majority agrees, the node replaces its
             state automatically.
-          manual: TROUBLESHOOTING.md#replicas-that-differ
+          manual: operate/TROUBLESHOOTING.md#replicas-that-differ
       - alert: EraftDiskFilling
         expr: eraft_disk_free_bytes / eraft_disk_size_bytes < 0.3
         for: 10m
@@ -173,7 +174,7 @@ groups:
           summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free
           description: >-
             A node exits when its disk is full. Enlarge the disk, or add a group to take over some shards.
-          manual: TROUBLESHOOTING.md#a-full-disk
+          manual: operate/TROUBLESHOOTING.md#a-full-disk
       - alert: EraftDiskFull
         expr: eraft_disk_free_bytes / eraft_disk_size_bytes < 0.1
         for: 1m
@@ -183,7 +184,7 @@ groups:
           description: >-
             Enlarge the disk or free up space outside the data directory now. Below `--disk-reserve` the group accepts only
             deletes, and a node exits when its disk is full.
-          manual: TROUBLESHOOTING.md#a-full-disk
+          manual: operate/TROUBLESHOOTING.md#a-full-disk
       - alert: EraftDiskFullSoon
         expr: predict_linear(eraft_disk_free_bytes[6h], 4 * 86400) < 0
         for: 1h
@@ -193,7 +194,7 @@ groups:
           description: >-
             The estimate extrapolates the last six hours. eraft_store_disk_bytes shows whether the node's own data is
             growing.
-          manual: METRICS.md#what-to-look-at
+          manual: reference/METRICS.md#what-to-look-at
       # File systems that allocate inodes dynamically report 0.
       - alert: EraftInodesLow
         expr: 0 < eraft_disk_free_inodes < 10000
@@ -204,7 +205,7 @@ groups:
           description: >-
             A node cannot write without free inodes. It needs only a few hundred files itself, so find out what is creating
             the others.
-          manual: TROUBLESHOOTING.md#a-full-disk
+          manual: operate/TROUBLESHOOTING.md#a-full-disk
 
   - name: eraft-requests
     rules:
@@ -218,7 +219,7 @@ groups:
           summary: Group {{ $labels.group }} has a p99 {{ $labels.operation }} latency of {{ $value | humanizeDuration }}
           description: >-
             If eraft_log_sync_seconds is also high, the cause is a slow disk.
-          manual: METRICS.md#what-to-look-at
+          manual: reference/METRICS.md#what-to-look-at
       - alert: EraftRequestsFail
         expr: >-
           sum by (job, group) (rate(eraft_requests_total{code=~"unknown|deadline|overloaded|unhealthy|sessions_full"}[5m]))
@@ -230,7 +231,7 @@ groups:
           summary: Group {{ $labels.group }} is failing {{ $value | humanizePercentage }} of requests
           description: >-
             The `code` label of eraft_requests_total shows the causes. Redirects to the leader do not count as failures.
-          manual: METRICS.md#what-to-look-at
+          manual: reference/METRICS.md#what-to-look-at
       - alert: EraftDiskSlow
         expr: histogram_quantile(0.99, rate(eraft_log_sync_seconds_bucket[5m])) > 0.1
         for: 10m
@@ -239,4 +240,4 @@ groups:
           summary: The disk of {{ $labels.instance }} has a p99 fsync latency of {{ $value | humanizeDuration }}
           description: >-
             Every write waits for an fsync on a majority of the nodes. Check what else is using this disk.
-          manual: METRICS.md#what-to-look-at
+          manual: reference/METRICS.md#what-to-look-at

@@ -45,7 +45,7 @@ tests:
               summary: Group 100 has no leader
               description: >-
                 No running node knows a leader. A majority is down, still starting or partitioned. Run `eraft inspect`.
-              manual: TROUBLESHOOTING.md#no-majority
+              manual: operate/TROUBLESHOOTING.md#no-majority
     promql_expr_test:
       - expr: ALERTS{alertstate="firing",alertname!="EraftNoLeader"}
         eval_time: 5m

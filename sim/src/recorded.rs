@@ -1,4 +1,4 @@
-//! The lines of a recorded history, for code that reads them without the checker. `docs/HISTORIES.md` has the format.
+//! The lines of a recorded history, for code that reads them without the checker. `docs/check/HISTORIES.md` has the format.
 
 use serde::Deserialize;
 use serde_json::Value;

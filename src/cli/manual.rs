@@ -95,12 +95,26 @@ mod tests {
         assert_eq!(whole_sentences(help), whole);
     }
 
+    /// Returns the Markdown files in `directory` and its subdirectories.
+    fn markdown_files(directory: &Path) -> Vec<std::path::PathBuf> {
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(directory).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                files.extend(markdown_files(&path));
+            } else if path.extension().is_some_and(|extension| extension == "md") {
+                files.push(path);
+            }
+        }
+        files
+    }
+
     #[test]
     fn every_command_that_the_documentation_names_exists() {
         let cli = Cli::command();
         let mut found = 0;
-        for page in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).unwrap() {
-            let page = page.unwrap().path();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        for page in ["docs", "results"].into_iter().flat_map(|folder| markdown_files(&root.join(folder))) {
             let text = std::fs::read_to_string(&page).unwrap();
             for named in text.split("`eraft ").skip(1).filter_map(|rest| rest.split('`').next()) {
                 let mut command = &cli;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A right. Certificates give it by their URIs (docs/SECURITY.md).
+/// A right. Certificates give it by their URIs (docs/operate/SECURITY.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Reads and writes data.

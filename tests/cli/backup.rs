@@ -143,7 +143,7 @@ fn what_was_acknowledged_is_there_after_everything_was_destroyed_and_in_a_cluste
 #[test]
 fn the_drill_of_the_documentation_works_as_it_stands_there() {
     let home = tempfile::tempdir().unwrap();
-    let drill = blocks("docs/BACKUP.md").remove(0);
+    let drill = blocks("docs/operate/BACKUP.md").remove(0);
     let first = free_ports(12);
     // Nine nodes from 7101 on, and three from 7201 on.
     let ports = [(7101, 0), (7102, 1), (7103, 2), (7201, 9), (7202, 10), (7203, 11)];

@@ -50,7 +50,7 @@ fn rules_dashboard_and_manual_know_the_metrics() {
         "deploy/monitoring/alerts.yml",
         "deploy/monitoring/alerts_test.yml",
         "deploy/monitoring/grafana.json",
-        "docs/METRICS.md",
+        "docs/reference/METRICS.md",
     ] {
         let text = read(file);
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -94,7 +94,7 @@ fn table_of_alerts() -> String {
         let summary = summary.map(|part| part.split_once("}}").map_or(part, |(_, rest)| rest));
         let summary = summary.collect::<Vec<_>>().join("…");
         let (name, manual) = (alert.lines().next().expect("a name"), field("manual: ").expect("a section"));
-        table += &format!("| [`{name}`]({manual}) | {severity} | {after} | {summary} |\n");
+        table += &format!("| [`{name}`](../{manual}) | {severity} | {after} | {summary} |\n");
     }
     table
 }
@@ -102,9 +102,9 @@ fn table_of_alerts() -> String {
 /// With `WRITE_DOCS=1` the test rewrites the tables instead.
 #[test]
 fn the_page_of_metrics_has_all_of_them_and_all_alerts() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/METRICS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/METRICS.md");
     for (header, table) in [("| metric |", table_of_metrics()), ("| alert |", table_of_alerts())] {
-        let page = read("docs/METRICS.md");
+        let page = read("docs/reference/METRICS.md");
         let begin = page.find(header).expect("the table is there");
         let end = page[begin..].find("\n\n").map_or(page.len(), |length| begin + length + 1);
         if std::env::var_os("WRITE_DOCS").is_some() {

@@ -1,4 +1,4 @@
-//! Reads and writes the events of the JSON Lines format, which `docs/HISTORIES.md` describes. [`super::header`] reads
+//! Reads and writes the events of the JSON Lines format, which `docs/check/HISTORIES.md` describes. [`super::header`] reads
 //! the first line.
 
 use std::collections::BTreeMap;

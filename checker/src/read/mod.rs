@@ -52,7 +52,7 @@ pub enum Format {
     /// Detect the format from the first line.
     #[default]
     Auto,
-    /// JSON Lines, as described in docs/HISTORIES.md.
+    /// JSON Lines, as described in docs/check/HISTORIES.md.
     Jsonl,
     /// The log of Jepsen's etcd test, with the cas-register model.
     JepsenLog,

@@ -304,6 +304,6 @@ fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {
     if is_log {
         return part.map_or(Ok(Format::JepsenLog), Err);
     }
-    let message = "unrecognized format: expected JSON objects, EDN maps or log lines (see docs/HISTORIES.md for examples)";
+    let message = "unrecognized format: expected JSON objects, EDN maps or log lines (see docs/check/HISTORIES.md for examples)";
     Err(first.malformed(1, message))
 }

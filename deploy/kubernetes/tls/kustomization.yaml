@@ -1,4 +1,4 @@
-# Enables mutual TLS with the certificates in the Secret `eraft-tls`. Create the Secret as described in docs/DEPLOYMENT.md,
+# Enables mutual TLS with the certificates in the Secret `eraft-tls`. Create the Secret as described in docs/operate/DEPLOYMENT.md,
 # or let cert-manager create it (see ./cert-manager). Add this line to a size's kustomization.yaml:
 #   components: [../tls]
 apiVersion: kustomize.config.k8s.io/v1alpha1

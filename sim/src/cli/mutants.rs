@@ -17,7 +17,7 @@ use crate::runner::Simulate;
 /// The committed table.
 const TABLE: &str = "sim/mutants.toml";
 /// The same table as a page of the documentation.
-const PAGE: &str = "docs/MUTANTS.md";
+const PAGE: &str = "results/MUTANTS.md";
 /// A check gives each mutant this many times its committed 90th percentile of seeds, and at least `CHECK_SEEDS_MIN`.
 const CHECK_FACTOR: u64 = 2;
 const CHECK_SEEDS_MIN: u64 = 10;
@@ -41,7 +41,7 @@ pub(super) struct Arguments {
     /// Test only the mutants whose id starts with this prefix.
     #[arg(long, value_name = "ID", env = "ERAFT_ONLY")]
     only: Option<String>,
-    /// Write the results to sim/mutants.toml and docs/MUTANTS.md.
+    /// Write the results to sim/mutants.toml and results/MUTANTS.md.
     #[arg(long, env = "ERAFT_UPDATE")]
     update: bool,
     /// Verify sim/mutants.toml: each mutant must be killed at its cheapest layer, with a budget of twice its p90 seed

@@ -1,4 +1,4 @@
-//! The committed mutation test results: the data in `sim/mutants.toml`, and the page `docs/MUTANTS.md` generated from
+//! The committed mutation test results: the data in `sim/mutants.toml`, and the page `results/MUTANTS.md` generated from
 //! it.
 
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::shrinking::{self, Shrinking};
 use super::{Ingredient, Stage};
 
-/// The page's description of the method. Its links are relative to `docs/`.
+/// The page's description of the method. Its links are relative to `results/`.
 const HOW: &str = include_str!("page.md");
 /// The size limit of the table's file, which has one line for each mutant.
 const TABLE_BYTES_MAX: usize = 4 << 20;

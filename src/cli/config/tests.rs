@@ -81,7 +81,7 @@ fn an_example_without_its_comment_signs_is_a_file() {
     }
 }
 
-/// Generates the table in docs/SETTINGS.md.
+/// Generates the table in docs/reference/SETTINGS.md.
 fn table() -> String {
     let command = Cli::command();
     let mut rows: Vec<(Arg, Vec<&str>)> = Vec::new();
@@ -114,7 +114,7 @@ fn table() -> String {
 /// With `WRITE_DOCS=1`, the test regenerates the table instead of checking it.
 #[test]
 fn the_page_of_settings_has_them_all() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/SETTINGS.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/SETTINGS.md");
     let page = fs::read_to_string(path).unwrap();
     let begin = page.find("| setting |").unwrap();
     let end = begin + page[begin..].find("\n\n").unwrap() + 1;

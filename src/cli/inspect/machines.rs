@@ -95,8 +95,7 @@ fn certificates(nodes: &[Node]) -> Option<Finding> {
     let what = format!("a certificate of {next} {when}");
     let why = "after expiry new connections fail, including those between nodes; open ones keep working, so the outage may \
                only appear after a restart";
-    let remedy =
-        "replace the certificate and key files; nodes reload them without a restart (docs/SECURITY.md)";
+    let remedy = "replace the certificate and key files; nodes reload them without a restart (docs/operate/SECURITY.md)";
     Some(Finding::new(severity, "certificate", what, why, remedy))
 }
 

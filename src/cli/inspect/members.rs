@@ -254,7 +254,7 @@ fn restless(group: &RaftGroup<'_>) -> Option<Finding> {
     (leaders >= LEADERS_MAX).then(|| {
         let what = format!("{} has had {leaders} leaders within the last ten minutes", group.name());
         let why = "writes are unavailable during elections; common causes are slow disks, overloaded hosts and network problems";
-        let remedy = "check eraft_log_sync_seconds (docs/METRICS.md), or increase --election-timeout";
+        let remedy = "check eraft_log_sync_seconds (docs/reference/METRICS.md), or increase --election-timeout";
         Finding::new(Warning, "elections", what, why, remedy)
     })
 }
@@ -304,7 +304,7 @@ fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
     }
     let finding = |(notice, ids): (&str, Vec<u64>)| {
         let (say, who) = (if ids.len() == 1 { "reports" } else { "report" }, group.of(&ids));
-        let remedy = "see docs/OPERATIONS.md for bootstrap and membership, and docs/TROUBLESHOOTING.md for disks and replicas";
+        let remedy = "see docs/operate/OPERATIONS.md for bootstrap and membership, and docs/operate/TROUBLESHOOTING.md for disks and replicas";
         Finding::new(Warning, "notice", format!("{who} {say}: {notice}"), "", remedy)
     };
     by_text.into_iter().map(finding).collect()

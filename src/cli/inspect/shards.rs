@@ -27,7 +27,7 @@ pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Vec<Finding> 
     if config.groups.is_empty() {
         let (what, why) = ("no group has joined", "no key can be read or written");
         let remedy = "in a new cluster, add groups with `eraft join GID=HOST:PORT,HOST:PORT,HOST:PORT`; if the cluster had \
-                      groups before, the controllers have lost their data: see docs/TROUBLESHOOTING.md";
+                      groups before, the controllers have lost their data: see docs/operate/TROUBLESHOOTING.md";
         return vec![Finding::new(Warning, "joined", what, why, remedy)];
     }
     let cluster = Shards::new(config, groups);
@@ -229,7 +229,7 @@ impl<'a> Shards<'a> {
                     let why = format!("{unavailable}, and no group that responds has the data");
                     let remedy = format!(
                         "`eraft status` names the source group; start it if it is down. If it has deleted its copy, group \
-                         {id} is running on old disks: see docs/TROUBLESHOOTING.md"
+                         {id} is running on old disks: see docs/operate/TROUBLESHOOTING.md"
                     );
                     stuck(Critical, "Pulling", why, remedy)
                 }

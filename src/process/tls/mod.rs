@@ -1,7 +1,7 @@
 //! TLS for nodes, clients and commands.
 //!
 //! A node has a single port. Peers and clients announce different ALPN protocols in the handshake, so each kind of caller
-//! can have its own certificates and rules. docs/SECURITY.md is the user documentation.
+//! can have its own certificates and rules. docs/operate/SECURITY.md is the user documentation.
 //!
 //! | File | Responsibility |
 //! |---|---|

@@ -49,7 +49,7 @@ const RESULT: &str =
 
 /// The error for a Porcupine `Operation` serialized as JSON.
 const OPERATION: &str = "this is a Porcupine Operation, whose Input and Output are specific to your model; convert each \
-     to an invoke and an ok event, ordered by Call and Return (see docs/HISTORIES.md)";
+     to an invoke and an ok event, ordered by Call and Return (see docs/check/HISTORIES.md)";
 
 /// Parses a map or a tuple. `last_index` is the `:index` of the previous entry.
 pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, Malformed> {

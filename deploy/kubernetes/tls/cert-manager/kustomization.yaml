@@ -1,4 +1,4 @@
-# Lets cert-manager issue and renew the certificates (see "cert-manager" in docs/SECURITY.md). List this component after
+# Lets cert-manager issue and renew the certificates (see "cert-manager" in docs/operate/SECURITY.md). List this component after
 # the TLS component in a size's kustomization.yaml:
 #   components: [../tls, ../tls/cert-manager]
 apiVersion: kustomize.config.k8s.io/v1alpha1
