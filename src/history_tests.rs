@@ -169,7 +169,8 @@ fn an_answer_that_does_not_fit_its_operation_makes_the_history_incomplete() {
     let handle = recorder.invoke(1, &get("a"), 1);
     recorder.complete(handle, &done(), 2);
     let error = recorder.flush().unwrap_err();
-    assert_eq!((error.line, error.reason.as_str()), (3, "the get of process 0 was answered with Done"));
+    let expected = "the get of process 0 returned the unexpected result Done";
+    assert_eq!((error.line, error.reason.as_str()), (3, expected));
 }
 
 #[test]

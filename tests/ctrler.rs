@@ -147,7 +147,8 @@ async fn eraft_b25_who_asks_controllers_that_are_down_pauses_between_attempts() 
     let client = Client::new(options, surroundings(), None);
     assert!(matches!(client.query(Which::Latest).await, Outcome::Refused(refused) if refused.unavailable));
     let attempts = attempts.load(Ordering::Relaxed);
-    assert!((3..40).contains(&attempts), "{attempts} attempts in two seconds");
+    // After a reset, an attempt opens a second connection for gRPC.
+    assert!((3..80).contains(&attempts), "{attempts} connections in two seconds");
     let leave = Change::Leave(GroupIds { groups: vec![1] });
     assert!(matches!(client.change(leave).await, Outcome::Refused(refused) if refused.unavailable));
 }

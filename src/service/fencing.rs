@@ -25,8 +25,8 @@ pub(super) enum Mismatch {
     #[error("the request is for group {expected}, but this node belongs to group {own}")]
     Group { expected: GroupIdentity, own: GroupIdentity },
     #[error(
-        "the request is for cluster {expected}, but this node belongs to cluster {own}: check --ctrlers, and whether the \
-         controllers have lost their data or were recovered"
+        "the request is for cluster {expected}, but this node belongs to cluster {own}: --ctrlers names another \
+         cluster, or the controllers have lost their data or were recovered"
     )]
     Cluster { expected: GroupIdentity, own: GroupIdentity },
     #[error("the controllers record group {group} as {recorded}, but the request comes from {sender}")]

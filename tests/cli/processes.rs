@@ -51,7 +51,7 @@ fn on_purpose() {
 #[test]
 fn a_panic_anywhere_ends_the_process_with_70() {
     let said = run(&mut again("panic in a task"));
-    said.failed(70, &["internal error at ", "processes.rs:", "two lines", "this is a bug"]);
+    said.failed(70, &["internal error at ", "processes.rs:", r"two\nlines", "this is a bug"]);
     run(&mut again("panic in a thread")).failed(70, &["of a thread"]);
 }
 

@@ -59,7 +59,7 @@ fn a_surviving_node_goes_on_alone_and_the_group_grows_again() {
 
 /// The directories of the lost members were not deleted, and these members came back as a majority.
 #[test]
-fn a_recovered_node_tells_of_lost_members_that_come_back() {
+fn lost_members_that_come_back_after_a_rename_are_fenced() {
     let db = tempfile::tempdir().unwrap();
     let port = free_ports(3);
     let cluster = addresses(port, 3);
@@ -72,11 +72,12 @@ fn a_recovered_node_tells_of_lost_members_that_come_back() {
     let mut command = serve(1, &alone, db.path());
     let (_first, _) = Server::start(command.args(["--cluster-id", "second", "--log-level", "off"]));
     let _lost = [2, 3].map(start);
-    wait_until(|| {
-        let said = run(eraft().args(["status", "-o", "json", "--cluster", &alone])).json();
-        let notice = said["nodes"][0]["notice"].as_str().unwrap_or_default();
-        if notice.contains("the cluster that this node was recovered from") { Ok(()) } else { Err(said) }
-    });
+    for lost in [port + 1, port + 2] {
+        wait_until(|| {
+            let said = run(eraft().args(["status", "-o", "json", "--cluster", &addresses(lost, 1)])).json();
+            if said["nodes"][0]["role"] == "fenced" { Ok(()) } else { Err(said) }
+        });
+    }
 }
 
 #[test]
@@ -99,6 +100,12 @@ fn controllers_are_recovered_under_the_name_that_their_groups_know() {
     let port = free_ports(3);
     let ctrlers = Ctrlers::start_at(db.path(), port);
     ctrlers.run(&["create", "--shards", "4", "--timeout", "30s"]).printed("OK: config 0\n");
+    // The survivor need not be in the majority that acknowledged the command.
+    wait_until(|| {
+        let status = ctrlers.run(&["status", "-o", "json"]).json();
+        let applied = |node: usize| status["nodes"][node]["applied"].as_u64();
+        if applied(0) >= applied(1).max(applied(2)) { Ok(()) } else { Err(status) }
+    });
     drop(ctrlers);
     let own = db.path().join("ctrler/n1");
     recover(&own, &["--new-cluster-id", "second"]).failed(2, &["use eraft~2"]);
