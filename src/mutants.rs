@@ -384,7 +384,7 @@ catalogue! {
     FencingOwnerUnchecked = "fencing"."owner_unchecked", caught by "fencing.handover" at [Simulation],
         "A group pulls shards although the controllers record a later epoch for it.",
         seen in "this project: old members took the shards that moved to their recovered group";
-    FencingRequestUnchecked = "fencing"."request_unchecked", caught by "fencing.handover" at [Simulation],
+    FencingRequestUnchecked = "fencing"."request_unchecked", caught by "shard.no_loss" at [Simulation],
         "Old members answer a pull that was meant for the recovered group, and hand over stale data.",
         seen in "no public report known";
 }
