@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(mistake.missing, [format!("ops.other_list ({NO_MISTAKES})")]);
         let crash = fault("node.crash", "");
         assert_eq!(shortfall(&crash, true), Shortfall::default());
-        assert!(shortfall(&crash, false).otherwise[0].starts_with("node.crash (a killed process"));
+        assert!(shortfall(&crash, false).otherwise[0].starts_with("node.crash (a process kill"));
     }
 
     #[test]
