@@ -3,11 +3,8 @@
 //! A group names its own identities in each request to the controllers or to another group, and the identity that it
 //! expects there. Requests of earlier versions name none and are not checked, except for the confirmation of a shard.
 
-use std::sync::Arc;
-
 use super::replies::{accepted, denied, refusal};
 use super::{ClientService, Served};
-use crate::client::Client;
 use crate::env::timers::Moment;
 use crate::fencing::Relation;
 use crate::machine::ctrler::registry;
@@ -29,8 +26,8 @@ pub(super) enum Mismatch {
          cluster, or the controllers have lost their data or were recovered"
     )]
     Cluster { expected: GroupIdentity, own: GroupIdentity },
-    #[error("the controllers record group {group} as {recorded}, but the request comes from {sender}")]
-    Sender { group: GroupId, recorded: GroupIdentity, sender: GroupIdentity },
+    #[error("the controllers record group {group} as {recorded}, not as {found}")]
+    Unrecorded { group: GroupId, recorded: GroupIdentity, found: GroupIdentity },
 }
 
 /// Checks that a request from another group was meant for a node with the identities `own`.
@@ -130,26 +127,44 @@ impl<M: Served> ClientService<M> {
     pub(super) async fn check_new_owner(
         &self,
         id: u64,
-        ctrlers: Arc<Client>,
         confirm: &ConfirmRequest,
         deadline: Moment,
     ) -> Result<(), pb::Reply> {
+        let group = GroupId(confirm.by.unwrap_or_default().group);
+        self.check_recorded(id, group, confirm.sender.unwrap_or_default().of_group(), deadline).await
+    }
+
+    /// Asks the controllers whether they still record this group, before it freezes a shard for a pull. The identity
+    /// that the pull expects is not enough: the sender may have looked it up before a forced recovery.
+    pub(super) async fn check_source(&self, id: u64, deadline: Moment) -> Result<(), pb::Reply> {
+        planted!(self.handle.mutants(), FencingRequestUnchecked => return Ok(()));
+        let Service::Shard(group) = self.identity.service else { return Ok(()) };
+        self.check_recorded(id, group, self.handle.identities().of_group(), deadline).await
+    }
+
+    /// Returns the refusal of request `id`, unless the controllers' record allows `found` to act for `group`.
+    async fn check_recorded(
+        &self,
+        id: u64,
+        group: GroupId,
+        found: GroupIdentity,
+        deadline: Moment,
+    ) -> Result<(), pb::Reply> {
+        let Some(ctrlers) = &self.ctrlers_client else { return Ok(()) };
         // A follower refers the sender to the leader instead.
         if self.handle.leadership().term().is_none() {
             self.catch_up(deadline).await.map_err(|denial| denied(id, &denial))?;
         }
-        let group = GroupId(confirm.by.unwrap_or_default().group);
         let clock = &self.surroundings.clock;
         let groups = [group];
         let asked =
             clock.timeout(deadline.since(clock.now()), ctrlers.registry(self.handle.identities(), &groups));
         let Some(Ok((registry, _))) = asked.await else {
-            let detail = "the controllers, which have to verify the new owner, did not answer";
+            let detail = "the controllers, which have to verify the move, did not answer";
             return Err(refusal(id, RefusedReason::RefusedDeadline, detail, 0));
         };
-        let sender = confirm.sender.unwrap_or_default().of_group();
-        registry.of(group).check(sender).map_err(|recorded| {
-            let detail = Mismatch::Sender { group, recorded, sender }.to_string();
+        registry.of(group).check(found).map_err(|recorded| {
+            let detail = Mismatch::Unrecorded { group, recorded, found }.to_string();
             refusal(id, RefusedReason::RefusedForbidden, detail, 0)
         })
     }

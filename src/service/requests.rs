@@ -78,7 +78,7 @@ pub struct ClientService<M: Served> {
     /// The addresses of the controllers that the group follows, if there are any.
     pub(super) ctrlers: Arc<[String]>,
     /// A client of these controllers.
-    ctrlers_client: Option<Arc<Client>>,
+    pub(super) ctrlers_client: Option<Arc<Client>>,
     rate_limiter: Option<Arc<RateLimiter>>,
 }
 
@@ -111,7 +111,7 @@ impl<M: Served> ClientService<M> {
         Self { rate_limiter, ..self }
     }
 
-    /// Reports the addresses of the `ctrlers` to operators, and has them verify the new owners of shards.
+    /// Reports the addresses of the `ctrlers` to operators, and has them verify both sides of a migration.
     pub(crate) fn following(self, ctrlers: Option<Ctrlers>) -> Self {
         let Some(Ctrlers { addresses, client }) = ctrlers else { return self };
         Self { ctrlers: addresses.into(), ctrlers_client: Some(client), ..self }
@@ -302,17 +302,17 @@ impl<M: Served> ClientService<M> {
             responder.respond(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
             return None;
         }
-        match (operation, &self.ctrlers_client) {
-            (request::Operation::Query(query), _)
+        match operation {
+            request::Operation::Query(query)
                 if !query.identities_of.is_empty() && self.identity.service == Service::Ctrler =>
             {
                 let service = self.clone();
                 Some(Box::pin(async move { responder.respond(service.registry(id, &query, deadline).await) }))
             }
-            (request::Operation::Arrived(confirm), Some(ctrlers)) => {
-                let (service, ctrlers) = (self.clone(), ctrlers.clone());
+            request::Operation::Arrived(confirm) => {
+                let service = self.clone();
                 Some(Box::pin(async move {
-                    if let Err(refused) = service.check_new_owner(id, ctrlers, &confirm, deadline).await {
+                    if let Err(refused) = service.check_new_owner(id, &confirm, deadline).await {
                         return responder.respond(refused);
                     }
                     if let Some(work) =
@@ -322,7 +322,7 @@ impl<M: Served> ClientService<M> {
                     }
                 }))
             }
-            (operation, _) => self.dispatch(operation, request.shard.map(ShardId), deadline, responder),
+            operation => self.dispatch(operation, request.shard.map(ShardId), deadline, responder),
         }
     }
 
@@ -516,6 +516,9 @@ impl<M: Served> ClientService<M> {
                 stale = true;
                 continue;
             };
+            if let Err(refused) = self.check_source(id, deadline).await {
+                return responder.respond(refused);
+            }
             match self.handle.propose(entry, deadline).await {
                 Decision::Done(..) => (has_entry, stale) = (true, true),
                 Decision::Refused(denial) => return responder.respond(denied(id, &denial)),
