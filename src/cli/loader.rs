@@ -105,6 +105,7 @@ impl Loader {
     /// Describes the counts for an error message.
     pub(super) fn progress(&self) -> String {
         let mut text = match self.written() - self.written_in_order() {
+            0 if self.written() == 1 => "1 key was written before the error".to_owned(),
             0 => format!("{} keys were written before the error", self.written()),
             later => format!("{} keys were written, {later} of them from later in the input", self.written()),
         };

@@ -26,6 +26,10 @@ const HASTE: u32 = 32;
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
 /// The result of one attempt.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "`Ended` is the common case, and is matched as soon as it is returned"
+)]
 pub enum Attempt {
     /// The operation has ended.
     Ended(Outcome<pb::Done>),
