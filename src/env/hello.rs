@@ -18,7 +18,7 @@ pub(crate) async fn first_message(
     frames: &mut (impl Stream<Item = Result<Bytes, Status>> + Send + Unpin),
     within: Duration,
 ) -> Result<Bytes, String> {
-    // The simulated network delivers the first message at once, so a timer would only slow the simulator down.
+    // The simulated network does not delay the first message, so a timer would only slow the simulator down.
     let frame = match cfg!(madsim) {
         true => Some(frames.next().await),
         false => Clock::default().timeout(within, frames.next()).await,
