@@ -47,69 +47,30 @@
 //!
 //! [custom state machines]: machine::application
 
-pub mod addresses;
 #[cfg(not(madsim))]
 pub mod cli;
-pub mod client;
-pub mod env;
-mod fencing;
-pub mod history;
-pub mod machine;
-pub mod mutants;
 mod old_names; // earlier paths that still work, such as `eraft::observe` for `env::observe`
-#[cfg(not(madsim))]
-pub mod process;
-pub mod raft;
-pub mod replica;
-pub mod service;
-pub mod storage;
-pub mod types;
-#[doc(hidden)] // shared with the simulator and the torture tool
-pub mod untrusted;
 
+#[doc(hidden)] // shared with the simulator and the torture tool
+pub use eraft_base::untrusted;
+#[doc(inline)]
+pub use eraft_base::{addresses, mutants, types};
+#[doc(inline)]
+pub use eraft_client::{self as client, history};
+#[doc(inline)]
+pub use eraft_env as env;
+#[doc(inline)]
+pub use eraft_machine as machine;
+#[cfg(not(madsim))]
+#[doc(inline)]
+pub use eraft_node::process;
+#[doc(inline)]
+pub use eraft_node::{replica, service};
+#[doc(inline)]
+pub use eraft_proto as proto;
+#[doc(inline)]
+pub use eraft_raft as raft;
+#[doc(inline)]
+pub use eraft_storage as storage;
 #[doc(hidden)]
 pub use old_names::*;
-
-/// Protobuf messages and gRPC services, generated from `proto/`.
-#[allow(missing_docs, clippy::all, rust_2018_idioms)]
-pub mod proto {
-    /// Defines the module of one package. The generated code refers to other packages by relative paths, so the modules
-    /// must be nested as deeply as the package's name.
-    macro_rules! package {
-        ($(#[$doc:meta])* $name:ident = $package:literal $(, $old_names:path)?) => {
-            $(#[$doc])*
-            pub mod $name {
-                pub use v1::*;
-                pub mod v1 {
-                    $(#[doc(hidden)] pub use $old_names::*;)?
-                    tonic::include_proto!($package);
-                }
-            }
-        };
-    }
-
-    package!(
-        /// Raft's wire and disk formats.
-        raft = "eraft.raft.v1"
-    );
-    package!(
-        /// The key-value store's commands and records, and the client protocol of all services.
-        kv = "eraft.kv.v1"
-    );
-    package!(
-        /// The configuration service's commands and records.
-        ctrler = "eraft.ctrler.v1"
-    );
-    package!(
-        /// The sharded store's commands, records and messages between groups.
-        shardkv = "eraft.shardkv.v1", crate::old_names::messages
-    );
-    package!(
-        /// The administration API of a node.
-        admin = "eraft.admin.v1"
-    );
-    package!(
-        /// The format of user keys in backup streams and backup files.
-        backup = "eraft.backup.v1"
-    );
-}

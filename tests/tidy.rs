@@ -1,6 +1,6 @@
-//! Rules that the compiler does not check: which module may use which, and what breaks replay.
+//! Rules that the compiler does not check: the layering of modules within a crate, and constructs that break replay.
 //!
-//! Each rule says why it is there. The rules look at code, not at comments or test modules.
+//! Each rule states its reason. The rules ignore comments and test modules.
 #![cfg(not(madsim))]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ fn files_below(directory: &Path, wanted: &str, files: &mut Vec<PathBuf>) {
 }
 
 fn is_test_only(file: &str) -> bool {
-    let is_script_runner = file == "src/raft/script.rs" || file.starts_with("src/raft/script/");
+    let is_script_runner = file.starts_with("src/raft/src/script");
     file.ends_with("_tests.rs")
         || file.ends_with("/tests.rs")
         || file.ends_with("/testing.rs")
@@ -94,38 +94,30 @@ fn nowhere(_: &str) -> bool {
     false
 }
 
-/// Folders and files in layers, one layer to a line. Code may use only what is listed before its own folder or file, also
-/// within a layer, so no circle can leave a folder.
+/// The top-level modules of a crate, one layer per line. A module may use only the modules listed before it, also within a
+/// layer, which rules out dependency cycles.
 type Layers = &'static [&'static [&'static str]];
 
-/// The layers of `src/`.
-const LAYERS: Layers = &[
-    &["types", "mutants", "addresses", "proto", "fencing", "untrusted"],
-    &["raft"],
-    &["machine"],
-    &["env"],
-    &["storage"],
-    &["replica"],
-    &["history", "client"],
-    &["service"],
-    &["process"],
-    &["cli", "bin", "old_names"],
-];
+/// The layers of `src/node/src/`.
+const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 
-/// The layers of `sim/src/`: records of a run, what a run is, how one is run and kept, what is judged, the schedulers and
-/// models, the simulated cluster, what works with many runs, and the commands.
+/// The layers of `sim/pure/src/`: the records of a run, the invariants, and the schedulers and models.
+const PURE_SIM_LAYERS: Layers =
+    &[&["cpu", "digest", "trace", "coverage", "outcome"], &["invariants"], &["core", "shards", "model"]];
+
+/// The layers of `sim/src/`: the re-exports of `sim/pure`, utilities, the description of a run, its execution and storage,
+/// the simulated cluster, the tools that work with many runs, and the commands.
 const SIM_LAYERS: Layers = &[
-    &["plural", "digest", "trace", "coverage", "outcome", "parallel", "failure"],
+    &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
+    &["plural", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded"],
     &["scene", "artifact", "runner"],
-    &["invariants"],
-    &["core", "shards", "model"],
     &["timing", "buggify", "disk", "partition", "net", "observer", "world"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison"],
     &["cli", "main"],
 ];
 
-/// The layers of `torture/src/`: what surrounds a node, the cluster, a plan carried out on it, and the commands.
+/// The layers of `torture/src/`: a node's environment, the cluster, the execution of a plan, and the commands.
 const TORTURE_LAYERS: Layers = &[
     &["shim", "net", "delivery", "judge"],
     &["cluster"],
@@ -147,10 +139,7 @@ const CHECKER_LAYERS: Layers = &[
     &["args", "output", "main"],
 ];
 
-/// The last layer of pure code. The layers up to this one only compute functions of their inputs.
-const LAST_PURE_LAYER: &str = "machine";
-
-/// The place of a folder or file in the order of all `layers`.
+/// The position of a module in `layers`.
 fn place_of(layers: Layers, name: &str) -> usize {
     let place = layers.concat().iter().position(|listed| *listed == name);
     place.unwrap_or_else(|| panic!("`{name}` has no layer; give it a place in tests/tidy.rs"))
@@ -158,21 +147,13 @@ fn place_of(layers: Layers, name: &str) -> usize {
 
 /// The path of the module in a file below a `src/`.
 fn module_of(file: &str) -> Vec<&str> {
-    let (_, below) = file.split_once("src/").expect("a file below src/");
+    let (_, below) = file.rsplit_once("src/").expect("a file below src/");
     below.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
 }
 
 /// Returns the code below `directory` except for `lib.rs`, which may use all layers.
 fn layered_code(directory: &str) -> Vec<Line> {
     code_below(directory).into_iter().filter(|line| !line.file.ends_with("src/lib.rs")).collect()
-}
-
-fn pure_code() -> Vec<Line> {
-    let last = place_of(LAYERS, LAST_PURE_LAYER);
-    layered_code("src")
-        .into_iter()
-        .filter(|line| place_of(LAYERS, module_of(&line.file)[0]) <= last)
-        .collect()
 }
 
 /// The modules that a line names from its crate's root, by `crate::` or by enough `super::`, and that come later in `layers`
@@ -186,13 +167,10 @@ fn imports_upwards(layers: Layers, line: &Line) -> Vec<String> {
     named.filter(|name| place_of(layers, name) > place_of(layers, module[0])).map(str::to_owned).collect()
 }
 
+/// The manifests of the pure crates already exclude runtimes and random number generators. This rule covers `std`.
 #[test]
 fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
     let banned = [
-        "tokio",
-        "madsim",
-        "tonic",
-        "futures_util",
         "async fn",
         ".await",
         "std::time",
@@ -203,22 +181,21 @@ fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
         "std::thread",
         "std::env",
         "std::process",
-        "rand",
-        "rand_chacha",
-        "getrandom",
         "HashMap",
         "HashSet",
         "println!",
-        "tracing",
     ];
-    ban(&pure_code(), &banned, "a pure module is a function of its inputs", nowhere);
+    for directory in ["src/base", "src/raft", "src/machine"] {
+        ban(&code_below(directory), &banned, "a pure module is a function of its inputs", nowhere);
+    }
 }
 
 #[test]
 fn no_layer_knows_those_that_rest_on_it() {
     let mut found = Vec::new();
     for (directory, layers) in [
-        ("src", LAYERS),
+        ("src/node/src", NODE_LAYERS),
+        ("sim/pure/src", PURE_SIM_LAYERS),
         ("checker/src", CHECKER_LAYERS),
         ("sim/src", SIM_LAYERS),
         ("torture/src", TORTURE_LAYERS),
@@ -235,27 +212,19 @@ fn no_layer_knows_those_that_rest_on_it() {
     );
 }
 
-#[test]
-fn product_checker_and_simulator_know_each_other_one_way() {
-    ban(
-        &code_below("src"),
-        &["eraft_sim", "eraft_checker", "eraft_torture"],
-        "the product knows nothing of its testbed",
-        nowhere,
-    );
-    ban(
-        &code_below("checker/src"),
-        &["eraft::", "eraft_sim", "tokio", "madsim"],
-        "the checker stands alone",
-        nowhere,
-    );
-}
-
-/// Whether a file is compiled for real builds only. Such code may use threads, files, processes and clocks.
+/// Whether a file is compiled for production builds only. Such code may use threads, files, processes and clocks.
 fn is_real_only(file: &str) -> bool {
-    ["src/env/resolver.rs", "src/storage/leveldb", "src/process/", "src/cli/", "src/bin/"]
-        .iter()
-        .any(|prefix| file.starts_with(prefix))
+    let prefixes = [
+        "src/bin/",
+        "src/cli/",
+        "src/env/src/resolver.rs",
+        "src/env/src/system.rs",
+        "src/node/src/process/",
+        "src/proto/build.rs",
+        "src/storage/src/leveldb",
+        "src/tls/",
+    ];
+    prefixes.iter().any(|prefix| file.starts_with(prefix))
 }
 
 #[test]
@@ -289,13 +258,13 @@ fn node_code_does_nothing_that_a_seed_does_not_decide() {
         is_real_only,
     );
     let clocks = ["tokio::time", "std::time::Instant", "Instant::now", "SystemTime"];
-    let may_read_clocks = |file: &str| is_real_only(file) || file == "src/env/timers.rs";
-    ban(&node, &clocks, "clock faults reach only what goes through env/timers.rs", may_read_clocks);
+    let may_read_clocks = |file: &str| is_real_only(file) || file == "src/env/src/timers.rs";
+    ban(&node, &clocks, "clock faults reach only what goes through src/env/src/timers.rs", may_read_clocks);
 }
 
 #[test]
 fn every_select_is_biased() {
-    for directory in ["src", "sim/src", "torture/src"] {
+    for directory in ["src", "sim/src", "sim/pure/src", "torture/src"] {
         let lines = code_below(directory);
         for (at, line) in lines.iter().enumerate().filter(|(_, line)| mentions(&line.code, "select!")) {
             let next = lines[at + 1..].iter().find(|line| !line.code.trim().is_empty());
@@ -308,7 +277,7 @@ fn every_select_is_biased() {
 #[test]
 fn nothing_is_left_unfinished() {
     let banned = ["todo!", "unimplemented!", "dbg!", "#[ignore", "FIXME", "XXX"];
-    for directory in ["src", "sim/src", "checker/src", "torture/src"] {
+    for directory in ["src", "sim/src", "sim/pure/src", "checker/src", "torture/src"] {
         ban(&code_below(directory), &banned, "finish it or leave it out", nowhere);
     }
 }
@@ -359,10 +328,11 @@ fn every_version_knows_what_is_in_the_log() {
     let known = fs::read_to_string(&path).expect("the file is there");
     assert!(
         found == known,
-        "a member of an earlier version cannot apply what it does not know, and its state would differ from then on. Raise \
-         LOG_VERSION in src/replica/identity.rs, and propose it only if `Handle::all_apply` says so, as \
-         src/service/shardkv/worker/configs.rs does; say in docs/operate/OPERATIONS.md, \"Versions\", what waits for that; \
-         then write {KNOWN_LOG} anew with WRITE_DOCS=1. In the log there is now:\n{found}"
+        "the messages in the Raft log have changed. A member of an earlier version cannot apply them, so its state would \
+         diverge. Raise LOG_VERSION in src/node/src/replica/identity.rs, and propose the new command only if \
+         `Handle::all_apply` allows it, as src/node/src/service/shardkv/worker/configs.rs does. Document the restriction \
+         in docs/operate/OPERATIONS.md, \"Versions\". Then regenerate {KNOWN_LOG} with WRITE_DOCS=1. The log now \
+         contains:\n{found}"
     );
 }
 
@@ -382,7 +352,7 @@ fn files_in(text: &str) -> Vec<&str> {
 
 #[test]
 fn pages_name_and_link_to_files_that_exist() {
-    let mut files = vec![root().join("build.rs")];
+    let mut files = Vec::new();
     for directory in ["src", "sim", "checker", "torture", "tests", "benches", "examples"] {
         files_below(&root().join(directory), "rs", &mut files);
     }
@@ -445,13 +415,16 @@ fn the_rules_see_what_they_look_for() {
     assert!(mentions("tokio::select! {", "select!") && !mentions("reselect! {", "select!"));
     assert!(mentions("#[ignore = \"later\"]", "#[ignore"));
     for (file, code, upwards) in [
-        ("src/machine/view.rs", "use crate::raft::Raft; crate::env::{a}", &["env"][..]),
-        ("src/history.rs", "use crate::client::Client;", &["client"]),
-        ("src/raft/log.rs", "use super::super::storage::Store; use super::Raft;", &["storage"]),
-        ("src/raft/mod.rs", "use super::storage::Store;", &["storage"]),
+        ("src/node/src/service/kv.rs", "use crate::replica::Handle; crate::process::{a}", &["process"][..]),
+        (
+            "src/node/src/replica/state.rs",
+            "use super::super::service::Served; use super::Handle;",
+            &["service"],
+        ),
+        ("src/node/src/replica/mod.rs", "use super::service::Served;", &["service"]),
     ] {
         assert_eq!(
-            imports_upwards(LAYERS, &Line { file: file.into(), number: 1, code: code.into() }),
+            imports_upwards(NODE_LAYERS, &Line { file: file.into(), number: 1, code: code.into() }),
             upwards
         );
     }

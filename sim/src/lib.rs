@@ -9,24 +9,18 @@ pub mod buggify;
 #[cfg(madsim)]
 pub mod cli;
 pub mod comparison;
-pub mod core;
 pub mod corpus;
-pub mod coverage;
-pub mod digest;
 #[cfg(madsim)]
 pub mod disk;
 pub mod explain;
 pub mod failure;
 pub mod forever;
 pub mod fuzz;
-pub mod invariants;
-pub mod model;
 pub mod mutants;
 #[cfg(madsim)]
 pub mod net;
 #[cfg(madsim)]
 pub mod observer;
-pub mod outcome;
 pub mod parallel;
 pub mod partition;
 mod plural;
@@ -35,15 +29,15 @@ pub mod runner;
 pub mod scenario;
 pub mod scene;
 pub mod schedule;
-pub mod shards;
 pub mod shrink;
 #[cfg(madsim)]
 pub mod timing;
-pub mod trace;
 pub mod words;
 #[cfg(madsim)]
 pub mod world;
 
+#[doc(inline)]
+pub use eraft_sim_pure::{core, coverage, digest, invariants, model, outcome, shards, trace};
 pub use scenario::oracles;
 #[cfg(madsim)]
 pub use world::workload;

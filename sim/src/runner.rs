@@ -12,10 +12,12 @@ use crate::artifact::RunRequest;
 use crate::outcome::Outcome;
 use crate::scene::Stage;
 
+pub use eraft_sim_pure::cpu::thread_core_seconds;
+
 /// The stack of a run's thread; deep futures of several nodes live on it.
 const STACK_BYTES: usize = 8 << 20;
-/// Panics in files below this are the simulator's own.
-const OWN_SOURCES: &str = "sim/src/";
+/// Panics in files below these directories are the simulator's own.
+const OWN_SOURCES: [&str; 2] = ["sim/src/", "sim/pure/src/"];
 
 /// Options of a run besides its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,15 +94,6 @@ thread_local! {
     static CAUGHT: RefCell<Option<Option<Panicked>>> = const { RefCell::new(None) };
 }
 
-/// CPU time of the current thread in seconds, or `None` if the system does not report it.
-///
-/// Read from /proc: the simulator forbids the clock of a thread.
-pub fn thread_core_seconds() -> Option<f64> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    let nanos: u64 = text.split_whitespace().next()?.parse().ok()?;
-    Some(nanos as f64 / 1e9)
-}
-
 /// The largest resident memory of this process so far; `None` where the system does not tell.
 pub fn peak_memory_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
@@ -145,7 +138,8 @@ pub fn catch<T>(body: impl FnOnce() -> T) -> Result<T, Panicked> {
 impl Panicked {
     /// Whether the simulator itself panicked, and not the simulated code.
     pub fn is_own(&self) -> bool {
-        self.location.starts_with(OWN_SOURCES) || self.location.contains(&format!("/{OWN_SOURCES}"))
+        let is_below = |path| self.location.starts_with(path) || self.location.contains(&format!("/{path}"));
+        OWN_SOURCES.into_iter().any(is_below)
     }
 }
 
@@ -209,6 +203,7 @@ mod tests {
             assert!(panic.is_own());
         }
         assert_eq!(catch(|| 7), Ok(7));
-        assert!(!Panicked { location: "src/raft/log.rs:3:4".into(), message: String::new() }.is_own());
+        let is_own = |location: &str| Panicked { location: location.into(), message: String::new() }.is_own();
+        assert!(is_own("sim/pure/src/core/world.rs:3:4") && !is_own("src/raft/src/log.rs:3:4"));
     }
 }

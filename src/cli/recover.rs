@@ -189,12 +189,11 @@ fn dry_run(output: Output, node: &Recovery, alive: &[String]) -> Result<(), Fail
 impl Unfence {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let directory = &self.directory;
-        let options = UnfenceOptions { epoch: self.epoch, group_id: self.group_id };
+        let mut options = UnfenceOptions::default();
+        (options.epoch, options.group_id) = (self.epoch, self.group_id);
         let identity = unfence(&open(directory)?, &options).await.map_err(|error| match &error {
             UnfenceError::Node(error) => from_directory(error, directory),
-            UnfenceError::NotFenced(_) | UnfenceError::EpochTooLow { .. } => {
-                Failure::new(Code::Refused, format!("data unfence: {}: {error}", directory.display()))
-            }
+            _ => Failure::new(Code::Refused, format!("data unfence: {}: {error}", directory.display())),
         })?;
         note(
             "this node now supersedes the recovered group: writes that only that group has are no longer served",

@@ -240,11 +240,19 @@ mod tests {
 
     /// Oracles that no mutant is expected to violate, each with a test in which it finds a violation.
     const SHOWN_BY_TESTS: [(&str, &str, &str); 8] = [
-        ("raft.leader_append_only", include_str!("../invariants/tests.rs"), "a_leader_that_truncates"),
-        ("raft.snapshot", include_str!("../invariants/tests.rs"), "a_snapshot_of_what_is_not_committed"),
+        (
+            "raft.leader_append_only",
+            include_str!("../../pure/src/invariants/tests.rs"),
+            "a_leader_that_truncates",
+        ),
+        (
+            "raft.snapshot",
+            include_str!("../../pure/src/invariants/tests.rs"),
+            "a_snapshot_of_what_is_not_committed",
+        ),
         (
             "ctrler.linearizable",
-            include_str!("../invariants/configs_tests.rs"),
+            include_str!("../../pure/src/invariants/configs_tests.rs"),
             "operators_are_told_what_fits",
         ),
         (
@@ -262,6 +270,16 @@ mod tests {
         // A mutant panics too, but only the core's scheduler runs it.
         ("sim.panic", include_str!("../../tests/determinism.rs"), "a_thread_is_refused_and_located"),
     ];
+
+    /// A simulated cluster is checked only by the oracles in `ORACLES`.
+    #[test]
+    fn every_invariant_is_an_oracle() {
+        use crate::invariants::{Suite, configs, shards};
+        let (configs, shards) = (configs::Configs::default().judged(), shards::Shards::default().judged());
+        for (id, _) in Suite::default().judged().chain(configs).chain(shards) {
+            assert!(ids().any(|known| known == id), "{id} is missing in ORACLES (oracles.rs)");
+        }
+    }
 
     #[test]
     fn every_oracle_has_a_planted_bug_or_a_test_that_sets_it_off() {

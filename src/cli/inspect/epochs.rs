@@ -4,7 +4,7 @@ use super::super::status::Node;
 use super::finding::Finding;
 use super::finding::Severity::{Critical, Warning};
 use super::groups::{RaftGroup, listed};
-use crate::fencing::Relation;
+use crate::proto::fencing::Relation;
 use crate::proto::raft::GroupIdentity;
 use crate::types::NodeId;
 

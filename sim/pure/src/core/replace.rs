@@ -1,0 +1,77 @@
+//! Disk replacement: a node restarts with an empty disk and rejoins its group.
+//!
+//! This module stands in for `eraft_node::replica`. The node polls its peers, the leader records the new store ID
+//! in place of the old one, and the node participates again once that entry is committed.
+
+use eraft_base::types::{NodeId, StoreId};
+use eraft_raft::founding::{Founding, Standing};
+use eraft_raft::{Input, MemberRecord, Raft};
+
+use super::node::{Disk, Node};
+use super::world::{Packet, World};
+use crate::invariants::Violation;
+
+impl World {
+    /// Replaces the disk of `node` by an empty one. Does nothing if a majority of voters would then have lost their
+    /// disks, because a group cannot recover from that.
+    pub(super) fn replace_disk(&mut self, node: usize) -> Result<(), Violation> {
+        let members = &self.swarm.membership;
+        let is_voter = |node: usize| members.voters.contains(&NodeId(node as u64 + 1));
+        let gone = (0..self.nodes.len())
+            .filter(|other| is_voter(*other) && (self.nodes[*other].is_outside || *other == node));
+        let is_minority = 2 * gone.count() < members.voters.len();
+        if !members.outgoing.is_empty() || !is_minority || !self.others_have_state(node) {
+            return Ok(());
+        }
+        let (id, old) = (NodeId(node as u64 + 1), &self.nodes[node]);
+        // No two nodes ever have the same disk.
+        let store = StoreId(old.store.0 + self.nodes.len() as u64);
+        let incarnation = old.incarnation + 1;
+        self.nodes[node] = Node::with_disk(members, store);
+        (self.nodes[node].incarnation, self.nodes[node].is_outside) = (incarnation, true);
+        self.suite.disk_is_new(id);
+        self.enter(node)
+    }
+
+    /// Asks another node for the place of `node`, which has an empty disk, and starts it once it has one.
+    pub(super) fn enter(&mut self, node: usize) -> Result<(), Violation> {
+        let (id, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
+        if let Some(leader) = self.a_leader() {
+            self.record(leader, node)?;
+        }
+        let list = self.swarm.membership.members().into_iter().map(|node| (node, String::new())).collect();
+        let mut founding = Founding::new(id, store, list, self.mutants);
+        let asked = self.dice.below(self.nodes.len());
+        let from = NodeId(asked as u64 + 1);
+        if !self.reaches(id, from) {
+            return Ok(());
+        }
+        let Some(raft) = &self.nodes[asked].raft else { return Ok(()) };
+        let standing = Standing::Member {
+            store: self.nodes[asked].store,
+            membership: raft.log().membership_at(raft.commit()).clone(),
+            term: raft.hard().term,
+        };
+        let Some(place) = founding.answered(from, standing) else { return Ok(()) };
+        self.nodes[node].disk = Disk::of_newcomer(place);
+        self.nodes[node].is_outside = false;
+        self.start(node)
+    }
+
+    /// Asks `leader` to record the new disk of `node`, unless a snapshot is in flight to the old disk.
+    fn record(&mut self, leader: usize, node: usize) -> Result<(), Violation> {
+        let (id, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
+        let is_stream = |packet: &Packet| match packet {
+            Packet::Message { .. } => false,
+            Packet::Offer { to, .. } | Packet::State { to, .. } => *to == id,
+            Packet::Ended { peer, .. } => *peer == id,
+        };
+        let members = self.nodes[leader].raft.as_ref().map(Raft::membership);
+        let Some(mut records) = members.map(|members| members.records.clone()) else { return Ok(()) };
+        if records.get(&id).is_none_or(|record| record.store == store) || self.packets.iter().any(is_stream) {
+            return Ok(());
+        }
+        records.insert(id, MemberRecord { store, address: String::new() });
+        self.step(leader, Input::Identify { records, replaced: Some(id) }, None)
+    }
+}

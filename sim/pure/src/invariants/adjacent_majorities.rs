@@ -1,0 +1,106 @@
+//! Quorums overlap during membership changes (dissertation, section 4.3). A leader proposes a new membership only after
+//! the previous one is committed, and every quorum of the old membership intersects every quorum of the new one.
+
+use std::collections::BTreeSet;
+
+use eraft_base::types::NodeId;
+use eraft_raft::{Membership, Payload, Raft};
+
+use super::facts::appended;
+use super::{Invariant, Kind, Step, Violation};
+
+const ID: &str = "raft.adjacent_majorities";
+
+/// Looks at the log of each leader that names new members.
+#[derive(Default)]
+pub struct AdjacentMajorities {
+    judged: u64,
+}
+
+/// Whether every majority of `one` shares a node with every majority of `other`. A joint membership decides only with
+/// majorities of both its sets.
+fn share(one: &Membership, other: &Membership) -> bool {
+    let sets = [&one.voters, &one.outgoing, &other.voters, &other.outgoing];
+    let all: BTreeSet<NodeId> = sets.into_iter().flatten().copied().collect();
+    // A set of nodes is a number with a bit for each of its nodes.
+    let bits = |set: &BTreeSet<NodeId>| {
+        all.iter().fold(0_u32, |bits, node| (bits << 1) | u32::from(set.contains(node)))
+    };
+    let sets_of = |membership: &Membership| {
+        let sets = [&membership.voters, &membership.outgoing];
+        sets.into_iter().filter(|set| !set.is_empty()).map(bits).collect::<Vec<u32>>()
+    };
+    let decides =
+        |nodes: u32, sets: &[u32]| sets.iter().all(|set| 2 * (nodes & set).count_ones() > set.count_ones());
+    let (one, other) = (sets_of(one), sets_of(other));
+    // A majority stays one if nodes are added. So it is enough to divide all nodes into two parts, in every way.
+    (0..1_u32 << all.len()).all(|part| !decides(part, &one) || !decides(!part, &other))
+}
+
+/// Compares the newest members in the log of the leader `raft` with those that may still decide beside them. Returns
+/// what is wrong, in words that do not vary from run to run, and a sentence about it.
+pub fn judge(raft: &Raft) -> Result<(), (&'static str, String)> {
+    let memberships: Vec<&Membership> = raft.log().memberships_from(raft.commit()).collect();
+    match memberships[..] {
+        [committed, newest] if !share(committed, newest) => {
+            let (committed, newest) = (voters(committed), voters(newest));
+            let message = format!("majorities of {committed} and of {newest} may have no common node");
+            Err(("two majorities that could decide without each other", message))
+        }
+        [_, .., under_way, newest] => {
+            let (under_way, newest) = (voters(under_way), voters(newest));
+            let message = format!("names {newest} as voters before {under_way} are committed");
+            Err(("members changed before the change before was committed", message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Formats the voters: `n1, n2`, or `n1, n2 with n3` during joint consensus.
+fn voters(membership: &Membership) -> String {
+    let list = |nodes: &BTreeSet<NodeId>| {
+        let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+        names.join(", ")
+    };
+    match list(&membership.voters) {
+        voters if membership.outgoing.is_empty() => voters,
+        voters => format!("{} with {voters}", list(&membership.outgoing)),
+    }
+}
+
+impl Invariant for AdjacentMajorities {
+    fn id(&self) -> &'static str {
+        ID
+    }
+
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+        let Kind::Stepped { effects, raft, .. } = step.kind else { return Ok(()) };
+        let names_members = || appended(effects).any(|entry| matches!(entry.payload, Payload::Membership(_)));
+        if !step.me.now.leads || !names_members() {
+            return Ok(());
+        }
+        self.judged += 1;
+        judge(raft).map_err(|(what, message)| step.violation(ID, what, message))
+    }
+
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_voter_may_come_or_go_at_once_and_more_have_to_agree_with_the_old_ones() {
+        let of = |ids: &[u64]| Membership::of(ids.iter().copied().map(NodeId));
+        let three = of(&[1, 2, 3]);
+        assert!(share(&three, &three) && share(&three, &of(&[1, 2, 3, 4])) && share(&three, &of(&[1, 2])));
+        for other in [of(&[1, 2, 4]), of(&[1]), of(&[1, 2, 3, 4, 5]), of(&[4, 5, 6])] {
+            assert!(!share(&three, &other) && !share(&other, &three), "{other:?}");
+            let joint = three.towards(other.clone());
+            assert!(share(&three, &joint) && share(&joint, &other), "{joint:?}");
+        }
+    }
+}

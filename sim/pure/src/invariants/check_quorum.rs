@@ -1,0 +1,77 @@
+//! CheckQuorum: a leader steps down if it does not hear from a quorum within an election timeout (dissertation, section
+//! 6.2). Such a leader cannot commit, and would keep its clients from finding a leader that can.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eraft_base::types::{NodeId, Term};
+use eraft_raft::{Body, Input, Timer, quorum};
+
+use super::facts::names;
+use super::{Invariant, Kind, Step, Violation};
+
+const ID: &str = "raft.check_quorum";
+
+/// What is known of the term that a node leads.
+#[derive(Default)]
+struct Leading {
+    term: Term,
+    /// Members that answered since the last timeout. Members that joined since then count as heard.
+    heard: BTreeSet<NodeId>,
+    members: BTreeSet<NodeId>,
+}
+
+/// Remembers which members answered each leader.
+#[derive(Default)]
+pub struct CheckQuorum {
+    leaders: BTreeMap<NodeId, Leading>,
+    judged: u64,
+}
+
+impl Invariant for CheckQuorum {
+    fn id(&self) -> &'static str {
+        ID
+    }
+
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation> {
+        let Kind::Stepped { input, raft, .. } = step.kind else { return Ok(()) };
+        let (before, now) = (step.me.before, step.me.now);
+        if !before.leads {
+            return Ok(());
+        }
+        match input {
+            Input::Message { from, message } if message.term == before.term => {
+                let answer = matches!(
+                    message.body,
+                    Body::AppendAccepted { .. } | Body::AppendRejected { .. } | Body::HeartbeatReply { .. }
+                );
+                if let Some(leading) = self.leaders.get_mut(&step.node).filter(|_| answer) {
+                    leading.heard.insert(*from);
+                }
+            }
+            Input::Timeout(Timer::Election) => {
+                let members = raft.membership().members();
+                let leading = self.leaders.entry(step.node).or_default();
+                if leading.term != before.term {
+                    *leading = Leading { term: before.term, ..Leading::default() };
+                }
+                self.judged += 1;
+                let heard = |node| {
+                    node == step.node || leading.heard.contains(&node) || !leading.members.contains(&node)
+                };
+                let quorum = quorum::is_quorum(raft.membership(), heard);
+                if !quorum && now.leads && now.term == before.term {
+                    let message = format!("leads term {} on, and heard {}", now.term, names(&leading.heard));
+                    return Err(step.violation(ID, "a leader without a quorum leads on", message));
+                }
+                leading.heard.clear();
+                leading.members = members;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn judged(&self) -> u64 {
+        self.judged
+    }
+}

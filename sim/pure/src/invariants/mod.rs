@@ -1,0 +1,234 @@
+//! The invariants of Raft, checked after every step of every node; those of the controllers are in [`configs`], those
+//! of groups that serve shards in [`shards`]. [`ORACLES`](crate::scenario::oracles::ORACLES) says what each demands, and why.
+//!
+//! The same suite checks the core alone (the random scheduler) and whole nodes (the simulation). Both supply the
+//! events of [`eraft_env::observe`]. Facts that several invariants need are kept once, in [`facts::Facts`]; logs are
+//! hash chains, so one step costs a bounded number of comparisons however long the logs are.
+
+mod ack_durable;
+pub mod adjacent_majorities;
+pub mod chain;
+mod check_quorum;
+mod commit_current_term;
+pub mod configs;
+mod ctrler_balanced;
+mod ctrler_deterministic;
+mod ctrler_linearizable;
+mod ctrler_minimal;
+mod ctrler_refused;
+mod election_safety;
+pub mod facts;
+mod leader_append_only;
+mod leader_completeness;
+mod log_matching;
+mod monotonic;
+mod pre_vote;
+mod quorum;
+mod read_index;
+mod shard_config_order;
+mod shard_no_loss;
+mod shard_single_owner;
+pub mod shards;
+mod snapshot;
+mod state_machine_safety;
+mod transfer;
+mod vote_once;
+
+use eraft_base::types::NodeId;
+use eraft_env::observe::Event;
+use eraft_raft::{Effect, Entry, Input, Position, Raft};
+
+pub use crate::outcome::Violation;
+use facts::{Facts, NodeFacts};
+
+/// The events that invariants check, a subset of [`Event`].
+#[derive(Clone, Copy, Debug)]
+pub enum Kind<'a> {
+    /// The node was opened, for the first time or again.
+    Opened {
+        /// The core as recovered.
+        raft: &'a Raft,
+        /// The durable state's applied position.
+        applied: Position,
+        /// The hash of that state.
+        replica_hash: u64,
+    },
+    /// The core took one input.
+    Stepped {
+        /// What came in.
+        input: &'a Input,
+        /// What came out.
+        effects: &'a [Effect],
+        /// The core afterwards.
+        raft: &'a Raft,
+    },
+    /// The state machine applied an entry.
+    Applied {
+        /// The entry.
+        entry: &'a Entry,
+        /// The hash of the state afterwards.
+        replica_hash: u64,
+    },
+    /// The state up to here is durable.
+    Flushed {
+        /// The last entry it covers.
+        applied: Position,
+    },
+    /// A received snapshot became the state.
+    SnapshotInstalled {
+        /// What it covers.
+        applied: Position,
+        /// The hash of the state.
+        replica_hash: u64,
+    },
+}
+
+impl<'a> Kind<'a> {
+    /// The part of `event` that invariants check, if any.
+    pub fn of(event: &Event<'a>) -> Option<Self> {
+        Some(match *event {
+            Event::Opened { raft, applied, replica_hash } => Self::Opened { raft, applied, replica_hash },
+            Event::Stepped { input, effects, raft } => Self::Stepped { input: input?, effects, raft },
+            Event::Applied { entry, replica_hash, .. } => Self::Applied { entry, replica_hash },
+            Event::Flushed { applied } => Self::Flushed { applied },
+            Event::SnapshotInstalled { applied, replica_hash } => {
+                Self::SnapshotInstalled { applied, replica_hash }
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// One event, with the facts after it.
+#[derive(Clone, Copy, Debug)]
+pub struct Step<'a> {
+    /// The node on which it happened.
+    pub node: NodeId,
+    /// How often that node has been opened.
+    pub incarnation: u64,
+    /// The time in simulated nanoseconds, or the number of the step.
+    pub at: u64,
+    /// Whether `at` is a time.
+    pub is_timed: bool,
+    /// What happened.
+    pub kind: Kind<'a>,
+    /// The facts of that node.
+    pub me: &'a NodeFacts,
+    /// The facts of all nodes.
+    pub facts: &'a Facts,
+}
+
+impl Step<'_> {
+    /// A violation of `oracle`. `what` says which kind, in words that do not vary from run to run.
+    fn violation(&self, oracle: &'static str, what: &str, message: String) -> Violation {
+        let when = if self.is_timed {
+            format!("{:.6} s", self.at as f64 / 1e9)
+        } else {
+            format!("step {}", self.at)
+        };
+        Violation {
+            oracle: oracle.into(),
+            fingerprint: format!("{oracle}: {what}"),
+            message: format!("{} (incarnation {}) at {when}: {message}", self.node, self.incarnation),
+        }
+    }
+}
+
+/// A property that holds after every step.
+pub trait Invariant {
+    /// Its stable name.
+    fn id(&self) -> &'static str;
+
+    /// Checks one step.
+    fn step(&mut self, step: &Step<'_>) -> Result<(), Violation>;
+
+    /// How often the invariant has compared something.
+    fn judged(&self) -> u64;
+
+    /// Forgets what `node` has promised, because its disk was replaced.
+    fn forget(&mut self, node: NodeId) {
+        let _ = node;
+    }
+}
+
+/// All invariants, in order.
+pub struct Suite {
+    facts: Facts,
+    invariants: Vec<Box<dyn Invariant + Send>>,
+}
+
+impl Default for Suite {
+    fn default() -> Self {
+        Self {
+            facts: Facts::default(),
+            invariants: vec![
+                Box::<vote_once::VoteOnce>::default(),
+                Box::<election_safety::ElectionSafety>::default(),
+                Box::<leader_completeness::LeaderCompleteness>::default(),
+                Box::<leader_append_only::LeaderAppendOnly>::default(),
+                Box::<log_matching::LogMatching>::default(),
+                Box::<commit_current_term::CommitCurrentTerm>::default(),
+                Box::<ack_durable::AckDurable>::default(),
+                Box::<quorum::Quorum>::default(),
+                Box::<adjacent_majorities::AdjacentMajorities>::default(),
+                Box::<state_machine_safety::StateMachineSafety>::default(),
+                Box::<read_index::ReadIndex>::default(),
+                Box::<snapshot::Snapshot>::default(),
+                Box::<monotonic::Monotonic>::default(),
+                Box::<pre_vote::PreVote>::default(),
+                Box::<check_quorum::CheckQuorum>::default(),
+                Box::<transfer::Transfer>::default(),
+            ],
+        }
+    }
+}
+
+impl Suite {
+    /// A suite of the invariants with these ids; unknown ids are ignored.
+    pub fn only(ids: &[&str]) -> Self {
+        let mut suite = Self::default();
+        suite.invariants.retain(|invariant| ids.contains(&invariant.id()));
+        suite
+    }
+
+    /// Notes that the scenario has damaged the state of `node`, so that the node may give it up and begin again.
+    pub fn state_is_bad(&mut self, node: NodeId) {
+        self.facts.state_is_bad(node);
+    }
+
+    /// Notes that `node` comes back with an empty disk.
+    pub fn disk_is_new(&mut self, node: NodeId) {
+        self.facts.disk_is_new(node);
+        self.invariants.iter_mut().for_each(|invariant| invariant.forget(node));
+    }
+
+    /// Checks an event of a whole node; `at` is in simulated nanoseconds.
+    pub fn observe(&mut self, node: NodeId, at: u64, event: &Event<'_>) -> Result<(), Violation> {
+        Kind::of(event).map_or(Ok(()), |kind| self.judge(node, at, kind, true))
+    }
+
+    /// Checks one step of a core; `at` is its number.
+    pub fn step(&mut self, node: NodeId, at: u64, kind: Kind<'_>) -> Result<(), Violation> {
+        self.judge(node, at, kind, false)
+    }
+
+    fn judge(&mut self, node: NodeId, at: u64, kind: Kind<'_>, is_timed: bool) -> Result<(), Violation> {
+        self.facts.update(node, &kind);
+        let me = &self.facts.nodes[&node];
+        let step = Step { node, incarnation: me.incarnation, at, is_timed, kind, me, facts: &self.facts };
+        self.invariants.iter_mut().try_for_each(|invariant| invariant.step(&step))
+    }
+
+    /// How often each invariant compared something.
+    pub fn judged(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        self.invariants.iter().map(|invariant| (invariant.id(), invariant.judged()))
+    }
+
+    /// The facts about the nodes.
+    pub fn facts(&self) -> &Facts {
+        &self.facts
+    }
+}
+
+#[cfg(test)]
+mod tests;

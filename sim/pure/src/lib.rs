@@ -1,0 +1,12 @@
+//! The part of eraft's simulator that needs no node: invariants, random schedulers for the pure Raft core and the shard
+//! state machines, and models for the model checker. The `eraft-sim` crate re-exports these modules.
+
+pub mod core;
+pub mod coverage;
+pub mod cpu;
+pub mod digest;
+pub mod invariants;
+pub mod model;
+pub mod outcome;
+pub mod shards;
+pub mod trace;

@@ -1,0 +1,361 @@
+//! A model of group bootstrap that runs the production code in [`eraft_raft::founding`].
+//!
+//! Nodes with empty data directories poll each other for their group. Replies may be delayed or lost, and at
+//! any moment a node may restart, possibly with a new disk. As in production, a node has at most one request
+//! in flight per peer. A reply *to* a process that has exited is lost, whereas a reply *from* one still
+//! arrives.
+//!
+//! The model searches for split brain: two groups that have each had a majority of their recorded data
+//! directories, and have not lost all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{NodeId, StoreId, Term};
+use eraft_raft::founding::{Founding, Standing};
+use eraft_raft::{MemberRecord, Membership, quorum};
+use stateright::{Model, Property};
+
+use super::{Brake, Spec};
+
+/// The oracle that checks that one initial member list bootstraps at most one group.
+pub const ONE_GROUP: &str = "raft.founding";
+
+/// The initial state of a model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// Every disk is empty.
+    Anew,
+    /// The last node holds a group's data, and all other disks are empty.
+    Beside,
+    /// The first node has bootstrapped a group and then lost its disk. A reply that describes that group is
+    /// in flight to the last node.
+    Late,
+}
+
+/// A bootstrap model, with its size and fault bounds.
+#[derive(Clone, Debug)]
+pub struct Beginning {
+    /// Its name.
+    pub name: &'static str,
+    /// A short description.
+    pub about: &'static str,
+    /// The initial state.
+    pub start: Start,
+    /// The number of nodes, which all share one initial member list.
+    pub nodes: u64,
+    /// The maximum number of restarts.
+    pub restarts: u8,
+    /// The maximum number of disk replacements.
+    pub replaced: u8,
+    /// Whether replies can be lost. The polling node then starts over, as after a restart.
+    pub loses: bool,
+    /// The maximum number of steps in one execution.
+    pub depth: usize,
+    /// The states that must be reachable for the model not to be vacuous.
+    pub reaches: &'static [&'static str],
+    /// The enabled mutant, if any.
+    pub mutants: Mutants,
+    /// Ends the search early.
+    pub brake: Brake,
+}
+
+/// A node: its disk, and the process on it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Node {
+    store: StoreId,
+    /// The group to which the disk belongs.
+    group: Option<Membership>,
+    /// Its search for a group, while it belongs to none.
+    founding: Option<Founding>,
+}
+
+/// A state of all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct State {
+    nodes: BTreeMap<NodeId, Node>,
+    /// The in-flight replies, keyed by requester and responder.
+    answers: BTreeMap<(NodeId, NodeId), Standing>,
+    restarts: u8,
+    replaced: u8,
+    stores: u64,
+    /// Every directory that ever joined each group, and whether it still exists.
+    joined: BTreeMap<Membership, BTreeMap<StoreId, bool>>,
+    /// Whether a node's data directory is outside of a group that has a member with the node's number.
+    has_outsider: bool,
+}
+
+/// A transition of the model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The first node polls the second, which replies immediately. The reply is then in flight.
+    Ask(NodeId, NodeId),
+    /// The first node receives the answer of the second one.
+    Hear(NodeId, NodeId),
+    /// The answer is lost.
+    Lose(NodeId, NodeId),
+    /// The node bootstraps a group and persists it.
+    Found(NodeId),
+    /// The node starts again.
+    Restart(NodeId),
+    /// The node starts again, with an empty disk.
+    Replace(NodeId),
+}
+
+impl Beginning {
+    fn founding(&self, id: NodeId, store: StoreId) -> Founding {
+        let list = (1..=self.nodes).map(|node| (NodeId(node), String::new())).collect();
+        Founding::new(id, store, list, self.mutants)
+    }
+
+    /// Restarts a node with an empty disk.
+    fn replace(&self, state: &mut State, id: NodeId) {
+        state.end(id);
+        state.stores += 1;
+        let store = StoreId(state.stores);
+        let node = Node { store, group: None, founding: Some(self.founding(id, store)) };
+        let old = state.nodes.insert(id, node);
+        for joined in state.joined.values_mut() {
+            if let Some(exists) = old.as_ref().and_then(|old| joined.get_mut(&old.store)) {
+                *exists = false;
+            }
+        }
+    }
+
+    /// Lets a node meet all others, which belong to no group.
+    fn meet_all(&self, state: &mut State, id: NodeId) {
+        let others: Vec<_> = state.nodes.iter().filter(|(other, _)| **other != id).collect();
+        let newcomers = others.iter().filter_map(|(other, node)| {
+            Some((**other, Standing::Newcomer(node.founding.as_ref()?.newcomer().clone())))
+        });
+        let newcomers: Vec<_> = newcomers.collect();
+        if let Some(founding) = state.nodes.get_mut(&id).and_then(|node| node.founding.as_mut()) {
+            newcomers.into_iter().for_each(|(other, standing)| drop(founding.answered(other, standing)));
+        }
+    }
+}
+
+impl State {
+    fn join(&mut self, id: NodeId, membership: Membership) {
+        let node = self.nodes.get_mut(&id).expect("it is in the list");
+        self.joined.entry(membership.clone()).or_default().insert(node.store, true);
+        node.group = Some(membership);
+        node.founding = None;
+    }
+
+    /// Ends a node's process: answers to it are lost.
+    fn end(&mut self, id: NodeId) {
+        self.answers.retain(|(asker, _), _| *asker != id);
+    }
+
+    fn works(membership: &Membership, joined: &BTreeMap<StoreId, bool>) -> bool {
+        let has_joined = |node| membership.store_of(node).is_some_and(|store| joined.contains_key(&store));
+        quorum::is_quorum(membership, has_joined) && joined.values().any(|exists| *exists)
+    }
+
+    fn working_groups(&self) -> usize {
+        self.joined.iter().filter(|(membership, joined)| Self::works(membership, joined)).count()
+    }
+
+    /// Whether a node belongs to a group that has recorded another data directory for it.
+    fn has_impostor(&self) -> bool {
+        self.nodes.iter().any(|(id, node)| {
+            node.group.as_ref().is_some_and(|group| group.store_of(*id) != Some(node.store))
+        })
+    }
+}
+
+impl Model for Beginning {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        let node = |id: u64| {
+            let (id, store) = (NodeId(id), StoreId(id));
+            (id, Node { store, group: None, founding: Some(self.founding(id, store)) })
+        };
+        let mut state = State {
+            nodes: (1..=self.nodes).map(node).collect(),
+            answers: BTreeMap::new(),
+            restarts: 0,
+            replaced: 0,
+            stores: self.nodes,
+            joined: BTreeMap::new(),
+            has_outsider: false,
+        };
+        let (first, last) = (NodeId(1), NodeId(self.nodes));
+        let record = |id| (NodeId(id), MemberRecord { store: StoreId(id), address: String::new() });
+        let group = Membership::founded((1..=self.nodes).map(record).collect());
+        match self.start {
+            Start::Anew => {}
+            Start::Beside => {
+                (1..=self.nodes).for_each(|id| state.join(NodeId(id), group.clone()));
+                (1..self.nodes).for_each(|id| self.replace(&mut state, NodeId(id)));
+            }
+            Start::Late => {
+                self.meet_all(&mut state, last);
+                state.join(first, group.clone());
+                let standing = Standing::Member { store: StoreId(1), membership: group, term: Term(0) };
+                self.replace(&mut state, first);
+                state.answers.insert((last, first), standing);
+            }
+        }
+        vec![state]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        if self.brake.is_on() {
+            return;
+        }
+        for (id, node) in &state.nodes {
+            if let Some(founding) = &node.founding {
+                let free = founding.others().filter(|other| !state.answers.contains_key(&(*id, *other)));
+                actions.extend(free.map(|other| Action::Ask(*id, other)));
+                if founding.founds().is_some() {
+                    actions.push(Action::Found(*id));
+                }
+            }
+            if state.restarts < self.restarts {
+                actions.push(Action::Restart(*id));
+            }
+            if state.replaced < self.replaced {
+                actions.push(Action::Replace(*id));
+            }
+        }
+        for (asker, asked) in state.answers.keys() {
+            actions.push(Action::Hear(*asker, *asked));
+            if self.loses {
+                actions.push(Action::Lose(*asker, *asked));
+            }
+        }
+    }
+
+    fn next_state(&self, last: &State, action: Action) -> Option<State> {
+        let mut state = last.clone();
+        match action {
+            Action::Ask(asker, asked) => {
+                let node = &state.nodes[&asked];
+                let standing = match (&node.group, &node.founding) {
+                    (Some(group), _) => {
+                        Standing::Member { store: node.store, membership: group.clone(), term: Term(0) }
+                    }
+                    (None, founding) => Standing::Newcomer(founding.as_ref()?.newcomer().clone()),
+                };
+                state.answers.insert((asker, asked), standing);
+            }
+            Action::Hear(asker, asked) => {
+                let standing = state.answers.remove(&(asker, asked))?;
+                let founding = state.nodes.get_mut(&asker)?.founding.as_mut()?;
+                let is_member = matches!(standing, Standing::Member { .. });
+                match founding.answered(asked, standing) {
+                    Some(place) => state.join(asker, place.membership),
+                    None => state.has_outsider |= is_member,
+                }
+            }
+            Action::Lose(asker, asked) => {
+                state.answers.remove(&(asker, asked));
+                state.nodes.get_mut(&asker)?.founding.as_mut()?.silent(asked);
+            }
+            Action::Found(id) => {
+                let place = state.nodes[&id].founding.as_ref()?.founds()?;
+                state.join(id, place.membership);
+            }
+            Action::Restart(id) => {
+                state.restarts += 1;
+                state.end(id);
+                let node = state.nodes.get_mut(&id)?;
+                node.founding = node.group.is_none().then(|| self.founding(id, node.store));
+            }
+            Action::Replace(id) => {
+                state.replaced += 1;
+                self.replace(&mut state, id);
+            }
+        }
+        Some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let reached = REACHED.into_iter().filter(|(name, _)| self.reaches.contains(name));
+        let one_group = Property::always(ONE_GROUP, |_: &Self, state: &State| {
+            state.working_groups() < 2 && !state.has_impostor()
+        });
+        std::iter::once(one_group)
+            .chain(reached.map(|(name, holds)| Property::sometimes(name, holds)))
+            .collect()
+    }
+}
+
+type Holds = fn(&Beginning, &State) -> bool;
+
+const BEGUN: &str = "everybody belongs to one group";
+const OUTSIDE: &str = "a replaced disk stays outside";
+
+const REACHED: [(&str, Holds); 2] = [
+    (BEGUN, |model, state| state.joined.values().any(|joined| joined.len() as u64 == model.nodes)),
+    (OUTSIDE, |_, state| state.has_outsider),
+];
+
+/// What the report says of a model.
+pub(super) fn spec(model: Beginning) -> Spec<Beginning> {
+    let bounds = [
+        ("nodes", model.nodes),
+        ("restarts", model.restarts.into()),
+        ("replaced", model.replaced.into()),
+        ("depth", model.depth as u64),
+    ];
+    let explain = |_: &Beginning, state: &State| {
+        let stores: Vec<BTreeSet<String>> = state
+            .joined
+            .values()
+            .map(|joined| joined.keys().map(|store| format!("directory {}", store.0)).collect())
+            .collect();
+        format!(
+            "{} groups work, or a directory is in another one's place: {stores:?}",
+            state.working_groups()
+        )
+    };
+    let depth_max = model.depth;
+    Spec {
+        name: model.name,
+        about: model.about,
+        bounds: bounds.map(|(name, bound)| (name.to_owned(), bound)).into(),
+        depth_max,
+        explain,
+        model,
+    }
+}
+
+/// The models of a beginning.
+pub(super) fn all() -> Vec<Beginning> {
+    let pair = Beginning {
+        name: "founding.pair",
+        about: "two empty nodes begin while one starts again and a disk is replaced",
+        start: Start::Anew,
+        nodes: 2,
+        restarts: 1,
+        replaced: 1,
+        loses: false,
+        depth: 0,
+        reaches: &[BEGUN, OUTSIDE],
+        mutants: Mutants::default(),
+        brake: Brake::default(),
+    };
+    let of_three = Beginning { nodes: 3, restarts: 0, replaced: 0, ..pair.clone() };
+    vec![
+        pair,
+        Beginning {
+            name: "founding.beside",
+            about: "two nodes with new disks start beside the one that has the data",
+            start: Start::Beside,
+            reaches: &[OUTSIDE],
+            ..of_three.clone()
+        },
+        Beginning {
+            name: "founding.late",
+            about: "the word of a group comes late, whose founder has lost its disk",
+            start: Start::Late,
+            reaches: &[BEGUN, OUTSIDE],
+            ..of_three
+        },
+    ]
+}

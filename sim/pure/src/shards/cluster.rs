@@ -1,0 +1,245 @@
+//! A cluster of controllers, groups and clients that checks invariants after every step. The caller chooses
+//! the steps and holds the in-flight messages; it is either the scheduler ([`super`]) or a model
+//! ([`crate::model::shards`]).
+
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_machine::ctrler::{CtrlerAnswer, CtrlerQuery};
+use eraft_machine::kv::KvReply;
+use eraft_machine::shardkv::{Answered, Follow, Pulled, Question, ShardAnswer, ShardQuery, ShardReply};
+use eraft_machine::view::PageLimit;
+use eraft_proto::ctrler::{self as pb, change::Change as Of};
+use eraft_proto::kv::RefusedReason;
+use eraft_proto::shardkv::command::Operation;
+
+use super::clients::{Clients, Request, Wrong};
+use super::controllers::Controllers;
+use super::group::{Group, Map};
+use super::judge::{self, Ledger, Seen};
+use super::placement;
+
+/// All controllers, groups and clients.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Cluster {
+    /// The groups, by number from 1.
+    pub seen: Vec<Seen>,
+    /// The controllers.
+    pub controllers: Controllers,
+    /// The clients.
+    pub clients: Clients,
+    ledger: Ledger,
+}
+
+/// The result of applying an entry in a group.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Entered {
+    /// The reply to its proposer.
+    pub reply: ShardReply,
+    /// Whether anything was written.
+    pub wrote: bool,
+    /// Whether the group skipped configurations to adopt a later one.
+    pub left_out: bool,
+    /// The number of shards whose data finished arriving.
+    pub arrived: u64,
+    /// The number of those shards that the group had owned before.
+    pub returned: u64,
+}
+
+/// The outcome of a client request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Served {
+    /// It was executed for the first time.
+    Done,
+    /// It was answered without a new effect.
+    Again,
+    /// The group does not have its shard.
+    Redirected,
+    /// It was refused.
+    Refused,
+}
+
+/// The index of a group in [`Cluster::seen`].
+pub fn place_of(group: GroupId) -> usize {
+    group.0 as usize - 1
+}
+
+impl Cluster {
+    /// Creates a cluster of empty groups numbered 1 to `groups`, and controllers with only the initial
+    /// configuration.
+    pub fn new(groups: u64, shards: u64, history_configs: u64, mutants: Mutants) -> Self {
+        Self {
+            seen: (1..=groups).map(|id| Seen::new(Group::new(GroupId(id), mutants))).collect(),
+            controllers: Controllers::new(shards, history_configs, mutants),
+            clients: Clients::new(shards as usize),
+            ledger: Ledger::new(shards as usize),
+        }
+    }
+
+    /// Applies an entry in the group at index `place`, then checks the cluster's invariants.
+    pub fn enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Wrong> {
+        let touched = match &operation {
+            Operation::Adopt(_) => None,
+            Operation::Freeze(freeze) => Some(freeze.shard),
+            Operation::Insert(insert) => Some(insert.shard),
+            Operation::Confirm(confirm) => Some(confirm.shard),
+            Operation::Told(confirmed) => Some(confirmed.shard),
+            Operation::Delete(delete) => Some(delete.shard),
+            Operation::Client(client) => Some(client.shard),
+        };
+        let is_client = matches!(operation, Operation::Client(_));
+        let deletes = matches!(operation, Operation::Delete(_));
+        let seen = &mut self.seen[place];
+        let me = seen.group.id;
+        let (reply, wrote) = seen.group.apply(operation).map_err(|error| ("shard.no_loss", error))?;
+        if wrote && matches!(reply, ShardReply::Refused(_) | ShardReply::NotServed { .. }) {
+            return Err(("shard.refused", format!("group {me}: {reply:?} writes")));
+        }
+        let mut entered = Entered { reply, wrote, left_out: false, arrived: 0, returned: 0 };
+        if !wrote {
+            return Ok(entered);
+        }
+        let held = seen.group.held();
+        let before = std::mem::replace(&mut seen.held, held);
+        if is_client {
+            return Ok(entered);
+        }
+        if let ShardReply::Adopted(to) = entered.reply {
+            let from = std::mem::replace(&mut seen.adopted, to);
+            entered.left_out = to != from.next();
+            let oldest = self.controllers.oldest();
+            judge::order(me, from, to, &before, &self.controllers.configs, oldest)?;
+        }
+        let shards = 0..self.clients.keys.len() as u64;
+        for shard in shards.filter(|shard| touched.is_none_or(|touched| touched == *shard)).map(ShardId) {
+            let came = self.ledger.changed(&self.seen, place, &before, shard)?;
+            entered.arrived += u64::from(came.is_some());
+            entered.returned += u64::from(came == Some(true));
+        }
+        if deletes {
+            judge::stored(&self.seen[place])?;
+        }
+        Ok(entered)
+    }
+
+    /// Executes a client request in the group at index `place`.
+    pub fn serve(&mut self, place: usize, request: &Request) -> Result<Served, Wrong> {
+        let shard = request.shard;
+        let key = self.clients.keys[shard.0 as usize].clone();
+        let Some(command) = request.command(&key) else {
+            let Some(value) = self.seen[place].group.get(shard, &key) else { return Ok(Served::Redirected) };
+            self.ledger.served(&self.seen[place], &self.controllers.configs, shard, None)?;
+            self.clients.check(shard, value.as_deref())?;
+            return Ok(Served::Again);
+        };
+        let Entered { reply, wrote, .. } = self.enter(place, Group::client(shard, command))?;
+        let ShardReply::Kv(reply, position) = reply else { return Ok(Served::Redirected) };
+        let position = wrote.then_some(position);
+        self.ledger.served(&self.seen[place], &self.controllers.configs, shard, position)?;
+        let mut is_new = false;
+        match reply {
+            KvReply::SessionOpened => self.clients.opened(request),
+            KvReply::Mutation(result) => is_new = self.clients.appended(request, &result)?,
+            KvReply::Refused { reason: RefusedReason::RefusedSessionExpired, .. } => {
+                self.clients.forgotten(request)?;
+                return Ok(Served::Refused);
+            }
+            KvReply::Refused { .. } | KvReply::SessionClosed => return Ok(Served::Refused),
+        }
+        let value = self.seen[place].group.get(shard, &key).flatten();
+        self.clients.check(shard, value.as_deref())?;
+        Ok(if is_new { Served::Done } else { Served::Again })
+    }
+
+    /// Handles a request from another group in the group at index `source`, and returns the reply and whether
+    /// anything was written. A pull is answered from the stale state `behind`, if given. If the shard is
+    /// still being served in that state, the leader freezes it and then replies.
+    pub fn answer(
+        &mut self,
+        source: usize,
+        question: Question,
+        pairs_max: usize,
+        behind: Option<&Map>,
+    ) -> Result<(Option<Answered>, bool), Wrong> {
+        match question {
+            Question::Confirm(confirm) => {
+                let Entered { reply, wrote, .. } = self.enter(source, Operation::Confirm(confirm))?;
+                Ok(((reply == ShardReply::Done).then_some(Answered::Confirmed), wrote))
+            }
+            Question::Pull { shard, epoch, by, after } => {
+                let limit = PageLimit { pairs_max, bytes_max: usize::MAX };
+                let pull = ShardQuery::Pull { shard, epoch, by, after, limit };
+                let group = &self.seen[source].group;
+                let mut answer = group.read_at(behind.unwrap_or(&group.map), &pull);
+                let mut wrote = false;
+                if let Some(freeze) = answer.needs(&pull) {
+                    wrote = self.enter(source, freeze)?.wrote;
+                    answer = self.seen[source].group.read(&pull);
+                }
+                match answer {
+                    ShardAnswer::Pulled(Pulled::Chunk(chunk)) => Ok((Some(Answered::Chunk(chunk)), wrote)),
+                    _ => Ok((None, wrote)),
+                }
+            }
+        }
+    }
+
+    /// Queries the controller leader or, if `behind`, the lagging replica.
+    pub fn ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, Wrong> {
+        self.controllers.ask(query, behind).map_err(|what| ("ctrler.deterministic", what))
+    }
+
+    /// Returns the command with which the group at index `place` adopts its next configuration, according to
+    /// the controller leader or, if `behind`, the lagging replica. No group has lost data and all use the
+    /// right controllers, so a refusal to advance is a violation.
+    pub fn next_config(&self, place: usize, behind: bool) -> Result<Option<Operation>, Wrong> {
+        let group = &self.seen[place].group;
+        let follower = group.follower();
+        let next = CtrlerQuery::Next { after: follower.adopted(), group: group.id };
+        let CtrlerAnswer::Next { config, latest, oldest, past } = self.ask(&next, behind)? else {
+            unreachable!("an answer to another question")
+        };
+        let mut answer = CtrlerAnswer::Config { config, latest, oldest };
+        // An oldest config may be dropped between two queries, but not within this loop.
+        for _ in 0..3 {
+            let refused = |why| ("sim.liveness", format!("group {} does not go on: {why}", group.id));
+            match follower.next(past, &answer).map_err(refused)? {
+                Follow::Wait => return Ok(None),
+                Follow::Ask(query) => answer = self.ask(&query, behind)?,
+                Follow::Adopt(mut adopt) => {
+                    adopt.until_pulled = group.until_pulled && follower.may_serve_until_pulled(past);
+                    return Ok(Some(Operation::Adopt(adopt)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reports the configuration of the group at index `place` to the controllers.
+    pub fn report(&mut self, place: usize) {
+        let group = &self.seen[place].group;
+        let (reached, holds) = group.standing();
+        self.controllers.report(pb::Report {
+            group: group.id.0,
+            reached: reached.0,
+            holds,
+            ..Default::default()
+        });
+    }
+
+    /// Executes an operator command. Returns the number of the resulting configuration, if any.
+    pub fn change(&mut self, change: &Of) -> Result<Option<ConfigNum>, Wrong> {
+        let before = self.controllers.latest().clone();
+        let must_not = placement::must_be_refused(&before, change);
+        let made = match (self.controllers.change(change.clone()), must_not) {
+            (Ok(num), Some(why)) => {
+                return Err(("ctrler.refused", format!("config {num} was made of {change:?}, but {why}")));
+            }
+            (Ok(_), None) => self.controllers.note_latest().map_err(|what| ("ctrler.balanced", what))?,
+            (Err(_), _) => None,
+        };
+        if let Some(after) = &made {
+            placement::judge(&before, after, change)?;
+        }
+        Ok(made.map(|after| after.num))
+    }
+}

@@ -1,0 +1,87 @@
+//! A randomized scheduler for the sharded store's pure state machines: controllers, groups, clients and the
+//! messages between them. It uses no tasks, clocks or Raft, so it applies hundreds of thousands of entries
+//! per second.
+//!
+//! Each seed is one run with randomized size and event rates. Messages are lost, duplicated, delayed and
+//! reordered; migration workers lose their in-memory state; groups stop and restart; queries hit stale
+//! replicas; and operators make both valid and invalid configuration changes. Leaders run the production code
+//! ([`eraft_machine::shardkv::due`], `Task::question`, `Task::command`,
+//! [`eraft_machine::shardkv::Follower`]). Invariants are checked after every entry (`judge.rs`,
+//! `placement.rs`, `clients.rs`). At the end the faults heal, once with one group still down, and every shard
+//! must reach its owner.
+//!
+//! Each entry is one step, so step order is the only order that needs to explain the replies.
+//! [`crate::model::shards`] explains why comparing with a map is equivalent to a linearizability check.
+
+pub mod clients;
+pub mod cluster;
+pub mod controllers;
+pub mod group;
+pub mod judge;
+pub mod placement;
+mod stats;
+mod swarm;
+mod world;
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+pub use stats::Stats;
+
+use crate::core::seeds::{self, Searched};
+use crate::core::{CoreViolation, Options, Verdict, verdict};
+use crate::invariants::Violation;
+use world::World;
+
+/// The results of a shard scheduler campaign.
+#[derive(Clone, Debug, Serialize)]
+pub struct ShardsReport {
+    /// The number of runs.
+    pub seeds: u64,
+    /// The number of entries and reads, each followed by a check of all invariants.
+    pub steps: u64,
+    /// Steps per wall-clock second, over all threads.
+    pub steps_per_second: u64,
+    /// The CPU time of all threads, in seconds.
+    pub core_seconds: f64,
+    /// The number of other events, by name.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// The smallest seed that failed.
+    pub violation: Option<CoreViolation>,
+    /// The verdict, which is vacuous if a required event never occurred.
+    pub verdict: Verdict,
+}
+
+/// Runs seeds until one fails or a bound is reached. `options.oracles` is ignored.
+pub fn run(options: &Options) -> ShardsReport {
+    let searched = seeds::search(options, |seed| {
+        seeds::caught(seed, || {
+            let mut world = World::new(seed, options.mutants);
+            let result = world.run().and_then(|()| world.prove_liveness());
+            let violation = result.map_err(|(oracle, message)| Violation {
+                oracle: oracle.to_owned(),
+                fingerprint: oracle.to_owned(),
+                message,
+            });
+            (world.stats, violation)
+        })
+    });
+    report(searched)
+}
+
+fn report(searched: Searched<Stats>) -> ShardsReport {
+    let Searched { seeds, total, violation, elapsed, core_seconds } = searched;
+    let mut counts = total.named();
+    let verdict = verdict(violation.is_some(), seeds, &counts);
+    counts.remove("steps");
+    ShardsReport {
+        seeds,
+        steps: total.steps,
+        steps_per_second: (total.steps as f64 / elapsed.as_secs_f64().max(1e-9)) as u64,
+        core_seconds,
+        counts,
+        violation,
+        verdict,
+    }
+}

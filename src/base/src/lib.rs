@@ -1,0 +1,7 @@
+//! Types that all crates of eraft share: IDs, address lists, and the mutants for mutation testing.
+
+pub mod addresses;
+pub mod mutants;
+pub mod types;
+#[doc(hidden)] // shared with the simulator and the torture tool
+pub mod untrusted;

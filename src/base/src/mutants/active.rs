@@ -1,0 +1,112 @@
+//! The mutant (injected bug) that is active in a node. Without the `mutants` feature, the type is empty.
+
+use super::MutantId;
+
+/// The active mutant of one node, if any. The default has none.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Mutants {
+    #[cfg(feature = "mutants")]
+    active: Option<MutantId>,
+    #[cfg(feature = "mutants")]
+    process: u64,
+}
+
+impl Mutants {
+    /// Whether `mutant` is active. Always `false` without the `mutants` feature.
+    #[cfg(feature = "mutants")]
+    pub fn is(self, mutant: MutantId) -> bool {
+        self.active == Some(mutant)
+    }
+
+    /// Whether `mutant` is active. Always `false` without the `mutants` feature.
+    #[cfg(not(feature = "mutants"))]
+    #[inline(always)]
+    pub const fn is(self, _mutant: MutantId) -> bool {
+        false
+    }
+}
+
+impl Mutants {
+    /// Whether any mutant is active.
+    #[doc(hidden)]
+    pub fn is_any(self) -> bool {
+        self != Self::default().in_process(self.process())
+    }
+
+    /// Sets the process ID, so that a mutant can simulate behavior that varies between processes, such as hash map
+    /// order.
+    #[cfg(feature = "mutants")]
+    pub const fn in_process(self, process: u64) -> Self {
+        Self { process, ..self }
+    }
+
+    /// Does nothing without the `mutants` feature.
+    #[cfg(not(feature = "mutants"))]
+    pub const fn in_process(self, _process: u64) -> Self {
+        self
+    }
+
+    /// The ID set by [`Self::in_process`].
+    #[cfg(feature = "mutants")]
+    #[doc(hidden)]
+    pub const fn process(self) -> u64 {
+        self.process
+    }
+
+    /// Always 0 without the `mutants` feature.
+    #[cfg(not(feature = "mutants"))]
+    pub(crate) const fn process(self) -> u64 {
+        0
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl Mutants {
+    /// Activates only `mutant`.
+    pub const fn with(mutant: MutantId) -> Self {
+        Self { active: Some(mutant), process: 0 }
+    }
+
+    /// Returns the active mutant.
+    pub const fn active(self) -> Option<MutantId> {
+        self.active
+    }
+}
+
+impl std::fmt::Debug for Mutants {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        #[cfg(feature = "mutants")]
+        if let Some(mutant) = self.active {
+            return write!(f, "Mutants({mutant})");
+        }
+        f.write_str("Mutants")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_mutant_nothing_is_active_and_the_debug_form_is_that_of_both_builds() {
+        assert!(!Mutants::default().is(MutantId::KvNoDedup));
+        assert_eq!(format!("{:?}", Mutants::default()), "Mutants");
+    }
+
+    #[cfg(not(feature = "mutants"))]
+    #[test]
+    fn without_the_feature_mutants_take_no_space_and_is_is_a_constant() {
+        const NEVER: bool = Mutants {}.is(MutantId::ElectionVoteTwice);
+        assert_eq!((std::mem::size_of::<Mutants>(), NEVER), (0, false));
+    }
+
+    #[cfg(feature = "mutants")]
+    #[test]
+    fn an_active_mutant_is_the_only_one_and_shows() {
+        let mutants = Mutants::with(MutantId::KvNoDedup);
+        let active: Vec<_> =
+            crate::mutants::CATALOGUE.iter().filter(|mutant| mutants.is(mutant.mutant)).collect();
+        assert_eq!(active.len(), 1);
+        assert_eq!(format!("{mutants:?}"), "Mutants(kv.no_dedup)");
+    }
+}

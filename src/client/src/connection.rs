@@ -1,0 +1,405 @@
+//! A client's stream to one node. Replies are matched to requests by ID.
+//!
+//! A background task owns the stream and shares its sending side with the callers (`line.rs`). The first request opens
+//! the stream, and the next request after a failure reopens it. When the stream breaks, every in-flight request fails
+//! with an unknown outcome. If a request timed out and nothing has been received since, the stream is presumed dead
+//! and the next request opens a new one.
+//!
+//! The task runs on the runtime that created the connection and stops with that runtime. The client then needs a new
+//! [`Connection`].
+
+mod line;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use prost::Message as _;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
+use tonic::{Code, Status};
+
+use super::ClientOptions;
+use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::types::NodeId;
+#[cfg(not(madsim))]
+use eraft_env::direct::{self, Opened, Session};
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_env::link::{Channel, Frames, Party, Route};
+use eraft_env::timers::Moment;
+use eraft_env::trace::Traced;
+use eraft_env::{Surroundings, channel_frames, outgoing};
+use eraft_proto::FORMAT_VERSION;
+use eraft_proto::kv as pb;
+use eraft_proto::kv::kv_client::KvClient;
+use line::{Line, Order, Outlet};
+
+/// The capacity of the task's request queue. Callers wait while the queue is full.
+const QUEUE_CAPACITY: usize = 256;
+/// The maximum number of frames queued for a gRPC stream.
+const FRAMES_PER_STREAM_MAX: usize = 64;
+
+/// The reason why a request has no reply.
+#[derive(Clone, Debug)]
+pub(super) enum Lost {
+    /// The request was never sent.
+    NotSent(String),
+    /// The request was never sent because the queue stayed full. This does not indicate a problem with the node.
+    Crowded,
+    /// The request was sent. It may have been executed.
+    Sent(String),
+    /// The node rejected this client and executed nothing on this stream, or no node would accept the request.
+    TurnedAway(String),
+    /// Authentication or authorization failed. Another node may have valid certificates.
+    Barred(String),
+}
+
+/// A request, and the channel for its reply.
+struct Asked {
+    request: Traced,
+    waiter: oneshot::Sender<Result<pb::Reply, Lost>>,
+    /// The time at which the caller stops waiting.
+    until: Moment,
+}
+
+/// A handle on the task that owns the stream.
+pub(super) struct Connection {
+    node: NodeId,
+    address: SocketAddr,
+    requests: mpsc::Sender<Order>,
+    line: Line,
+    /// Whether the task is in the middle of a connection attempt.
+    is_opening: Arc<AtomicBool>,
+    surroundings: Surroundings,
+    mutants: Mutants,
+}
+
+impl Connection {
+    pub(super) fn new(
+        node: NodeId,
+        address: SocketAddr,
+        options: &ClientOptions,
+        surroundings: Surroundings,
+    ) -> Self {
+        let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
+        let from = options.node.map_or(Party::Client(options.number), Party::Node);
+        let route = Route { from, to: Party::Node(node), channel: Channel::Client };
+        let hello = pb::ClientHello {
+            format_version: FORMAT_VERSION,
+            cluster_id: options.cluster_id.clone(),
+            party: options.number,
+            node: options.node.map_or(0, |node| node.0),
+        };
+        let connect_timeout = Duration::from_millis(options.attempt_ms);
+        let mutants = options.mutants;
+        let (line, is_opening) = (Line::default(), Arc::new(AtomicBool::new(false)));
+        let task = Task {
+            route,
+            address,
+            hello,
+            connect_timeout,
+            surroundings: surroundings.clone(),
+            mutants,
+            queue,
+            line: line.clone(),
+            is_opening: is_opening.clone(),
+        };
+        // Without a runtime no task is started, and the connection behaves as if its task had stopped.
+        #[cfg(not(madsim))]
+        let can_begin = tokio::runtime::Handle::try_current().is_ok();
+        #[cfg(madsim)]
+        let can_begin = true;
+        if can_begin {
+            tokio::spawn(task.run());
+        }
+        Self { node, address, requests, line, is_opening, surroundings, mutants }
+    }
+
+    /// The ID by which the link hook identifies the node.
+    pub(super) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Whether the task has stopped because its runtime was shut down.
+    pub(super) fn has_ended(&self) -> bool {
+        self.requests.is_closed()
+    }
+
+    /// Whether a connection attempt is in progress. In that case there may be no node at the address.
+    pub(super) fn is_opening(&self) -> bool {
+        self.is_opening.load(Ordering::Relaxed)
+    }
+
+    /// The address of the node.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Sends `request` and waits up to `left` for its reply.
+    pub(super) async fn call(&self, request: Traced, mut left: Duration) -> Result<pb::Reply, Lost> {
+        let (waiter, reply) = oneshot::channel();
+        let clock = &self.surroundings.clock;
+        let now = clock.now();
+        let until = now.after(left);
+        let ended = || Lost::NotSent("the connection's task ended".to_owned());
+        let queued = match self.line.send_alone(Asked { request, waiter, until }, now) {
+            Some(order) => self.requests.try_send(order),
+            None => Ok(()),
+        };
+        match queued {
+            // `None` only asks for a flush of a request that is already buffered. If the queue is full, the task is
+            // running and flushes anyway.
+            Ok(()) | Err(TrySendError::Full(None) | TrySendError::Closed(None)) => {}
+            Err(TrySendError::Closed(_)) => return Err(ended()),
+            Err(TrySendError::Full(order)) => {
+                let placed = clock.timeout(left, self.requests.send(order)).await.ok_or(Lost::Crowded)?;
+                placed.map_err(|_| ended())?;
+                left = until.since(clock.now());
+            }
+        }
+        let answered = if self.mutants.is(MutantId::AsyncDeadlineWithoutTimer) {
+            Some(reply.await)
+        } else {
+            clock.within(left, reply).await
+        };
+        match answered {
+            Some(Ok(reply)) => reply,
+            Some(Err(_)) => Err(Lost::Sent("the connection's task ended".to_owned())),
+            None => Err(Lost::Sent(timed_out(self.address, format!("no answer within {left:?}")))),
+        }
+    }
+}
+
+/// Classifies the status with which a node rejected a stream.
+fn refused(status: &Status) -> Lost {
+    match status.code() {
+        Code::Unauthenticated | Code::PermissionDenied => Lost::Barred(status.message().to_owned()),
+        _ => Lost::NotSent(status.message().to_owned()),
+    }
+}
+
+/// Returns the reason for a timeout at `address`: an unfinished DNS lookup if there is one, and `otherwise` if not.
+#[cfg_attr(madsim, allow(unused_variables, reason = "the simulated network has no host names"))]
+fn timed_out(address: SocketAddr, otherwise: String) -> String {
+    #[cfg(not(madsim))]
+    if eraft_env::names::is_lookup_pending(address) {
+        return "cannot connect: the DNS lookup has not finished".to_owned();
+    }
+    otherwise
+}
+
+/// An open stream.
+struct Stream {
+    frames: Outlet,
+    replies: Frames,
+    /// The reason for rejecting this client, if the node sent one.
+    turned_away: Arc<OnceLock<String>>,
+}
+
+struct Task {
+    route: Route,
+    address: SocketAddr,
+    hello: pb::ClientHello,
+    connect_timeout: Duration,
+    surroundings: Surroundings,
+    mutants: Mutants,
+    queue: mpsc::Receiver<Order>,
+    line: Line,
+    is_opening: Arc<AtomicBool>,
+}
+
+impl Task {
+    async fn run(mut self) {
+        let mut next = None;
+        loop {
+            let first = match next.take() {
+                Some(first) => first,
+                None => match self.queue.recv().await {
+                    Some(Some(asked)) => asked,
+                    Some(None) => continue, // a flush for a stream that has since closed
+                    None => return,
+                },
+            };
+            self.is_opening.store(true, Ordering::Relaxed);
+            let opened = self.open().await;
+            self.is_opening.store(false, Ordering::Relaxed);
+            match opened {
+                Ok(stream) => next = self.converse(first, stream).await,
+                Err(lost) => {
+                    let _ = first.waiter.send(Err(lost.clone()));
+                    while let Ok(order) = self.queue.try_recv() {
+                        if let Some(asked) = order {
+                            let _ = asked.waiter.send(Err(lost.clone()));
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    async fn open(&self) -> Result<Stream, Lost> {
+        #[cfg(not(madsim))]
+        if self.surroundings.link.is_plain()
+            && let Some(stream) = self.open_directly().await?
+        {
+            return Ok(stream);
+        }
+        let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
+        let link = self.surroundings.link.clone();
+        let hello = Splitter::default().split(&self.hello);
+        let outbound = link.outbound(self.route, channel_frames(receiver));
+        let outbound = outgoing(hello, outbound, |payload| pb::Frame { payload });
+        let (permitted, dialing) = (link.connect(self.route), link.dial(self.address));
+        let opening = async move {
+            permitted.await.map_err(Lost::NotSent)?;
+            let channel = dialing.await.map_err(|error| match error.is_barred {
+                true => Lost::Barred(error.reason),
+                false => Lost::NotSent(format!("cannot connect: {}", error.reason)),
+            })?;
+            KvClient::new(channel).session(outbound).await.map_err(|status| refused(&status))
+        };
+        let opened = self.surroundings.clock.timeout(self.connect_timeout, opening).await;
+        let replies = opened.ok_or_else(|| self.connect_timed_out())??.into_inner();
+        let outlet = Outlet::Queue { frames, waiting: VecDeque::new() };
+        Ok(self.stream(outlet, replies.map(|frame| frame.map(|frame| frame.payload))))
+    }
+
+    /// Opens a direct stream. Returns `None` if the caller should fall back to gRPC.
+    #[cfg(not(madsim))]
+    async fn open_directly(&self) -> Result<Option<Stream>, Lost> {
+        let Surroundings { clock, link, .. } = &self.surroundings;
+        let opened = clock.timeout(self.connect_timeout, direct::open(link, self.address)).await;
+        let opened = opened.ok_or_else(|| self.connect_timed_out())?;
+        match opened {
+            Ok(Opened::Unknown) => Ok(None),
+            // Some gRPC proxies close a connection that does not start with the HTTP/2 preface.
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(None),
+            Err(error) => Err(Lost::NotSent(format!("cannot connect: {error}"))),
+            Ok(Opened::Refused(status)) => Err(refused(&status)),
+            Ok(Opened::Session(Session { mut requests, replies })) => {
+                for frame in Splitter::default().split(&self.hello) {
+                    requests.push(&frame);
+                }
+                Ok(Some(self.stream(Outlet::Direct(requests), replies)))
+            }
+        }
+    }
+
+    fn connect_timed_out(&self) -> Lost {
+        Lost::NotSent(timed_out(self.address, "no answer to the attempt to connect".to_owned()))
+    }
+
+    fn stream(
+        &self,
+        frames: Outlet,
+        replies: impl futures_util::Stream<Item = Result<Bytes, Status>> + Send + 'static,
+    ) -> Stream {
+        let turned_away = Arc::new(OnceLock::new());
+        let refusal = turned_away.clone();
+        let replies = replies.map(move |frame| match frame {
+            Ok(frame) => Ok(frame),
+            Err(status) => {
+                if status.code() == Code::FailedPrecondition {
+                    let _ = refusal.set(status.message().to_owned());
+                }
+                Err(status.message().to_owned())
+            }
+        });
+        let replies = self.surroundings.link.inbound(self.route.back(), replies.boxed());
+        Stream { frames, replies, turned_away }
+    }
+
+    /// Converts the result of a send or flush into the reason for closing the stream, if it failed.
+    async fn check(
+        &self,
+        sent: Option<Result<(), ()>>,
+        is_alone: bool,
+        replies: &mut Frames,
+    ) -> Result<(), String> {
+        match sent {
+            Some(Ok(())) => Ok(()),
+            // The node closed the stream, and its reason, such as a cluster ID mismatch, should arrive next. With
+            // several requests in flight, the next message could be a reply instead.
+            Some(Err(())) if is_alone => {
+                Err(match self.surroundings.clock.timeout(self.connect_timeout, replies.next()).await {
+                    Some(Some(Err(reason))) => reason,
+                    _ => "the node closed the stream".to_owned(),
+                })
+            }
+            Some(Err(())) => Err("the node closed the stream".to_owned()),
+            // The write is stalled. The callers time out at their own deadlines.
+            None => Err("the node does not read its stream".to_owned()),
+        }
+    }
+
+    /// Sends requests and delivers replies until the stream breaks or the client is dropped. Returns a request that
+    /// must be sent on a new stream, if there is one.
+    async fn converse(
+        &mut self,
+        first: Asked,
+        Stream { frames, mut replies, turned_away }: Stream,
+    ) -> Option<Asked> {
+        let clock = self.surroundings.clock.clone();
+        let line = self.line.open(frames, clock.now(), self.mutants);
+        let mut joiner = Joiner::default();
+        let mut next = Some(first);
+        let reason = loop {
+            // Skip a request whose caller stopped waiting before it was sent.
+            if let Some(asked) = next.take().filter(|asked| !asked.waiter.is_closed()) {
+                let now = clock.now();
+                if line.is_dead(now) {
+                    next = Some(asked);
+                    break "the node has stopped answering on its stream".to_owned();
+                }
+                let sent = line.send(asked, now);
+                if let Err(reason) = self.check(Some(sent), line.is_alone(), &mut replies).await {
+                    break reason;
+                }
+            }
+            let (has_room, has_unsent) = line.has_room_and_unsent();
+            tokio::select! {
+                biased;
+                reply = replies.next() => {
+                    line.hear(clock.now());
+                    let reply = match reply {
+                        Some(Ok(frame)) => joiner.join(frame),
+                        Some(Err(reason)) => break reason,
+                        None => break "the node closed the stream".to_owned(),
+                    };
+                    match reply.map(|reply| reply.map(pb::Reply::decode)) {
+                        Ok(None) => {}
+                        Ok(Some(Ok(reply))) => line.answer(reply),
+                        Ok(Some(Err(error))) => break format!("a reply that does not decode: {error}"),
+                        Err(reason) => break reason,
+                    }
+                }
+                order = self.queue.recv(), if has_room => match order {
+                    Some(order) => next = order,
+                    None => {
+                        let _ = line.flush(&clock, self.connect_timeout).await;
+                        return None;
+                    }
+                },
+                // Requests that were queued together are sent in one write. Replies must be read during the flush,
+                // because the node stops reading requests while its replies are blocked.
+                sent = line.flush(&clock, self.connect_timeout), if has_unsent => {
+                    if let Err(reason) = self.check(sent, line.is_alone(), &mut replies).await {
+                        break reason;
+                    }
+                }
+            }
+        };
+        line.close(&match turned_away.get() {
+            Some(detail) => Lost::TurnedAway(detail.clone()),
+            None => Lost::Sent(reason),
+        });
+        next
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -1,0 +1,297 @@
+//! Client requests to the controllers: create a config, query configs, and wait for the next config.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use super::group::{Request, Router};
+use super::{Client, Outcome, Refused, Target, unexpected};
+use eraft_base::types::{ConfigNum, GroupId, NodeId};
+use eraft_env::timers::Moment;
+use eraft_machine::ctrler::{Config, Past};
+use eraft_proto::ctrler::change::Change;
+use eraft_proto::ctrler::query::Which as Asked;
+use eraft_proto::ctrler::{self as pb};
+use eraft_proto::kv::{Done, done, mutation, mutation_result, request};
+use eraft_proto::raft::Identities;
+
+/// Selects a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Which {
+    /// The latest config.
+    Latest,
+    /// The config with this number.
+    Num(ConfigNum),
+    /// The config after the one with this number.
+    After(ConfigNum),
+}
+
+/// The controllers' answer to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The requested config, or `None` if it does not exist yet or is no longer retained.
+    pub config: Option<Config>,
+    /// The number of the latest config.
+    pub latest: ConfigNum,
+    /// The number of the oldest config that is kept.
+    pub oldest: ConfigNum,
+}
+
+impl Client {
+    /// Creates the next config and returns its number. The change takes effect at most once, even if it is retried.
+    pub async fn change(&self, change: Change) -> Outcome<ConfigNum> {
+        let (group, session) = self.one_group();
+        let change = mutation::Operation::Change(pb::Change { change: Some(change) });
+        session.execute(group, change, self.context.deadline()).await.and_then(changed)
+    }
+
+    /// Queries a config linearizably: a config returned as the latest was the latest at some point during this call.
+    pub async fn query(&self, which: Which) -> Outcome<Found> {
+        self.ask(which, pb::Query::default()).await
+    }
+
+    /// Long-polls for the config after `after`, for about half the attempt timeout; the result has no config if none
+    /// exists yet. Any controller may respond, and a lagging one does not know the latest config, so a caller that
+    /// waits in a loop should also call [`Client::query`] periodically.
+    pub async fn await_config(&self, after: ConfigNum) -> Outcome<Found> {
+        let wait_ms = self.context.options.attempt_ms / 2;
+        self.ask(Which::After(after), pb::Query { stale: true, wait_ms, ..pb::Query::default() }).await
+    }
+
+    /// As [`Client::query`] for the config after `after`, or as [`Client::await_config`] if it `waits`, for `group`, which has
+    /// adopted config `after`. Also returns what the controllers know of the group.
+    #[doc(hidden)]
+    pub async fn next_config(
+        &self,
+        after: ConfigNum,
+        (group, sender): (GroupId, Identities),
+        waits: bool,
+    ) -> Outcome<(Found, Past)> {
+        let wait_ms = if waits { self.context.options.attempt_ms / 2 } else { 0 };
+        let (which, sender) = (Some(Asked::After(after.0)), Some(sender));
+        let query =
+            pb::Query { which, stale: waits, wait_ms, group: group.0, sender, identities_of: Vec::new() };
+        self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(|done| {
+            let past = match &done.result {
+                Some(done::Result::Query(answer)) if answer.lost != 0 => Past::Lost(ConfigNum(answer.lost)),
+                Some(done::Result::Query(answer)) if answer.left != 0 => Past::Left(ConfigNum(answer.left)),
+                _ => Past::Clear,
+            };
+            found(done).and_then(|found| Outcome::Ok((found, past)))
+        })
+    }
+
+    /// Reports that `group` has adopted all configs up to `reached`, and whether it still holds anything; see
+    /// [`eraft_machine::ctrler`].
+    pub async fn report(&self, group: GroupId, reached: ConfigNum, holds: bool) -> Outcome<()> {
+        self.send_report(pb::Report { group: group.0, reached: reached.0, holds, ..pb::Report::default() })
+            .await
+    }
+
+    /// Asks the controllers to record `sender` as the identity of `group`, of which `node` is a member.
+    #[doc(hidden)]
+    pub async fn claim(
+        &self,
+        group: GroupId,
+        node: NodeId,
+        sender: Identities,
+        claim: pb::Claim,
+    ) -> Outcome<()> {
+        let (sender, claim) = (Some(sender), claim.into());
+        self.send_report(pb::Report { group: group.0, reached: 0, holds: true, sender, claim, node: node.0 })
+            .await
+    }
+
+    /// Queries the recorded identities of `groups` linearizably, for a group with the identities `sender`. Also returns
+    /// the number of the latest config. The registry is empty if the controllers run an earlier version.
+    #[doc(hidden)]
+    pub async fn registry(
+        &self,
+        sender: Identities,
+        groups: &[GroupId],
+    ) -> Result<(pb::Registry, ConfigNum), String> {
+        let identities_of = groups.iter().map(|group| group.0).collect();
+        // Controllers of an earlier version answer that there is no such config.
+        let which = Some(Asked::Num(u64::MAX));
+        let query = pb::Query { which, sender: Some(sender), identities_of, ..pb::Query::default() };
+        let done = self.send_to_ctrlers(request::Operation::Query(query)).await.into_result()?;
+        let Some(done::Result::Query(answer)) = done.result else {
+            return unexpected(&done.result).into_result();
+        };
+        let registry = answer.registry.unwrap_or_default();
+        match sender.cluster {
+            Some(cluster) if registry.controllers.unwrap_or_default().id != cluster.id => Err(format!(
+                "this group belongs to cluster {cluster}, but the controllers have no identity: --ctrlers names another cluster, \
+                 or they run on an old copy of their data"
+            )),
+            _ => Ok((registry, ConfigNum(answer.latest))),
+        }
+    }
+
+    /// As [`Client::query`], for a group with the identities `sender`.
+    #[doc(hidden)]
+    pub async fn query_as(&self, sender: Identities, which: Which) -> Outcome<Found> {
+        self.ask(which, pb::Query { sender: Some(sender), ..pb::Query::default() }).await
+    }
+
+    /// Sends a group's report or claim.
+    #[doc(hidden)]
+    pub async fn send_report(&self, report: pb::Report) -> Outcome<()> {
+        self.send_to_ctrlers(request::Operation::Report(report)).await.and_then(|done| match done.result {
+            Some(done::Result::Reported(_)) => Outcome::Ok(()),
+            other => unexpected(&other),
+        })
+    }
+
+    async fn ask(&self, which: Which, query: pb::Query) -> Outcome<Found> {
+        let which = match which {
+            Which::Latest => Asked::Latest(true),
+            Which::Num(num) => Asked::Num(num.0),
+            Which::After(num) => Asked::After(num.0),
+        };
+        let query = pb::Query { which: Some(which), ..query };
+        self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(found)
+    }
+
+    async fn send_to_ctrlers(&self, operation: request::Operation) -> Outcome<Done> {
+        self.one_group().0.send(&Request::new(operation), self.context.deadline()).await
+    }
+
+    /// The config that a client of a sharded store uses to find the groups. A client of one group has none.
+    pub async fn config(&self) -> Outcome<Arc<Config>> {
+        match &self.target {
+            // A fetch by another operation may keep this call waiting.
+            Target::Shards(shards) => {
+                let clock = self.context.clock();
+                let left = self.context.deadline().since(clock.now());
+                clock.timeout(left, shards.configs().get()).await.unwrap_or_else(|| {
+                    let detail = "the controllers did not answer before the deadline".to_owned();
+                    Outcome::Refused(Refused { unavailable: true, detail })
+                })
+            }
+            Target::Group(..) => {
+                let detail = "a single group keeps all keys: there is no config".to_owned();
+                Outcome::Refused(Refused { unavailable: false, detail })
+            }
+        }
+    }
+}
+
+fn changed(done: Done) -> Outcome<ConfigNum> {
+    use mutation_result::Result as Did;
+    match done.result {
+        Some(done::Result::Mutation(mutation)) => match mutation.result {
+            Some(Did::Config(num)) => Outcome::Ok(ConfigNum(num)),
+            Some(Did::Refused(detail)) => Outcome::Refused(Refused { unavailable: false, detail }),
+            other => unexpected(&other),
+        },
+        other => unexpected(&other),
+    }
+}
+
+fn found(done: Done) -> Outcome<Found> {
+    let Some(done::Result::Query(answer)) = done.result else {
+        return unexpected(&done.result);
+    };
+    match answer.config.map(Config::try_from).transpose() {
+        Ok(config) => {
+            let (latest, oldest) = (ConfigNum(answer.latest), ConfigNum(answer.oldest));
+            Outcome::Ok(Found { config, latest, oldest })
+        }
+        Err(reason) => Outcome::Unknown(format!("an answer that is no config: {reason}")),
+    }
+}
+
+/// A group adopts a config within seconds. One that is behind it for longer than this is cut off from the controllers, or
+/// it belongs to another cluster at the same addresses, whose configs count from 1 again: a backup was restored there.
+const ADOPTED_WITHIN: Duration = Duration::from_secs(30);
+
+/// A client's cached config, shared by all operations that use it for routing. It is fetched on first use and refetched
+/// only when an operation finds it stale. Concurrent operations that find it stale share one fetch.
+pub struct ConfigCache {
+    ctrlers: Client,
+    known: Mutex<Option<Known>>,
+    /// Held by the operation that fetches the config, while the others wait.
+    fetching: tokio::sync::Mutex<()>,
+}
+
+struct Known {
+    config: Arc<Config>,
+    /// The time from which a group that has not adopted it is a reason to doubt it; see [`ADOPTED_WITHIN`].
+    doubtful_from: Moment,
+}
+
+impl ConfigCache {
+    /// Creates a cache that asks `ctrlers`, a client of the controllers.
+    pub fn new(ctrlers: Client) -> Self {
+        Self { ctrlers, known: Mutex::new(None), fetching: tokio::sync::Mutex::new(()) }
+    }
+
+    /// The client of the controllers.
+    pub fn ctrlers(&self) -> &Client {
+        &self.ctrlers
+    }
+
+    /// Returns the known config, or fetches the latest if none is known.
+    pub async fn get(&self) -> Outcome<Arc<Config>> {
+        match self.known() {
+            Some(config) => Outcome::Ok(config),
+            None => self.fetch(None).await,
+        }
+    }
+
+    /// Returns a config that was fetched after `stale` was found to be out of date. It may have the same number, if the
+    /// controllers have no newer one.
+    pub async fn newer_than(&self, stale: &Arc<Config>) -> Outcome<Arc<Config>> {
+        self.fetch(Some(stale)).await
+    }
+
+    /// The known config, if there is one.
+    pub(super) fn known(&self) -> Option<Arc<Config>> {
+        self.lock().as_ref().map(|known| known.config.clone())
+    }
+
+    /// Whether `config` may be out of date: it is so old that every group should have adopted it, or another operation
+    /// has since fetched a config with a lower number.
+    pub(super) fn is_old(&self, config: &Arc<Config>) -> bool {
+        let now = self.ctrlers.context.clock().now();
+        self.lock().as_ref().is_some_and(|known| match Arc::ptr_eq(&known.config, config) {
+            true => known.doubtful_from <= now,
+            false => known.config.num < config.num,
+        })
+    }
+
+    /// Keeps using the cached `config` for another period, because no controller responds.
+    pub(super) fn keep(&self, config: &Arc<Config>) {
+        let doubtful_from = self.ctrlers.context.clock().now().after(ADOPTED_WITHIN);
+        if let Some(known) = self.lock().as_mut().filter(|known| Arc::ptr_eq(&known.config, config)) {
+            known.doubtful_from = doubtful_from;
+        }
+    }
+
+    /// Lets the known config be an old one.
+    #[cfg(all(test, not(madsim)))]
+    pub(super) fn age(&self) {
+        self.lock().as_mut().expect("a known config").doubtful_from = Moment::default();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Known>> {
+        self.known.lock().expect("nothing panics while it holds the config")
+    }
+
+    async fn fetch(&self, stale: Option<&Arc<Config>>) -> Outcome<Arc<Config>> {
+        let _one = self.fetching.lock().await;
+        if let Some(known) = self.known()
+            && stale.is_none_or(|stale| !Arc::ptr_eq(&known, stale))
+        {
+            return Outcome::Ok(known); // another operation has fetched it meanwhile
+        }
+        self.ctrlers.query(Which::Latest).await.and_then(|found| {
+            let Some(config) = found.config.map(Arc::new) else {
+                return Outcome::Unknown("the controllers have no latest config".to_owned());
+            };
+            let doubtful_from = self.ctrlers.context.clock().now().after(ADOPTED_WITHIN);
+            *self.lock() = Some(Known { config: config.clone(), doubtful_from });
+            Outcome::Ok(config)
+        })
+    }
+}

@@ -1,0 +1,321 @@
+//! A client's view of one group's members, and its retry loop for operations on that group.
+//!
+//! Members are numbered by their position in the client's list, which equals their ID only if the list is complete and
+//! in order. A redirect names the leader by ID and address, and the client follows it even if that address is not in
+//! the list, so one address is enough to start. Error messages identify nodes by address, which is unambiguous.
+//!
+//! Membership can change, so a non-leader also returns the addresses of all members. The client falls back to them only
+//! once its own list has failed: no listed node is reachable, or none has been leader for longer than an election
+//! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot.
+
+mod attempts;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use super::connection::Connection;
+use super::session::Session;
+use super::{ClientOptions, Outcome};
+pub(super) use attempts::{Attempt, Attempts};
+use eraft_base::addresses::ADDRESSES_MAX;
+use eraft_base::mutants::MutantId;
+use eraft_base::types::{NodeId, ShardId};
+use eraft_env::Surroundings;
+use eraft_env::buggify::Point;
+use eraft_env::names::one_dialable;
+use eraft_env::random::{Draw, Site};
+use eraft_env::timers::{Clock, Moment};
+use eraft_env::trace::TraceId;
+use eraft_proto::kv::{self as pb, RefusedReason, reply, request};
+
+/// The state that all parts of a client share.
+pub(super) struct Context {
+    pub options: ClientOptions,
+    pub surroundings: Surroundings,
+    /// The trace that the client's operations belong to.
+    pub trace: OnceLock<TraceId>,
+    jitter: Mutex<Site>,
+    ids: Mutex<Site>,
+}
+
+impl Context {
+    pub(super) fn new(options: ClientOptions, surroundings: Surroundings) -> Arc<Self> {
+        let jitter = Mutex::new(surroundings.draws.site("client-backoff", options.number));
+        let ids = Mutex::new(surroundings.draws.own_site("client-id", options.number));
+        Arc::new(Self { options, surroundings, trace: OnceLock::new(), jitter, ids })
+    }
+
+    pub(super) fn clock(&self) -> &Clock {
+        &self.surroundings.clock
+    }
+
+    /// Draws the id of the next session.
+    pub(super) fn draw_id(&self) -> Draw {
+        self.ids.lock().expect("nothing panics while it draws").next()
+    }
+
+    /// The pause between attempts after one of `pause_ms`.
+    pub(super) fn longer(&self, pause_ms: u64) -> u64 {
+        self.options.backoff_ms.1.min(pause_ms.saturating_mul(2).max(1))
+    }
+
+    /// The deadline of an operation that begins now.
+    pub(super) fn deadline(&self) -> Moment {
+        self.deadline_within(u64::MAX)
+    }
+
+    /// As [`Self::deadline`], for an operation that takes at most `most_ms`.
+    pub(super) fn deadline_within(&self, most_ms: u64) -> Moment {
+        self.clock().now().after(Duration::from_millis(self.options.deadline_ms.min(most_ms)))
+    }
+}
+
+/// A request to whichever node can execute it.
+pub(super) struct Request<'a> {
+    pub operation: request::Operation,
+    /// The shard that it is for, in a sharded store.
+    pub shard: Option<ShardId>,
+    /// The session of a mutation. With one, an attempt without an answer may have been executed.
+    pub session: Option<&'a Session>,
+}
+
+impl Request<'_> {
+    /// An operation outside of a session: it changes nothing, or a repetition does no harm.
+    pub(super) fn new(operation: request::Operation) -> Self {
+        Self { operation, shard: None, session: None }
+    }
+}
+
+/// Finds the node that executes a request.
+pub(super) trait Router {
+    /// Sends `request` until there is an answer or the deadline passes.
+    fn send(&self, request: &Request<'_>, deadline: Moment)
+    -> impl Future<Output = Outcome<pb::Done>> + Send;
+}
+
+type Connections = BTreeMap<NodeId, Arc<Connection>>;
+
+/// Returns the member that is reached at `address`.
+fn member_at(members: &Connections, address: SocketAddr) -> Option<NodeId> {
+    let mut members = members.iter();
+    members.find(|(_, connection)| connection.address() == address).map(|(node, _)| *node)
+}
+
+/// The known members of one group.
+pub(super) struct Group {
+    context: Arc<Context>,
+    /// The members of the client's list, followed by those that other nodes have named.
+    members: Mutex<Connections>,
+    /// The last member of the list.
+    last_listed: NodeId,
+    /// The member to ask first: the last one that led, or one behind it if that did not answer since.
+    first: AtomicU64,
+    others: Mutex<Others>,
+}
+
+/// The members that only other nodes have named.
+#[derive(Default)]
+struct Others {
+    /// Their addresses. The next one to try comes first.
+    addresses: VecDeque<SocketAddr>,
+    /// The number of signs against the client's list since a node in it has served a request.
+    doubt: usize,
+}
+
+/// The most addresses of other members that are kept. Beyond it the oldest are forgotten.
+const OTHERS_MAX: usize = 2 * ADDRESSES_MAX;
+
+/// What a node that cannot be reached, or has left the group, adds to `doubt`; the answer of a node that does not lead adds 1. An
+/// election brings fewer of those than this, so that it alone never discredits the list.
+const GONE: usize = 16;
+
+/// The leader according to the node that was asked.
+pub(super) struct Referral {
+    leader: NodeId,
+    /// The address by which the node knows the leader. Nodes of older versions do not send it.
+    address: Option<SocketAddr>,
+}
+
+impl Referral {
+    fn new(leader: u64, address: &str) -> Option<Self> {
+        (leader != 0).then(|| Self { leader: NodeId(leader), address: one_dialable(address) })
+    }
+}
+
+impl Group {
+    /// Creates a group with these members. It connects to a node when that is first used.
+    pub(super) fn new(context: Arc<Context>, members: &BTreeMap<NodeId, SocketAddr>) -> Self {
+        let connection = |(node, address): (&NodeId, &SocketAddr)| {
+            (
+                *node,
+                Arc::new(Connection::new(*node, *address, &context.options, context.surroundings.clone())),
+            )
+        };
+        let connections = members.iter().map(connection).collect();
+        let last_listed = members.keys().last();
+        let end = |node: Option<&NodeId>| node.copied().unwrap_or_default();
+        let first = AtomicU64::new(end(members.keys().next()).0);
+        let (members, others) = (Mutex::new(connections), Mutex::default());
+        Self { context, members, last_listed: end(last_listed), first, others }
+    }
+
+    /// The connection to `node`, if that is known. Another one takes its place if its task has ended.
+    fn connection(&self, node: NodeId) -> Option<Arc<Connection>> {
+        let mut members = self.lock();
+        let connection = members.get_mut(&node)?;
+        if connection.has_ended() {
+            let Context { options, surroundings, .. } = &*self.context;
+            let (node, address) = (connection.node(), connection.address());
+            *connection = Arc::new(Connection::new(node, address, options, surroundings.clone()));
+        }
+        Some(connection.clone())
+    }
+
+    /// The member to ask first.
+    pub(super) fn first(&self) -> NodeId {
+        NodeId(self.first.load(Ordering::Relaxed))
+    }
+
+    /// The number of known members.
+    pub(super) fn size(&self) -> usize {
+        self.lock().len()
+    }
+
+    /// If the next operation would ask `node` first, makes it ask the member after `node` instead. If `node` leads, the
+    /// others refer the client back to it, and its answer makes it the first one again.
+    pub(super) fn turn(&self, node: NodeId) {
+        let next = self.after(node);
+        let _ = self.first.compare_exchange(node.0, next.0, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// The member after `node`, in a ring.
+    fn after(&self, node: NodeId) -> NodeId {
+        let members = self.lock();
+        let mut following = members.range((std::ops::Bound::Excluded(node), std::ops::Bound::Unbounded));
+        let next = following.next().or_else(|| members.iter().next());
+        next.map_or(node, |(next, _)| *next)
+    }
+
+    /// The leader that `asked` has named, unless that is `asked` itself.
+    fn referred(&self, asked: NodeId, referral: &Referral) -> Option<NodeId> {
+        let Referral { leader, address } = *referral;
+        let mut members = self.lock();
+        if let Some(node) = address.and_then(|address| member_at(&members, address)) {
+            return Some(node).filter(|node| *node != asked);
+        }
+        // The nodes may have other addresses for each other than clients do, so the leader's id decides too. The
+        // exception is a list that has the node that refused at the leader's place: such a list is not in the order of
+        // ids.
+        if leader != asked && leader <= self.last_listed && members.contains_key(&leader) {
+            return Some(leader);
+        }
+        self.reach(&mut members, address?, leader.0)
+    }
+
+    /// Returns the member at `address`. If it is not known, adds it behind the list; its id is `id`, or 0 if that is
+    /// not known. Returns `None` if there are too many.
+    fn reach(&self, members: &mut Connections, address: SocketAddr, id: u64) -> Option<NodeId> {
+        if let Some(node) = member_at(members, address) {
+            return Some(node);
+        }
+        let Context { options, surroundings, .. } = &*self.context;
+        let mut behind = (1..=ADDRESSES_MAX as u64).map(|place| NodeId(self.last_listed.0 + place));
+        let free = behind.find(|node| !members.contains_key(node))?;
+        let node = surroundings.link.node_at(address, id);
+        let connection = Connection::new(node, address, options, surroundings.clone());
+        members.insert(free, Arc::new(connection));
+        Some(free)
+    }
+
+    /// Returns the member to try after `node`. The members of the list take turns. Once none of them can be reached,
+    /// each of those that the group has named is tried, and then the list again.
+    fn next(&self, node: NodeId) -> NodeId {
+        let listed = self.lock().range(..=self.last_listed).count();
+        let mut others = self.others();
+        if others.doubt >= GONE * (listed + others.addresses.len()) {
+            others.doubt = 0;
+        } else if others.doubt >= GONE * listed
+            && let Some(address) = others.addresses.pop_front()
+        {
+            others.addresses.push_back(address);
+            others.doubt += GONE;
+            if let Some(node) = self.reach(&mut self.lock(), address, 0) {
+                return node;
+            }
+        }
+        drop(others);
+        self.after(node)
+    }
+
+    /// Adds the members at `addresses`, which a node has sent. Other nodes may know fewer members or older ones, so no
+    /// known address is dropped.
+    fn learn(&self, addresses: &[String]) {
+        if self.context.options.mutants.is(MutantId::MembersClientKeepsList) {
+            return;
+        }
+        let mut others = self.others();
+        for address in addresses.iter().take(ADDRESSES_MAX).filter_map(|address| one_dialable(address)) {
+            if !others.addresses.contains(&address) {
+                others.addresses.push_front(address);
+            }
+        }
+        others.addresses.truncate(OTHERS_MAX);
+    }
+
+    /// Notes the answer of `node`, which speaks for or against the client's list.
+    fn heard(&self, node: NodeId, outcome: Option<&reply::Outcome>) {
+        match outcome {
+            Some(reply::Outcome::Refused(refused)) if refused.not_member => self.forget(node),
+            Some(reply::Outcome::Refused(refused)) if refused.reason() == RefusedReason::RefusedNotLeader => {
+                self.others().doubt += 1;
+            }
+            _ => self.others().doubt = 0,
+        }
+    }
+
+    /// Whether none of the nodes in the client's list can be used.
+    pub(super) fn is_out_of_reach(&self) -> bool {
+        self.others().doubt >= GONE * self.lock().range(..=self.last_listed).count()
+    }
+
+    /// Notes that `node` cannot be used. If it is not in the client's list, it is forgotten.
+    fn forget(&self, node: NodeId) {
+        if node <= self.last_listed {
+            self.others().doubt += GONE;
+        } else {
+            self.lock().remove(&node);
+        }
+        self.turn(node);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Connections> {
+        self.members.lock().expect("nothing panics while it holds the members")
+    }
+
+    fn others(&self) -> MutexGuard<'_, Others> {
+        self.others.lock().expect("nothing panics while it holds them")
+    }
+}
+
+impl Router for Group {
+    async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
+        let mut attempts = Attempts::new(&self.context, request, deadline);
+        let mut node = self.first();
+        if self.context.surroundings.buggify.forces(Point::ForgetfulClient) {
+            node = self.after(node);
+        }
+        while attempts.has_time() {
+            match attempts.at(self, node).await {
+                Attempt::Ended(outcome) => return outcome,
+                Attempt::Again(referral) => node = attempts.follow(self, node, referral).await,
+                Attempt::Elsewhere(_) | Attempt::NotArrived | Attempt::OtherShard => {
+                    return attempts.turned_down();
+                }
+            }
+        }
+        attempts.given_up()
+    }
+}

@@ -1,0 +1,297 @@
+//! The retry state of one request: classifies each response, picks the next node, and determines the final outcome.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use prost::Message as _;
+
+use super::super::connection::{Connection, Lost};
+use super::super::{Outcome, Refused};
+use super::{Context, Group, Referral, Request};
+use eraft_base::types::{ConfigNum, NodeId};
+use eraft_env::buggify::Point;
+use eraft_env::frames::MESSAGE_BYTES_MAX;
+use eraft_env::names::written;
+use eraft_env::timers::Moment;
+use eraft_env::trace::Traced;
+use eraft_machine::shardkv::OTHER_SHARD;
+use eraft_proto::kv::{self as pb, RefusedReason, reply};
+
+/// When the simulator forces a client to be hasty, it waits only for this fraction of the time for an answer.
+const HASTE: u32 = 32;
+
+/// The most bytes of a request. The connection adds its id.
+const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
+
+/// The result of one attempt.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "`Ended` is the common case, and is matched as soon as it is returned"
+)]
+pub enum Attempt {
+    /// The operation has ended.
+    Ended(Outcome<pb::Done>),
+    /// Another node may help, or the same one later. Holds the leader, if the node named one.
+    Again(Option<Referral>),
+    /// The group does not serve the shard, according to the config that it has adopted.
+    Elsewhere(ConfigNum),
+    /// The shard belongs to the group, but its data has not arrived there yet.
+    NotArrived,
+    /// The key is of another shard: the group's cluster has another number of shards than the client's config.
+    OtherShard,
+}
+
+/// The attempts at one request, which may go to several groups.
+pub struct Attempts<'a> {
+    context: &'a Context,
+    request: &'a Request<'a>,
+    deadline: Moment,
+    backoff_ms: u64,
+    maybe_taken: bool,
+    /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
+    /// this group. Once these are all, further attempts do not help.
+    barred_at: BTreeSet<SocketAddr>,
+    /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
+    /// this is the first member that named a leader, and later the member that was tried last.
+    turn: Option<NodeId>,
+    last: Option<String>,
+}
+
+impl<'a> Attempts<'a> {
+    pub fn new(context: &'a Context, request: &'a Request<'a>, deadline: Moment) -> Self {
+        let backoff_ms = context.options.backoff_ms.0;
+        let barred_at = BTreeSet::new();
+        Self { context, request, deadline, backoff_ms, maybe_taken: false, barred_at, turn: None, last: None }
+    }
+
+    pub fn has_time(&self) -> bool {
+        self.context.clock().now() < self.deadline
+    }
+
+    /// Makes one attempt at `node` of `group`.
+    pub async fn at(&mut self, group: &Group, node: NodeId) -> Attempt {
+        let Some(connection) = group.connection(node) else { return Attempt::Again(None) };
+        let (attempt, detail) = match self.call(&connection).await {
+            Ok(reply) => match self.judge(group, node, reply) {
+                (Some(done @ Attempt::Ended(Outcome::Ok(_))), _) => return done,
+                other => other,
+            },
+            Err(Lost::NotSent(detail)) => {
+                group.forget(node);
+                (Some(Attempt::Again(None)), detail)
+            }
+            Err(Lost::Crowded) => {
+                (Some(Attempt::Again(None)), "too many requests wait for the connection".to_owned())
+            }
+            Err(Lost::Sent(detail)) => {
+                group.turn(node);
+                // Still connecting after a whole attempt, so the node counts as unreachable. A node outside the
+                // client's list is exempt: it would lose its connection, which may only be slow.
+                if connection.is_opening() && node <= group.last_listed {
+                    group.forget(node);
+                }
+                self.maybe_taken |= self.request.session.is_some();
+                // The deadline ended this attempt early. The error of an earlier attempt tells more than that.
+                if !self.has_time() && self.last.is_some() {
+                    return Attempt::Again(None);
+                }
+                (Some(Attempt::Again(None)), detail)
+            }
+            Err(Lost::TurnedAway(detail) | Lost::Barred(detail)) => (None, detail),
+        };
+        self.note(format!("{}: {detail}", written(connection.address())));
+        attempt.unwrap_or_else(|| {
+            self.barred_at.insert(connection.address());
+            if self.is_barred(group) { Attempt::Ended(self.turned_down()) } else { Attempt::Again(None) }
+        })
+    }
+
+    /// Whether no member of `group` will ever take this request.
+    pub fn is_barred(&self, group: &Group) -> bool {
+        !self.barred_at.is_empty()
+            && group.lock().values().all(|member| self.barred_at.contains(&member.address()))
+    }
+
+    async fn call(&self, connection: &Connection) -> Result<pb::Reply, Lost> {
+        let left = self.deadline.since(self.context.clock().now());
+        let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms));
+        if self.context.surroundings.buggify.forces(Point::HastyClient) {
+            left /= HASTE;
+        }
+        let deadline_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
+        let request = pb::Request {
+            id: 0,
+            deadline_ms,
+            operation: Some(self.request.operation.clone()),
+            shard: self.request.shard.map(|shard| shard.0),
+        };
+        let request = Traced { request, trace: self.context.trace.get().copied() };
+        let bytes = request.encoded_len();
+        if bytes > REQUEST_BYTES_MAX {
+            let detail = format!("a request of {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
+            return Err(Lost::TurnedAway(detail));
+        }
+        connection.call(request, left).await
+    }
+
+    /// Returns what `reply` means, or `None` if `node` will never take the request; and the reason.
+    fn judge(&mut self, group: &Group, node: NodeId, reply: pb::Reply) -> (Option<Attempt>, String) {
+        group.heard(node, reply.outcome.as_ref());
+        let refused = match reply.outcome {
+            Some(reply::Outcome::Done(done)) => {
+                group.first.store(node.0, Ordering::Relaxed);
+                return (Some(Attempt::Ended(Outcome::Ok(done))), String::new());
+            }
+            Some(reply::Outcome::Unknown(unknown)) => {
+                self.maybe_taken |= self.request.session.is_some();
+                let referral = Referral::new(unknown.leader, &unknown.leader_address);
+                return (Some(Attempt::Again(referral)), unknown.detail);
+            }
+            Some(reply::Outcome::Refused(refused)) => refused,
+            None => {
+                self.maybe_taken |= self.request.session.is_some();
+                return (Some(Attempt::Again(None)), "a reply without an outcome".to_owned());
+            }
+        };
+        group.learn(&refused.members);
+        let attempt = match refused.reason() {
+            RefusedReason::RefusedNotLeader
+            | RefusedReason::RefusedOverloaded
+            | RefusedReason::RefusedDeadline
+            | RefusedReason::RefusedUnhealthy => {
+                Attempt::Again(Referral::new(refused.leader, &refused.leader_address))
+            }
+            RefusedReason::RefusedElsewhere => Attempt::Elsewhere(ConfigNum(refused.config)),
+            RefusedReason::RefusedNotArrived => Attempt::NotArrived,
+            RefusedReason::RefusedMalformed if refused.detail == OTHER_SHARD => Attempt::OtherShard,
+            RefusedReason::RefusedNotServed => return (None, refused.detail),
+            RefusedReason::RefusedFull | RefusedReason::RefusedSessionsFull => {
+                self.note(refused.detail.clone());
+                Attempt::Ended(self.refused(true))
+            }
+            reason => {
+                if let (RefusedReason::RefusedSessionExpired, Some(session)) = (reason, self.request.session)
+                {
+                    session.forget(&self.request.operation);
+                }
+                self.note(refused.detail.clone());
+                Attempt::Ended(self.turned_down())
+            }
+        };
+        (Some(attempt), refused.detail)
+    }
+
+    fn last(&self) -> &str {
+        self.last.as_deref().unwrap_or("no node could be asked")
+    }
+
+    /// Remembers the last error.
+    pub fn note(&mut self, detail: String) {
+        self.last = Some(detail);
+    }
+
+    /// Returns the next node of `group` to try, backing off first if that helps. The first redirect to a leader is
+    /// followed immediately. Later ones are delayed, because redirects can form a cycle.
+    pub async fn follow(&mut self, group: &Group, node: NodeId, referral: Option<Referral>) -> NodeId {
+        let followed = referral.as_ref().and_then(|referral| group.referred(node, referral));
+        if followed.is_some() {
+            self.turn.get_or_insert(node);
+        }
+        if let (None, Some(Referral { leader, address: None })) = (followed, referral) {
+            self.note(format!("{}; {leader} leads, give its address too", self.last()));
+        }
+        if followed.is_none() || self.backoff_ms > self.context.options.backoff_ms.0 {
+            self.pause().await;
+        } else {
+            self.slow_down();
+        }
+        followed.unwrap_or_else(|| self.next(group, node))
+    }
+
+    /// The member to ask after `node`, which has named no other one.
+    fn next(&mut self, group: &Group, node: NodeId) -> NodeId {
+        if node <= group.last_listed {
+            return group.next(node);
+        }
+        // Another member may have named `node` as the leader. If the search restarted from the top of the list each
+        // time, that member would name `node` again, and the later members, one of which may be the leader, would never
+        // be tried. The next operation may have time only for that redirect, so it also starts after that member.
+        if let Some(turn) = self.turn {
+            group.turn(turn);
+            group.turn(node);
+        }
+        let next = group.next(self.turn.unwrap_or(node));
+        self.turn = Some(next);
+        next
+    }
+
+    /// Waits, longer each time.
+    pub async fn pause(&mut self) {
+        let jitter = &self.context.jitter;
+        let pause_ms = jitter
+            .lock()
+            .expect("nothing panics while it draws")
+            .next()
+            .between(self.backoff_ms / 2, self.backoff_ms);
+        let clock = self.context.clock();
+        let pause = Duration::from_millis(pause_ms).min(self.deadline.since(clock.now()));
+        clock.sleep(pause).await;
+        self.slow_down();
+    }
+
+    fn slow_down(&mut self) {
+        self.backoff_ms = self.context.longer(self.backoff_ms);
+    }
+
+    /// The outcome if the last answer shows that further attempts do not help.
+    pub fn turned_down(&self) -> Outcome<pb::Done> {
+        self.refused(false)
+    }
+
+    /// The outcome after a refusal that ends the attempts. With `unavailable`, the same may be taken later.
+    fn refused(&self, unavailable: bool) -> Outcome<pb::Done> {
+        let detail = self.last();
+        if self.maybe_taken {
+            Outcome::Unknown(format!("an earlier attempt may have been executed; the last answer: {detail}"))
+        } else {
+            Outcome::Refused(Refused { unavailable, detail: detail.to_owned() })
+        }
+    }
+
+    /// The outcome if no attempt had an answer in time.
+    pub fn given_up(&self) -> Outcome<pb::Done> {
+        let last = self.last();
+        if self.maybe_taken {
+            Outcome::Unknown(format!("no answer before the deadline; last attempt: {last}"))
+        } else {
+            let detail = format!("no node accepted it before the deadline; last attempt: {last}");
+            Outcome::Refused(Refused { unavailable: true, detail })
+        }
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use crate::testing::{options, surroundings};
+    use eraft_proto::kv::request;
+
+    /// If the list has one address, the silent leader comes behind it again.
+    #[test]
+    fn the_list_follows_a_silent_leader_that_is_not_in_it() {
+        let context = Context::new(options(([127, 0, 0, 1], 1).into()), surroundings());
+        let group = Group::new(context.clone(), &context.options.nodes);
+        let leader = group.reach(&mut group.lock(), ([127, 0, 0, 1], 2).into(), 0).expect("there is room");
+        group.first.store(leader.0, Ordering::Relaxed);
+        let get = pb::Get { key: "a".into(), stale: false };
+        let request = Request::new(request::Operation::Get(get));
+        let mut attempts = Attempts::new(&context, &request, context.deadline());
+
+        group.turn(leader);
+        assert_eq!([attempts.next(&group, leader), group.first()], [NodeId(1); 2]);
+        group.turn(leader); // another operation that it did not answer
+        assert_eq!(group.first(), NodeId(1));
+    }
+}

@@ -1,0 +1,352 @@
+//! The client. It finds the leader, retries, and reports exactly what is known about an operation's outcome. In a
+//! sharded store it first routes the request to the owning group (`shards.rs`).
+//!
+//! - `Ok`: the operation took effect between invocation and return. `Refused`: it was definitely not executed.
+//!   `Unknown`: it may have been executed, or may still be.
+//! - A mutation keeps its sequence number across retries, so it takes effect at most once.
+//! - The client caches the leader. Without a known leader it tries the nodes in turn, with jittered backoff.
+//! - The same client serves the simulator, the command line and the benchmark, and records its own history.
+//!
+//! This example creates a client of a sharded store. Use [`Client::new`] for a single group.
+//!
+//! ```no_run
+//! use eraft_client::{Addresses, Client, ClientOptions, named_members, surroundings};
+//!
+//! fn client() -> Result<Client, Box<dyn std::error::Error>> {
+//!     let ctrlers: Addresses = "db1:5001,db2:5001,db3:5001".parse()?;
+//!     let mut around = surroundings("my service")?;
+//!     // Only with TLS.
+//!     let files = eraft_tls::Files { own: None, ca: Some("ca.crt".into()) };
+//!     around.link = eraft_tls::client(files)?;
+//!     Ok(Client::sharded(ClientOptions::new(named_members(&ctrlers, &around.link)), around, None))
+//! }
+//! ```
+
+mod application;
+mod connection;
+mod ctrler;
+mod group;
+pub mod history;
+mod members;
+mod scan;
+mod session;
+mod shards;
+#[cfg(all(test, not(madsim)))]
+mod testing;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::history::{Operation, OperationResult, Outcome as Recorded, Recorder};
+pub use ctrler::{ConfigCache, Found, Which};
+pub use eraft_base::addresses::Addresses;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{NodeId, ShardId};
+use eraft_env::Surroundings;
+#[cfg(not(madsim))]
+pub use eraft_env::system::surroundings;
+use eraft_env::timers::Moment;
+use eraft_env::trace::TraceId;
+use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use members::look_up;
+pub use members::{members, named_members};
+pub use scan::Page;
+#[doc(hidden)]
+pub use transfer::Handover;
+
+use group::{Context, Group, Request, Router};
+use session::Session;
+use shards::Shards;
+
+/// The timeout for closing a session, in milliseconds.
+pub const CLOSE_MS: u64 = 1_000;
+
+/// The options of a client.
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// The members of the group. For a sharded store, its controllers.
+    pub nodes: BTreeMap<NodeId, SocketAddr>,
+    /// The cluster that the nodes must belong to; empty for any.
+    pub cluster_id: String,
+    /// The simulator's number of this client; 0 otherwise.
+    pub number: u64,
+    /// The node that this client runs in, if any.
+    pub node: Option<NodeId>,
+    /// The overall timeout. An operation without a response by then ends as unknown or refused.
+    pub deadline_ms: u64,
+    /// The timeout of one attempt on one node.
+    pub attempt_ms: u64,
+    /// The backoff between attempts grows from the first value to the second, with jitter.
+    pub backoff_ms: (u64, u64),
+    /// The servers' session window: the maximum number of mutations in flight (per shard in a sharded store). Further
+    /// mutations are queued.
+    pub session_window: u64,
+    /// The active mutants; zero-sized without the `mutants` feature.
+    pub mutants: Mutants,
+}
+
+impl ClientOptions {
+    /// The defaults for a group.
+    pub fn new(nodes: BTreeMap<NodeId, SocketAddr>) -> Self {
+        Self {
+            nodes,
+            cluster_id: String::new(),
+            number: 0,
+            node: None,
+            deadline_ms: 10_000,
+            attempt_ms: 1_000,
+            backoff_ms: (5, 250),
+            session_window: 64,
+            mutants: Mutants::default(),
+        }
+    }
+}
+
+/// The outcome of an operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome<T> {
+    /// The operation took effect.
+    Ok(T),
+    /// The operation was definitely not executed, for this reason.
+    Refused(Refused),
+    /// The operation may have been executed, or may still be. Holds the last error.
+    Unknown(String),
+}
+
+impl<T> Outcome<T> {
+    /// Maps the result of an operation that took effect.
+    pub(crate) fn and_then<U>(self, next: impl FnOnce(T) -> Outcome<U>) -> Outcome<U> {
+        match self {
+            Outcome::Ok(value) => next(value),
+            Outcome::Refused(refused) => Outcome::Refused(refused),
+            Outcome::Unknown(detail) => Outcome::Unknown(detail),
+        }
+    }
+
+    /// The result, or the reason why there is none. For callers that try again in either case.
+    #[doc(hidden)]
+    pub fn into_result(self) -> Result<T, String> {
+        match self {
+            Outcome::Ok(value) => Ok(value),
+            Outcome::Refused(refused) => Err(refused.detail),
+            Outcome::Unknown(detail) => Err(detail),
+        }
+    }
+}
+
+/// The reason why an operation was certainly not executed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refused {
+    /// Whether the same request may succeed later.
+    pub unavailable: bool,
+    /// A human-readable description of the reason.
+    pub detail: String,
+}
+
+/// A client of one group or of a sharded store. Share it in an [`Arc`]: operations run concurrently and independently.
+///
+/// - An operation whose future is dropped, for example by the caller's timeout, may have been executed or may still be.
+///   The client remains usable.
+/// - A client can be created before a tokio runtime exists. If the runtime that holds its connections shuts down, it
+///   reconnects in the next one.
+pub struct Client {
+    context: Arc<Context>,
+    recorder: Option<Arc<Recorder>>,
+    target: Target,
+}
+
+/// The destination of operations.
+enum Target {
+    /// The one group, with the client's session.
+    Group(Box<Group>, Box<Session>),
+    /// The group that has the key's shard.
+    Shards(Box<Shards>),
+}
+
+impl Client {
+    /// Creates a client of the group whose members are `options.nodes`. It connects when it is first used.
+    pub fn new(options: ClientOptions, surroundings: Surroundings, recorder: Option<Arc<Recorder>>) -> Self {
+        let context = Context::new(options, surroundings);
+        let group = Group::new(context.clone(), &context.options.nodes);
+        let session = Session::new(context.clone(), None);
+        Self { context, recorder, target: Target::Group(Box::new(group), Box::new(session)) }
+    }
+
+    /// Creates a client of the sharded store whose controllers are `options.nodes`. It asks them for the config when it
+    /// is first used, and finds the groups by it. Operators' commands and queries go to the controllers.
+    pub fn sharded(
+        options: ClientOptions,
+        surroundings: Surroundings,
+        recorder: Option<Arc<Recorder>>,
+    ) -> Self {
+        let context = Context::new(options.clone(), surroundings.clone());
+        let ctrlers = Client::new(options, surroundings, None);
+        let shards = Shards::new(context.clone(), ConfigCache::new(ctrlers));
+        Self { context, recorder, target: Target::Shards(Box::new(shards)) }
+    }
+
+    /// Attaches `trace` to this client's operations, so that it appears in the nodes' logs.
+    pub fn traced(self, trace: TraceId) -> Self {
+        let _ = self.context.trace.set(trace);
+        self
+    }
+
+    /// Returns the value of `key`, linearizably.
+    pub async fn get(&self, key: Bytes) -> Outcome<Option<Bytes>> {
+        self.execute(Operation::Get { key }).await.and_then(|result| match result {
+            OperationResult::Value(value) => Outcome::Ok(value),
+            other => unexpected(&other),
+        })
+    }
+
+    /// Sets `key` to `value`.
+    pub async fn put(&self, key: Bytes, value: Bytes) -> Outcome<()> {
+        self.execute(Operation::Put { key, value }).await.and_then(done_or_unexpected)
+    }
+
+    /// Appends `value` to the value of `key`; creates the key if it is missing.
+    pub async fn append(&self, key: Bytes, value: Bytes) -> Outcome<()> {
+        self.execute(Operation::Append { key, value }).await.and_then(done_or_unexpected)
+    }
+
+    /// Removes `key`. Returns whether it existed.
+    pub async fn delete(&self, key: Bytes) -> Outcome<bool> {
+        self.execute(Operation::Delete { key }).await.and_then(|result| match result {
+            OperationResult::Deleted(deleted) => Outcome::Ok(deleted),
+            other => unexpected(&other),
+        })
+    }
+
+    /// Sets `key` if it holds exactly `expected`, or with `None` if it is missing. Returns whether it did so.
+    pub async fn cas(&self, key: Bytes, expected: Option<Bytes>, value: Bytes) -> Outcome<bool> {
+        self.execute(Operation::Cas { key, expected, value }).await.and_then(|result| match result {
+            OperationResult::Swapped(swapped) => Outcome::Ok(swapped),
+            other => unexpected(&other),
+        })
+    }
+
+    /// Closes the session if one is open and idle; in a sharded store, closes the sessions of all shards. The servers
+    /// keep an unclosed session until it expires. Waits at most [`CLOSE_MS`] and returns no error, because an open
+    /// session costs only a table entry. The next mutation opens a new session.
+    pub async fn close(&self) {
+        let deadline = self.context.deadline_within(CLOSE_MS);
+        match &self.target {
+            Target::Group(group, session) => session.close(&**group, deadline).await,
+            Target::Shards(shards) => shards.close(deadline).await,
+        }
+    }
+
+    /// Runs one operation to its end and records it.
+    pub async fn execute(&self, operation: Operation) -> Outcome<OperationResult> {
+        let clock = self.context.clock();
+        let recorded = self
+            .recorder
+            .as_ref()
+            .map(|recorder| recorder.invoke(self.context.options.number, &operation, clock.wall_ns()));
+        let outcome = self.run(&operation).await;
+        if let (Some(recorder), Some(handle)) = (&self.recorder, recorded) {
+            let end = match &outcome {
+                Outcome::Ok((result, index)) => Recorded::Ok { result: result.clone(), index: Some(*index) },
+                Outcome::Refused(refused) => Recorded::Fail { error: refused.detail.clone() },
+                Outcome::Unknown(detail) => Recorded::Info { error: detail.clone() },
+            };
+            recorder.complete(handle, &end, clock.wall_ns());
+        }
+        outcome.and_then(|(result, _)| Outcome::Ok(result))
+    }
+
+    /// The group that requests without a key go to: the only one, or the controllers of a sharded store.
+    fn one_group(&self) -> (&Group, &Session) {
+        match &self.target {
+            Target::Group(group, session) => (group, session),
+            Target::Shards(shards) => shards.configs().ctrlers().one_group(),
+        }
+    }
+
+    async fn run(&self, operation: &Operation) -> Outcome<(OperationResult, u64)> {
+        let deadline = self.context.deadline();
+        let done = match &self.target {
+            Target::Group(group, session) => {
+                read_or_mutate(&**group, session, None, operation, deadline).await
+            }
+            Target::Shards(shards) => shards.execute(operation, deadline).await,
+        };
+        done.and_then(|done| result_of(operation, done))
+    }
+}
+
+/// The outcome of an operation whose answer is of another kind.
+fn unexpected<T>(answer: &impl std::fmt::Debug) -> Outcome<T> {
+    Outcome::Unknown(format!("the answer does not fit the question: {answer:?}"))
+}
+
+fn done_or_unexpected(result: OperationResult) -> Outcome<()> {
+    if result == OperationResult::Done { Outcome::Ok(()) } else { unexpected(&result) }
+}
+
+/// Runs one operation to its end. A mutation takes effect in the session, which executes it at most once.
+async fn read_or_mutate(
+    router: &impl Router,
+    session: &Session,
+    shard: Option<ShardId>,
+    operation: &Operation,
+    deadline: Moment,
+) -> Outcome<pb::Done> {
+    match mutation_of(operation) {
+        None => {
+            let get = pb::Get { key: operation.key().clone(), stale: false };
+            let request = Request { operation: request::Operation::Get(get), shard, session: None };
+            router.send(&request, deadline).await
+        }
+        Some(mutation) => session.execute(router, mutation, deadline).await,
+    }
+}
+
+fn mutation_of(operation: &Operation) -> Option<mutation::Operation> {
+    use mutation::Operation as To;
+    Some(match operation.clone() {
+        Operation::Get { .. } => return None,
+        Operation::Put { key, value } => To::Put(pb::Put { key, value }),
+        Operation::Append { key, value } => To::Append(pb::Append { key, value }),
+        Operation::Delete { key } => To::Delete(pb::Delete { key }),
+        Operation::Cas { key, expected, value } => To::Cas(pb::Cas { key, expected, new: value }),
+    })
+}
+
+/// A value of fewer bytes than this shares the memory in which it was received with much else.
+const SHARED_BYTES_MAX: usize = 4 << 10;
+
+/// Returns `value` in memory of its own if it is small. Otherwise a program that keeps some values would keep whatever was
+/// received together with them.
+fn own(value: Bytes) -> Bytes {
+    if value.len() < SHARED_BYTES_MAX { Bytes::copy_from_slice(&value) } else { value }
+}
+
+/// Translates the servers' answer into the operation's result.
+fn result_of(operation: &Operation, done: pb::Done) -> Outcome<(OperationResult, u64)> {
+    use mutation_result::Result as Did;
+    let result = match (operation, done.result) {
+        (Operation::Get { .. }, Some(done::Result::Get(get))) => OperationResult::Value(get.value.map(own)),
+        (operation, Some(done::Result::Mutation(mutation))) => match (operation, mutation.result) {
+            (_, Some(Did::Refused(detail))) => {
+                return Outcome::Refused(Refused { unavailable: false, detail });
+            }
+            (Operation::Put { .. } | Operation::Append { .. }, Some(Did::Done(_))) => OperationResult::Done,
+            (Operation::Delete { .. }, Some(Did::Done(_))) => OperationResult::Deleted(true),
+            (Operation::Delete { .. }, Some(Did::DeleteMissing(_))) => OperationResult::Deleted(false),
+            (Operation::Cas { .. }, Some(Did::Done(_))) => OperationResult::Swapped(true),
+            (Operation::Cas { .. }, Some(Did::CasMismatch(_))) => OperationResult::Swapped(false),
+            (_, other) => return unexpected(&other),
+        },
+        (_, other) => return unexpected(&other),
+    };
+    Outcome::Ok((result, done.index))
+}

@@ -1,0 +1,187 @@
+//! Paginated scans in key order, over one group or all shards.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+
+use super::group::{Request, Router};
+use super::shards::Shards;
+use super::{Client, Outcome, Target, own, unexpected};
+use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
+use eraft_proto::kv::{self as pb, done, request};
+
+/// The most shards that one scan asks at the same time.
+const SHARDS_AT_ONCE: usize = 16;
+
+/// A page of a scan, in the order of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// Keys and values.
+    pub pairs: Vec<(Bytes, Bytes)>,
+    /// True if there may be further keys. The next page begins after the last key of this one.
+    pub more: bool,
+}
+
+/// The most pages that wait to be merged. Each may have some hundred KiB, and there may be thousands of shards.
+const PAGES_MAX: usize = 64;
+
+/// The parameters of a scan.
+#[derive(Clone)]
+struct Query {
+    prefix: Bytes,
+    after: Option<Bytes>,
+    pairs_max: usize,
+}
+
+impl Client {
+    /// Returns, in key order, the first pairs whose keys start with `prefix` and sort after `after`: at most
+    /// `pairs_max`, and at least one if any exists. While the page reports more pairs, pass its last key as `after` to
+    /// continue.
+    ///
+    /// For a single group, a page is a snapshot from one point during this call. For a sharded store, it is merged from
+    /// all shards: **each shard's part is a snapshot from some point during this call, but not all from the same
+    /// point**, so a page may include a later write to one shard and miss an earlier write to another. Different pages
+    /// of a scan always come from different points in time. No key is returned twice, and no key that existed
+    /// throughout the scan is missed.
+    pub async fn scan(&self, prefix: Bytes, after: Option<Bytes>, pairs_max: usize) -> Outcome<Page> {
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1) };
+        let deadline = self.context.deadline();
+        match &self.target {
+            Target::Group(group, _) => page(&**group, None, &query, deadline).await,
+            Target::Shards(shards) => whole_page(shards, &query, deadline).await,
+        }
+    }
+
+    /// The parts of the store that [`Client::scan_part`] reads: each shard, or `None` for a single group.
+    pub async fn parts(&self) -> Outcome<Vec<Option<ShardId>>> {
+        match &self.target {
+            Target::Group(..) => Outcome::Ok(vec![None]),
+            Target::Shards(shards) => match shards.recent_config(self.context.deadline()).await {
+                Ok(config) => Outcome::Ok((0..config.shards.len() as u64).map(ShardId).map(Some).collect()),
+                Err(refused) => Outcome::Refused(refused),
+            },
+        }
+    }
+
+    /// Like [`Client::scan`], within one part of the store. For reading all keys this is cheaper by a factor of the
+    /// number of shards, but keys are ordered only within each part.
+    pub async fn scan_part(
+        &self,
+        part: Option<ShardId>,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        pairs_max: usize,
+    ) -> Outcome<Page> {
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1) };
+        let deadline = self.context.deadline();
+        match &self.target {
+            Target::Group(group, _) => page(&**group, part, &query, deadline).await,
+            Target::Shards(shards) => page(&**shards, part, &query, deadline).await,
+        }
+    }
+}
+
+/// Reads a page from all shards.
+async fn whole_page(shards: &Shards, query: &Query, deadline: Moment) -> Outcome<Page> {
+    let config = match shards.recent_config(deadline).await {
+        Ok(config) => config,
+        Err(refused) => return Outcome::Refused(refused),
+    };
+    let query = Arc::new(query.clone());
+    let asked = (0..config.shards.len() as u64).map(|shard| {
+        let query = query.clone();
+        async move { page(shards, Some(ShardId(shard)), &query, deadline).await }
+    });
+    let mut parts = futures_util::stream::iter(asked).buffered(SHARDS_AT_ONCE);
+    let mut pages = Vec::new();
+    while let Some(part) = parts.next().await {
+        match part {
+            Outcome::Ok(page) => pages.push(page),
+            other => return other,
+        }
+        if pages.len() == PAGES_MAX {
+            pages = vec![merge(pages, query.pairs_max)];
+        }
+    }
+    Outcome::Ok(merge(pages, query.pairs_max))
+}
+
+/// Merges pages and returns the first pairs. Stops at the end of an incomplete page, because the keys after it are not
+/// known.
+fn merge(pages: Vec<Page>, pairs_max: usize) -> Page {
+    let incomplete = pages.iter().filter(|page| page.more);
+    let known_to = incomplete.filter_map(|page| page.pairs.last().map(|(key, _)| key.clone())).min();
+    let mut pairs: Vec<(Bytes, Bytes)> = pages.into_iter().flat_map(|page| page.pairs).collect();
+    pairs.sort_unstable();
+    let (found, is_incomplete) = (pairs.len(), known_to.is_some());
+    if let Some(last) = known_to {
+        pairs.retain(|(key, _)| *key <= last);
+    }
+    pairs.truncate(pairs_max);
+    if pairs.len() < found {
+        // Copies the small keys and values that stay: they would keep the memory of their whole pages alive.
+        pairs.iter_mut().flat_map(|(key, value)| [key, value]).for_each(|part| *part = own(part.clone()));
+    }
+    let more = is_incomplete || pairs.len() < found;
+    Page { pairs, more }
+}
+
+/// Reads a page from one group or shard. It has at least `pairs_max` pairs, or all, or as many as fit into one answer.
+async fn page(
+    router: &impl Router,
+    shard: Option<ShardId>,
+    query: &Query,
+    deadline: Moment,
+) -> Outcome<Page> {
+    let scan = pb::Scan {
+        prefix: query.prefix.clone(),
+        after: query.after.clone(),
+        pairs_max: query.pairs_max as u64,
+        stale: false,
+    };
+    let request = Request { operation: request::Operation::Scan(scan), shard, session: None };
+    router.send(&request, deadline).await.and_then(|done| match done.result {
+        Some(done::Result::Scan(result)) => {
+            let pairs = result.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect();
+            Outcome::Ok(Page { pairs, more: result.more })
+        }
+        other => unexpected(&other),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(keys: &[&'static str], more: bool) -> Page {
+        Page { pairs: keys.iter().map(|key| ((*key).into(), "v".into())).collect(), more }
+    }
+
+    #[test]
+    fn a_page_of_all_shards_ends_where_one_shard_is_not_known_further() {
+        let merged = merge(vec![part(&["a", "d"], true), part(&["b", "c", "e"], true)], 10);
+        assert_eq!(merged, part(&["a", "b", "c", "d"], true), "the first shard may have something before e");
+        let merged = merge(vec![part(&["a", "d"], false), part(&["b", "e"], true)], 10);
+        assert_eq!(merged, part(&["a", "b", "d", "e"], true), "the second may have something behind e");
+    }
+
+    #[test]
+    fn pages_may_be_merged_in_steps() {
+        let parts = [part(&["a", "f"], true), part(&["b", "c", "g"], false), part(&["d", "e"], true)];
+        for pairs_max in 1..10 {
+            let [first, second, third] = parts.clone();
+            let in_steps = merge(vec![merge(vec![first, second], pairs_max), third], pairs_max);
+            assert_eq!(in_steps, merge(parts.to_vec(), pairs_max), "{pairs_max}");
+        }
+    }
+
+    #[test]
+    fn a_page_is_bounded_and_says_whether_there_is_more() {
+        let parts = || vec![part(&["a", "d"], false), part(&["b"], false)];
+        assert_eq!(merge(parts(), 2), part(&["a", "b"], true));
+        assert_eq!(merge(parts(), 10), part(&["a", "b", "d"], false));
+        assert_eq!(merge(Vec::new(), 10), Page::default());
+    }
+}

@@ -1,0 +1,240 @@
+//! A client session: its ID and the allocation of sequence numbers.
+//!
+//! Invariants: a sequence number belongs to one operation and all its retries. Each request carries the lowest number
+//! still in use, and the servers discard the cached replies below it. All numbers in use are less than one window above
+//! that number.
+//!
+//! The servers expire idle sessions. An operation whose session has expired is retried in a new session only if no
+//! earlier attempt can have been accepted, because it could otherwise run twice.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+
+use super::group::{Context, Request, Router};
+use super::{Outcome, Refused};
+use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
+use eraft_env::trace::CommandId;
+use eraft_proto::kv::{self as pb, mutation, request};
+
+/// The most sessions that one operation opens in place of expired ones. One is enough, unless clocks jump.
+const RENEWALS_MAX: usize = 3;
+
+pub(super) struct Session {
+    context: Arc<Context>,
+    /// The shard that the session belongs to, in a sharded store. The session moves with the shard.
+    shard: Option<ShardId>,
+    state: Mutex<State>,
+    /// Admits as many operations as there may be numbers in use, in the order in which they came. Without it, a caller that has
+    /// just ended one operation takes the freed number for its next one, and waiting callers never get a number.
+    places: Semaphore,
+    /// Held by the operation that opens the session, while the others wait.
+    opening: tokio::sync::Mutex<()>,
+    released: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The id of the open session.
+    client: Option<pb::ClientId>,
+    /// The id of the session that is being opened. It stays if the caller gives that up.
+    offered: Option<pb::ClientId>,
+    next: u64,
+    in_use: BTreeSet<u64>,
+    /// The number of the present session, so that a late release does not affect a later one.
+    generation: u64,
+}
+
+/// A sequence number in use. It is released when dropped.
+struct Number<'a> {
+    session: &'a Session,
+    client: pb::ClientId,
+    sequence: u64,
+    acknowledged_below: u64,
+    generation: u64,
+}
+
+impl Drop for Number<'_> {
+    fn drop(&mut self) {
+        let mut state = self.session.lock();
+        if state.generation == self.generation {
+            state.in_use.remove(&self.sequence);
+        }
+        drop(state);
+        self.session.released.notify_waiters();
+    }
+}
+
+impl Session {
+    pub(super) fn new(context: Arc<Context>, shard: Option<ShardId>) -> Self {
+        let places = usize::try_from(context.options.session_window).unwrap_or(usize::MAX);
+        Self {
+            context,
+            shard,
+            state: Mutex::default(),
+            places: Semaphore::new(places.clamp(1, Semaphore::MAX_PERMITS)),
+            opening: tokio::sync::Mutex::new(()),
+            released: Notify::new(),
+        }
+    }
+
+    /// Executes `mutation` at most once, over all attempts.
+    pub(super) async fn execute(
+        &self,
+        router: &impl Router,
+        mutation: mutation::Operation,
+        deadline: Moment,
+    ) -> Outcome<pb::Done> {
+        let mut renewals = 0;
+        loop {
+            let (_place, number) = match self.number(router, deadline).await {
+                Ok(found) => found,
+                Err(refused) => return Outcome::Refused(refused),
+            };
+            let execute = pb::Execute {
+                client: Some(number.client),
+                sequence: number.sequence,
+                acknowledged_below: number.acknowledged_below,
+                mutation: Some(pb::Mutation { operation: Some(mutation.clone()) }),
+            };
+            tracing::debug!(command = %CommandId::of(&execute), "sending");
+            let operation = request::Operation::Execute(execute);
+            let outcome =
+                router.send(&Request { operation, shard: self.shard, session: Some(self) }, deadline).await;
+            // The mutation was certainly not executed, whatever the reason. If its session is gone too, it may safely
+            // run in another.
+            let turned_down = matches!(&outcome, Outcome::Refused(refused) if !refused.unavailable);
+            if !turned_down || renewals == RENEWALS_MAX || self.lock().client == Some(number.client) {
+                return outcome;
+            }
+            renewals += 1;
+        }
+    }
+
+    /// Closes the session, if it is open and no operation uses it.
+    pub(super) async fn close(&self, router: &impl Router, deadline: Moment) {
+        let Some(client) = self.leave() else { return };
+        let operation = request::Operation::CloseSession(pb::CloseSession { client: Some(client) });
+        router.send(&Request { operation, shard: self.shard, session: None }, deadline).await;
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().expect("nothing panics while it holds the session")
+    }
+
+    /// Notes that the servers have forgotten the session of `asked`. The next operation opens another, unless there is
+    /// a new one already.
+    pub(super) fn forget(&self, asked: &request::Operation) {
+        let mut state = self.lock();
+        if matches!(asked, request::Operation::Execute(execute) if execute.client == state.client) {
+            state.client = None;
+        }
+    }
+
+    /// Takes the open session away from this client and returns its id; `None` if there is none or it is in use.
+    fn leave(&self) -> Option<pb::ClientId> {
+        let mut state = self.lock();
+        if state.in_use.is_empty() { state.client.take() } else { None }
+    }
+
+    /// Returns a number for one operation, and the place that goes with it. Opens a session if there is none.
+    async fn number(
+        &self,
+        router: &impl Router,
+        deadline: Moment,
+    ) -> Result<(SemaphorePermit<'_>, Number<'_>), Refused> {
+        let clock = self.context.clock();
+        let too_many = || {
+            let detail = "too many operations of this client still wait for their answers".to_owned();
+            Refused { unavailable: true, detail }
+        };
+        let place = match self.places.try_acquire() {
+            Ok(place) => place,
+            Err(_) => match clock.timeout(deadline.since(clock.now()), self.places.acquire()).await {
+                Some(Ok(place)) => place,
+                Some(Err(_)) | None => return Err(too_many()),
+            },
+        };
+        loop {
+            let mut released = std::pin::pin!(self.released.notified());
+            released.as_mut().enable();
+            match self.take() {
+                Taken::Number(number) => return Ok((place, number)),
+                Taken::NotOpen => self.open(router, deadline).await?,
+                Taken::WindowFull => {
+                    let left = deadline.since(clock.now());
+                    if clock.timeout(left, released).await.is_none() {
+                        return Err(too_many());
+                    }
+                }
+            }
+        }
+    }
+
+    fn take(&self) -> Taken<'_> {
+        let mut state = self.lock();
+        let Some(client) = state.client else { return Taken::NotOpen };
+        let sequence = state.next;
+        let acknowledged_below = state.in_use.first().copied().unwrap_or(sequence);
+        let window = self.context.options.session_window.max(1);
+        if sequence >= acknowledged_below.saturating_add(window) {
+            return Taken::WindowFull;
+        }
+        state.next += 1;
+        state.in_use.insert(sequence);
+        let generation = state.generation;
+        Taken::Number(Number { session: self, client, sequence, acknowledged_below, generation })
+    }
+
+    /// Returns an id for the next session. If the caller gave up opening the last one, it is the same id again: otherwise
+    /// impatient callers would leave one session after the other at the servers, until these take no more.
+    fn offer(&self) -> pb::ClientId {
+        *self.lock().offered.get_or_insert_with(|| {
+            let mut draw = self.context.draw_id();
+            pb::ClientId { high: draw.bits(), low: draw.bits() }
+        })
+    }
+
+    async fn open(&self, router: &impl Router, deadline: Moment) -> Result<(), Refused> {
+        let _one = match self.opening.try_lock() {
+            Ok(one) => one,
+            Err(_) => {
+                let clock = self.context.clock();
+                let left = deadline.since(clock.now());
+                // The operation that opens the session may have a later deadline than this one.
+                clock.timeout(left, self.opening.lock()).await.ok_or_else(|| {
+                    let detail = "another operation still waits for the session".to_owned();
+                    Refused { unavailable: true, detail }
+                })?
+            }
+        };
+        if self.lock().client.is_some() {
+            return Ok(());
+        }
+        let client = self.offer();
+        let operation = request::Operation::OpenSession(pb::OpenSession { client: Some(client) });
+        let opened = router.send(&Request { operation, shard: self.shard, session: None }, deadline).await;
+        let mut state = self.lock();
+        state.offered = None;
+        match opened {
+            Outcome::Ok(_) => {
+                state.client = Some(client);
+                (state.next, state.in_use, state.generation) = (1, BTreeSet::new(), state.generation + 1);
+                Ok(())
+            }
+            Outcome::Refused(refused) => Err(refused),
+            Outcome::Unknown(detail) => Err(Refused { unavailable: true, detail }),
+        }
+    }
+}
+
+enum Taken<'a> {
+    Number(Number<'a>),
+    NotOpen,
+    WindowFull,
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -1,0 +1,326 @@
+//! Request routing in a sharded store: from a key to its shard, to the group that serves the shard, to that group's
+//! leader.
+//!
+//! - The config is cached, and refetched only when a group reports that it does not serve the shard or does not
+//!   respond. The cached config stays in use while the controllers are unreachable. A client may outlive its cluster:
+//!   after a restore from a backup, the config has a lower number and possibly a different number of shards.
+//! - Each shard has its own session, which migrates with it. An operation keeps its sequence number across attempts at
+//!   the old and the new owner, so it takes effect at most once.
+//! - A migrating shard is served by its old owner until the new owner starts to pull it, so a request that reaches the
+//!   new owner too early is retried at the old one. While the shard is being pulled, its operations wait until their
+//!   deadline. Other shards are not affected.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+
+use super::ctrler::ConfigCache;
+use super::group::{Attempt, Attempts, Context, Group, Request, Router};
+use super::members::named_members;
+use super::session::Session;
+use super::{Outcome, Refused, read_or_mutate};
+use crate::history::Operation;
+use eraft_base::addresses::Addresses;
+use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
+use eraft_env::buggify::Point;
+use eraft_env::timers::Moment;
+use eraft_machine::ctrler::{Config, Placement};
+use eraft_proto::kv as pb;
+
+/// The most sessions that are closed at the same time.
+const CLOSING_MAX: usize = 64;
+
+pub(super) struct Shards {
+    context: Arc<Context>,
+    configs: ConfigCache,
+    known: Mutex<Known>,
+}
+
+/// The groups and sessions that a client has used so far.
+#[derive(Default)]
+struct Known {
+    groups: BTreeMap<GroupId, (Addresses, Arc<Group>)>,
+    sessions: BTreeMap<ShardId, Arc<Session>>,
+    /// What is known of the groups that had the shards before their owners, each with the epoch of the owner.
+    lasts: BTreeMap<ShardId, (ConfigNum, Last)>,
+}
+
+/// A group that had a shard before its owner.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Last {
+    /// It may still serve the shard, and is asked first.
+    MayServe,
+    /// It has let the shard go, and will never serve it again in this epoch.
+    HasLetGo,
+}
+
+/// The group that is asked for a shard.
+struct Asked {
+    group: Arc<Group>,
+    /// The epoch of the shard's owner.
+    epoch: ConfigNum,
+    /// Whether it is not the owner, but the group that had the shard before.
+    is_last: bool,
+}
+
+impl Shards {
+    pub(super) fn new(context: Arc<Context>, configs: ConfigCache) -> Self {
+        Self { context, configs, known: Mutex::default() }
+    }
+
+    pub(super) fn configs(&self) -> &ConfigCache {
+        &self.configs
+    }
+
+    /// The session of `shard`.
+    pub(super) fn session(&self, shard: ShardId) -> Arc<Session> {
+        let mut known = self.lock();
+        let new = || Arc::new(Session::new(self.context.clone(), Some(shard)));
+        known.sessions.entry(shard).or_insert_with(new).clone()
+    }
+
+    /// Closes all sessions for which there is time.
+    pub(super) async fn close(&self, deadline: Moment) {
+        let sessions: Vec<Arc<Session>> = self.lock().sessions.values().cloned().collect();
+        let closing = sessions.iter().map(|session| session.close(self, deadline));
+        futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
+    }
+
+    /// Runs one operation to its end, at the shard of its key.
+    pub(super) async fn execute(&self, operation: &Operation, deadline: Moment) -> Outcome<pb::Done> {
+        let mut config = match self.config(deadline).await {
+            Ok(config) => config,
+            Err(refused) => return Outcome::Refused(refused),
+        };
+        loop {
+            let shard = config.shard_of(operation.key());
+            let session = self.session(shard);
+            let outcome = read_or_mutate(self, &session, Some(shard), operation, deadline).await;
+            if !matches!(outcome, Outcome::Refused(_)) {
+                return outcome;
+            }
+            match self.config(deadline).await {
+                // In another cluster the key may have another shard.
+                Ok(latest) if latest.shards.len() != config.shards.len() => config = latest,
+                _ => return outcome,
+            }
+        }
+    }
+
+    /// Returns a config in which shards have owners. Its cluster never has another number of shards.
+    pub(super) async fn config(&self, deadline: Moment) -> Result<Arc<Config>, Refused> {
+        if let Some(config) = self.configs.known().filter(|config| !config.groups.is_empty()) {
+            return Ok(config);
+        }
+        let unavailable = |detail| Refused { unavailable: true, detail };
+        let nobody = || unavailable("no group has joined".to_owned());
+        let clock = self.context.clock();
+        let mut config = match clock.timeout(deadline.since(clock.now()), self.configs.get()).await {
+            Some(Outcome::Ok(config)) => config,
+            Some(Outcome::Refused(refused)) => return Err(refused),
+            Some(Outcome::Unknown(detail)) => return Err(unavailable(detail)),
+            None => return Err(unavailable("the controllers did not answer before the deadline".to_owned())),
+        };
+        let mut pause_ms = self.context.options.backoff_ms.0;
+        while config.groups.is_empty() {
+            let left = deadline.since(clock.now());
+            if left.is_zero() {
+                return Err(nobody());
+            }
+            clock.sleep(Duration::from_millis(pause_ms).min(left)).await;
+            pause_ms = self.context.longer(pause_ms);
+            config = self.newer_than(&config, deadline).await;
+        }
+        Ok(config)
+    }
+
+    /// As [`Self::config`], but asks the controllers if the known config is old: with the config of an earlier cluster
+    /// a scan would not find all shards.
+    pub(super) async fn recent_config(&self, deadline: Moment) -> Result<Arc<Config>, Refused> {
+        let config = self.config(deadline).await?;
+        if !self.configs.is_old(&config) {
+            return Ok(config);
+        }
+        let recent = self.newer_than(&config, deadline).await;
+        if Arc::ptr_eq(&recent, &config) {
+            self.configs.keep(&config); // otherwise each page of a scan would wait for the controllers
+        }
+        Ok(recent)
+    }
+
+    /// Fetches a newer config. Returns `stale` if the controllers do not answer.
+    async fn newer_than(&self, stale: &Arc<Config>, deadline: Moment) -> Arc<Config> {
+        if self.context.surroundings.buggify.forces(Point::StaleRoute) {
+            return stale.clone();
+        }
+        let clock = self.context.clock();
+        let within = Duration::from_millis(self.context.options.attempt_ms);
+        let within = within.min(deadline.since(clock.now()));
+        match clock.timeout(within, self.configs.newer_than(stale)).await {
+            Some(Outcome::Ok(config)) => config,
+            _ => stale.clone(),
+        }
+    }
+
+    /// The group to ask for `shard`: its owner, or the one that had it before if the owner does not have it yet. `last_takes`
+    /// says whether the latter takes the request.
+    fn asked(&self, config: &Config, shard: ShardId, last_takes: bool) -> Result<Asked, String> {
+        let Placement { owner, epoch, source, .. } = config.placement(shard).copied().unwrap_or_default();
+        let owner = owner.ok_or_else(|| format!("shard {shard} is at no group"))?;
+        let may_serve = last_takes && self.lock().lasts.get(&shard) == Some(&(epoch, Last::MayServe));
+        let last =
+            source.map(|source| source.group).filter(|last| may_serve && config.addresses(*last).is_some());
+        Ok(Asked { group: self.group(config, last.unwrap_or(owner))?, epoch, is_last: last.is_some() })
+    }
+
+    /// Turns to the group that had `shard` before, if there is one that may still serve it. Returns whether there is.
+    fn turn_to_last(&self, config: &Config, shard: ShardId) -> bool {
+        let Placement { owner, epoch, source, .. } = config.placement(shard).copied().unwrap_or_default();
+        let mut known = self.lock();
+        let has_let_go = known.lasts.get(&shard) == Some(&(epoch, Last::HasLetGo));
+        let turns = !has_let_go && source.is_some_and(|source| Some(source.group) != owner);
+        if turns {
+            known.lasts.insert(shard, (epoch, Last::MayServe));
+        }
+        turns
+    }
+
+    /// Routes requests to the owner of `shard` again. If the previous owner has released the shard, this is permanent
+    /// for the epoch `let_go`.
+    fn turn_to_owner(&self, shard: ShardId, let_go: Option<ConfigNum>) {
+        let mut known = self.lock();
+        match let_go {
+            Some(epoch) => known.lasts.insert(shard, (epoch, Last::HasLetGo)),
+            None => known.lasts.remove(&shard),
+        };
+    }
+
+    /// Connects to the group `id`.
+    fn group(&self, config: &Config, id: GroupId) -> Result<Arc<Group>, String> {
+        let addresses = config.addresses(id).ok_or_else(|| format!("group {id} has no addresses"))?;
+        let is_forgotten = self.context.surroundings.buggify.forces(Point::ForgottenGroup);
+        if let Some((known, group)) = self.lock().groups.get(&id)
+            && known == addresses
+            && !is_forgotten
+        {
+            return Ok(group.clone());
+        }
+        let members = named_members(addresses, &self.context.surroundings.link);
+        let group = Arc::new(Group::new(self.context.clone(), &members));
+        let mut known = self.lock();
+        known.groups.retain(|group, _| config.addresses(*group).is_some());
+        known.groups.insert(id, (addresses.clone(), group.clone()));
+        Ok(group)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().expect("nothing panics while it holds what is known")
+    }
+}
+
+impl Router for Shards {
+    async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
+        let Some(shard) = request.shard else {
+            let detail = "the operation names no shard".to_owned();
+            return Outcome::Refused(Refused { unavailable: false, detail });
+        };
+        let mut config = match self.config(deadline).await {
+            Ok(config) => config,
+            Err(refused) => return Outcome::Refused(refused),
+        };
+        let mut attempts = Attempts::new(&self.context, request, deadline);
+        let mut next: Option<NodeId> = None;
+        let mut unanswered = 0;
+        // False once every node of the shard's previous owner has permanently rejected this request.
+        let mut last_takes = true;
+        while attempts.has_time() {
+            if config.placement(shard).is_none() {
+                attempts.note(format!("there is no shard {shard}"));
+                return attempts.turned_down();
+            }
+            let Asked { group, epoch, is_last } = match self.asked(&config, shard, last_takes) {
+                Ok(asked) => asked,
+                Err(detail) => {
+                    attempts.note(detail);
+                    attempts.pause().await;
+                    config = self.newer_than(&config, deadline).await;
+                    continue;
+                }
+            };
+            let first = group.first();
+            let node = next.take().unwrap_or(first);
+            match attempts.at(&group, node).await {
+                Attempt::Ended(outcome) if !attempts.is_barred(&group) => return outcome,
+                // None of the group's nodes ever takes this request. Perhaps others are at its addresses.
+                Attempt::Ended(_) if is_last => last_takes = false,
+                Attempt::Ended(outcome) => {
+                    let newer = self.newer_than(&config, deadline).await;
+                    let is_same = newer.num == config.num;
+                    config = newer;
+                    if is_same && !(last_takes && self.turn_to_last(&config, shard)) {
+                        return outcome;
+                    }
+                }
+                Attempt::Again(Some(referral)) if is_last => {
+                    next = Some(attempts.follow(&group, node, Some(referral)).await);
+                }
+                Attempt::Elsewhere(theirs) if is_last && theirs >= epoch => {
+                    self.turn_to_owner(shard, Some(epoch))
+                }
+                // It does not serve the shard now. It may later, if its nodes elect a leader, or if they are behind. Or the
+                // config is behind, and the group is at other addresses.
+                _ if is_last => {
+                    self.turn_to_owner(shard, None);
+                    group.turn(first);
+                    attempts.pause().await;
+                    config = self.newer_than(&config, deadline).await;
+                }
+                Attempt::Again(referral) => {
+                    let is_gone = group.is_out_of_reach();
+                    next = Some(attempts.follow(&group, node, referral).await);
+                    unanswered += 1;
+                    if is_gone && last_takes && self.turn_to_last(&config, shard) {
+                        next = None;
+                    } else if unanswered >= group.size() {
+                        // No node of the group answers. The group may have left or moved.
+                        unanswered = 0;
+                        let newer = self.newer_than(&config, deadline).await;
+                        if newer.num != config.num {
+                            next = None;
+                        }
+                        config = newer;
+                    }
+                }
+                Attempt::Elsewhere(theirs) if theirs >= epoch || self.configs.is_old(&config) => {
+                    let owner = config.placement(shard).and_then(|placement| placement.owner);
+                    if theirs >= config.num || self.configs.is_old(&config) {
+                        config = self.newer_than(&config, deadline).await;
+                    }
+                    // The config still names the same group. Either the config is behind the group, or another group is at
+                    // its addresses.
+                    if config.placement(shard).and_then(|placement| placement.owner) == owner
+                        && !(last_takes && self.turn_to_last(&config, shard))
+                    {
+                        attempts.pause().await;
+                    }
+                }
+                // The owner has not got the shard yet, or does not even know that it is the owner.
+                Attempt::Elsewhere(_) | Attempt::NotArrived => {
+                    if !(last_takes && self.turn_to_last(&config, shard)) {
+                        attempts.pause().await;
+                    }
+                }
+                Attempt::OtherShard => {
+                    self.newer_than(&config, deadline).await;
+                    return attempts.turned_down();
+                }
+            }
+        }
+        attempts.given_up()
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

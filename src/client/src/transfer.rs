@@ -1,0 +1,73 @@
+//! Shard migration requests between the groups of a sharded store.
+
+use super::group::{Request, Router};
+use super::{Client, Outcome, unexpected};
+use eraft_base::types::ShardId;
+use eraft_machine::shardkv::TenureId;
+use eraft_proto::kv::{Done, done, request};
+use eraft_proto::raft::{GroupIdentity, Identities};
+use eraft_proto::shardkv as pb;
+
+/// The two sides of a shard's move.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Handover {
+    /// The tenure of the group that has the data.
+    pub source: TenureId,
+    /// The tenure that follows it.
+    pub by: TenureId,
+    /// The identities of the new owner.
+    pub sender: Identities,
+    /// The identity of the source, if the controllers record one.
+    pub expected: Option<GroupIdentity>,
+}
+
+impl Client {
+    /// Pulls the next chunk of `shard` from any member of this group, which is the source of `handover`.
+    /// A chunk has at most `pairs_max` pairs, unless that is 0.
+    #[doc(hidden)]
+    pub async fn pull(
+        &self,
+        shard: ShardId,
+        handover: Handover,
+        after: &[u8],
+        pairs_max: u64,
+    ) -> Outcome<pb::pulled::What> {
+        let Handover { source, by, sender, expected } = handover;
+        let pull = pb::Pull {
+            shard: shard.0,
+            source: Some(source.into()),
+            by: Some(by.into()),
+            after: after.to_vec().into(),
+            pairs_max,
+            sender: Some(sender),
+            expected,
+        };
+        self.ask_source(request::Operation::Pull(pull)).await.and_then(|done| match done.result {
+            Some(done::Result::Pulled(pb::Pulled { what: Some(what) })) => {
+                if let pb::pulled::What::NotYet(_) = &what {
+                    let group = self.one_group().0;
+                    group.turn(group.first()); // this member is behind, so ask another one next time
+                }
+                Outcome::Ok(what)
+            }
+            other => unexpected(&other),
+        })
+    }
+
+    /// Lets this group confirm that the new owner has committed all data of `shard`.
+    #[doc(hidden)]
+    pub async fn confirm(&self, shard: ShardId, handover: Handover) -> Outcome<()> {
+        let Handover { source, by, sender, expected } = handover;
+        let (source, by, sender) = (Some(source.into()), Some(by.into()), Some(sender));
+        let confirm = pb::ConfirmRequest { shard: shard.0, source, by, sender, expected };
+        self.ask_source(request::Operation::Arrived(confirm)).await.and_then(|done| match done.result {
+            Some(done::Result::Confirmed(_)) => Outcome::Ok(()),
+            other => unexpected(&other),
+        })
+    }
+
+    async fn ask_source(&self, operation: request::Operation) -> Outcome<Done> {
+        self.one_group().0.send(&Request::new(operation), self.context.deadline()).await
+    }
+}

@@ -1,0 +1,100 @@
+//! The environment of a node: time, randomness, links to other nodes, and observers.
+//!
+//! Production builds use the system clock, the operating system's randomness and TCP. In the simulator, the same types
+//! are driven by the seed and inject faults. Code above this layer accesses its environment only through a
+//! [`Surroundings`], and its disk only through a [`Volume`](eraft_storage::Volume).
+
+pub mod buggify;
+pub mod caller;
+mod dial;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod direct;
+pub mod frames;
+#[doc(hidden)]
+pub mod hello;
+pub mod link;
+pub mod names;
+pub mod observe;
+pub mod random;
+#[cfg(not(madsim))]
+mod resolver;
+mod streams;
+#[cfg(not(madsim))]
+pub mod system;
+pub mod timers;
+pub mod trace;
+#[cfg(not(madsim))]
+pub mod wire;
+
+use std::future::Future;
+use std::pin::Pin;
+
+#[doc(hidden)]
+pub use streams::{channel_frames, incoming, outgoing};
+
+use buggify::Buggify;
+use link::Link;
+use random::Draws;
+use timers::Clock;
+
+/// A boxed future, so that real and simulated engines can implement one object-safe trait.
+pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
+
+/// Spawns a task of the node, which keeps running if its handle is dropped. The future is boxed because the runtime's
+/// per-task code is large and would otherwise be monomorphized for every task and state machine.
+#[doc(hidden)]
+pub fn spawn<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    let task: BoxFuture<T> = Box::pin(task);
+    tokio::spawn(task)
+}
+
+/// The environment that tasks use.
+#[derive(Clone)]
+pub struct Surroundings {
+    /// The hook on the network, where the simulator injects faults.
+    pub link: Link,
+    /// This node's clock.
+    pub clock: Clock,
+    /// This node's randomness. The ids of clients' sessions come from it, so outside of the simulator its seed has to be
+    /// random, as that of `process::surroundings` is. Clones may be used for several clients.
+    pub draws: Draws,
+    /// The places where the simulator forces rare behaviour.
+    pub buggify: Buggify,
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn work_goes_on_though_nobody_waits() {
+        let (go, gone) = oneshot::channel();
+        let (done, is_done) = oneshot::channel();
+        let mut work = spawn(async move {
+            gone.await.expect("it is told to go on");
+            done.send(()).expect("the test waits");
+        });
+        assert!((&mut work).now_or_never().is_none());
+        drop(work);
+        go.send(()).expect("the work is still there");
+        assert_eq!(is_done.await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn work_goes_on_though_its_stream_stands_still() {
+        let (done, is_done) = oneshot::channel();
+        let mut work = spawn(async move {
+            tokio::task::yield_now().await;
+            done.send(()).expect("the test waits");
+        });
+        assert!((&mut work).now_or_never().is_none());
+        assert_eq!(is_done.await, Ok(()));
+        assert_eq!(work.await.ok(), Some(()));
+    }
+}

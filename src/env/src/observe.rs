@@ -1,0 +1,207 @@
+//! The hook through which metrics, logs, the simulator's trace and its invariants observe a node.
+//!
+//! Events are reported in the order in which they happened on the node. An observer must not block or affect the node's
+//! behavior.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::trace::SlowRequest;
+use eraft_base::types::{NodeId, ShardId};
+use eraft_machine::view::Batch;
+use eraft_proto::admin::Status;
+use eraft_raft::{Effect, Entry, Input, Position, Raft};
+
+/// An event on a node.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// The replica opened its data directory and recovered.
+    Opened {
+        /// The core as recovered.
+        raft: &'a Raft,
+        /// The durable state's applied position.
+        applied: Position,
+        /// The hash of that state.
+        replica_hash: u64,
+    },
+    /// The core took one input.
+    Stepped {
+        /// The input; `None` if the observer does not [want it](Observer::wants_inputs).
+        input: Option<&'a Input>,
+        /// The effects of the step.
+        effects: &'a [Effect],
+        /// The core afterwards.
+        raft: &'a Raft,
+    },
+    /// The state machine applied an entry.
+    Applied {
+        /// The entry.
+        entry: &'a Entry,
+        /// The writes of the entry.
+        batch: &'a Batch,
+        /// The hash of the state afterwards.
+        replica_hash: u64,
+    },
+    /// The applied state up to here is durable.
+    Flushed {
+        /// The last entry it covers.
+        applied: Position,
+    },
+    /// A received snapshot became the state.
+    SnapshotInstalled {
+        /// The last entry that it covers.
+        applied: Position,
+        /// The hash of the state.
+        replica_hash: u64,
+    },
+    /// A linearizable read was served.
+    ReadServed {
+        /// The state's applied index when it was read.
+        applied: Position,
+    },
+    /// The replica has stopped.
+    Stopped {
+        /// The error; `None` if the replica was asked to stop.
+        unhealthy: Option<&'a str>,
+    },
+}
+
+/// An action whose duration is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Measured {
+    /// A client's request, from its arrival to its answer.
+    Request {
+        /// The operation: `get`, `put`, ….
+        operation: &'static str,
+        /// The outcome: `ok`, `unknown`, or the reason of a refusal.
+        code: &'static str,
+    },
+    /// A write of the log, synced.
+    LogSync,
+    /// A write of the applied state, synced.
+    Flush,
+}
+
+/// Receives the events of nodes.
+pub trait Observer: Send + Sync + 'static {
+    /// Called for each `event` on `node`.
+    fn observe(&self, node: NodeId, event: &Event<'_>);
+
+    /// Whether the observer looks at the inputs of steps. If so, each is copied first, because the core consumes it.
+    fn wants_inputs(&self) -> bool {
+        false
+    }
+
+    /// Whether the observer wants to know how long actions take. If not, the clock is not read for that.
+    fn wants_times(&self) -> bool {
+        false
+    }
+
+    /// Called when `what` has taken `time` on `node`.
+    fn took(&self, _node: NodeId, _what: Measured, _time: Duration) {}
+
+    /// Called when `node` has served a request for `shard`. `operation` is its name, as in [`Measured::Request`].
+    fn served(&self, _node: NodeId, _shard: ShardId, _operation: &'static str) {}
+
+    /// Adds what the observer knows to the status of its node.
+    fn describe(&self, _status: &mut Status) {}
+
+    /// From which time on a request counts as slow for this observer.
+    fn slow_after(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Called when a request on `node` took that long.
+    fn slow(&self, _node: NodeId, _request: &SlowRequest) {}
+}
+
+impl<O: Observer + ?Sized> Observer for Arc<O> {
+    fn observe(&self, node: NodeId, event: &Event<'_>) {
+        (**self).observe(node, event);
+    }
+
+    fn wants_inputs(&self) -> bool {
+        (**self).wants_inputs()
+    }
+
+    fn wants_times(&self) -> bool {
+        (**self).wants_times()
+    }
+
+    fn took(&self, node: NodeId, what: Measured, time: Duration) {
+        (**self).took(node, what, time);
+    }
+
+    fn served(&self, node: NodeId, shard: ShardId, operation: &'static str) {
+        (**self).served(node, shard, operation);
+    }
+
+    fn describe(&self, status: &mut Status) {
+        (**self).describe(status);
+    }
+
+    fn slow_after(&self) -> Option<Duration> {
+        (**self).slow_after()
+    }
+
+    fn slow(&self, node: NodeId, request: &SlowRequest) {
+        (**self).slow(node, request);
+    }
+}
+
+/// Two observers of the same nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Both<A, B>(pub A, pub B);
+
+impl<A: Observer, B: Observer> Observer for Both<A, B> {
+    fn observe(&self, node: NodeId, event: &Event<'_>) {
+        self.0.observe(node, event);
+        self.1.observe(node, event);
+    }
+
+    fn wants_inputs(&self) -> bool {
+        self.0.wants_inputs() || self.1.wants_inputs()
+    }
+
+    fn wants_times(&self) -> bool {
+        self.0.wants_times() || self.1.wants_times()
+    }
+
+    fn took(&self, node: NodeId, what: Measured, time: Duration) {
+        self.0.took(node, what, time);
+        self.1.took(node, what, time);
+    }
+
+    fn served(&self, node: NodeId, shard: ShardId, operation: &'static str) {
+        self.0.served(node, shard, operation);
+        self.1.served(node, shard, operation);
+    }
+
+    fn describe(&self, status: &mut Status) {
+        self.0.describe(status);
+        self.1.describe(status);
+    }
+
+    fn slow_after(&self) -> Option<Duration> {
+        self.0.slow_after().into_iter().chain(self.1.slow_after()).min()
+    }
+
+    fn slow(&self, node: NodeId, request: &SlowRequest) {
+        let is_slow = |after: Option<Duration>| after.is_some_and(|after| request.total >= after);
+        if is_slow(self.0.slow_after()) {
+            self.0.slow(node, request);
+        }
+        if is_slow(self.1.slow_after()) {
+            self.1.slow(node, request);
+        }
+    }
+}
+
+/// An observer that ignores all events.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NoObserver;
+
+impl Observer for NoObserver {
+    fn observe(&self, _: NodeId, _: &Event<'_>) {}
+}

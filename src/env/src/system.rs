@@ -1,0 +1,17 @@
+//! The environment of a real process.
+
+use std::io;
+
+use crate::Surroundings;
+use crate::buggify::Buggify;
+use crate::link::Link;
+use crate::random::Draws;
+use crate::timers::Clock;
+
+/// Returns the environment of a real process: the system clock, randomness from the operating system, and no injected
+/// faults. The seed has 128 bits, because client IDs are derived from it and must be unique.
+pub fn surroundings(purpose: &str) -> io::Result<Surroundings> {
+    let word = || getrandom::u64().map_err(io::Error::from);
+    let draws = Draws::new(word()?, &format!("{purpose} {:016x}", word()?));
+    Ok(Surroundings { link: Link, clock: Clock::default(), draws, buggify: Buggify })
+}

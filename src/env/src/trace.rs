@@ -1,0 +1,234 @@
+//! Request tracing: IDs that identify a request in logs, and a breakdown of its latency.
+//!
+//! A command can be traced through a cluster without extra bytes: both the request and the log entry contain its
+//! session and sequence number, so every node that has the entry derives the same [`CommandId`]. A [`TraceId`] is
+//! supplied by the application that calls the client, and identifies the request on the node that serves it.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut};
+use prost::encoding::{self, DecodeContext, WireType};
+use prost::{DecodeError, Message};
+
+use super::random::Draw;
+use super::timers::Moment;
+use eraft_proto::kv::{ClientId, Execute, Request};
+
+/// The name of a client's command on every node: its session, and its number there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommandId {
+    session: (u64, u64),
+    sequence: u64,
+}
+
+impl CommandId {
+    /// The name of the command that `execute` asks for.
+    pub fn of(execute: &Execute) -> Self {
+        let ClientId { high, low } = execute.client.unwrap_or_default();
+        Self { session: (high, low), sequence: execute.sequence }
+    }
+}
+
+impl fmt::Display for CommandId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{:016x}.{}", self.session.0, self.session.1, self.sequence)
+    }
+}
+
+/// The id of a trace, as in the header `traceparent` (<https://www.w3.org/TR/trace-context/>).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TraceId(u128);
+
+impl TraceId {
+    /// Reads the id from the text of a `traceparent`; `None` if that is none.
+    pub fn from_traceparent(text: &str) -> Option<Self> {
+        let mut parts = text.trim().split('-');
+        let mut hex = |digits: usize| {
+            let part = parts.next()?;
+            let is_hex = part.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+            (is_hex && part.len() == digits).then(|| u128::from_str_radix(part, 16).ok())?
+        };
+        let (version, trace, parent, _flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+        let is_over = version != 0 || parts.next().is_none();
+        (version != 0xff && trace != 0 && parent != 0 && is_over).then_some(Self(trace))
+    }
+
+    /// A new id.
+    pub fn drawn(mut draw: Draw) -> Self {
+        Self((u128::from(draw.bits()) << 64) | u128::from(draw.bits() | 1)) // never 0, which is none
+    }
+
+    /// Reads the id from a request; `None` if it has none.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let id = u128::from_be_bytes(bytes.try_into().ok()?);
+        (id != 0).then_some(Self(id))
+    }
+
+    /// The id as requests carry it.
+    pub fn to_bytes(self) -> [u8; 16] {
+        self.0.to_be_bytes()
+    }
+}
+
+impl fmt::Display for TraceId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+/// A request as a client stream carries it: one message, with the id of its trace as a further field. The id is not in
+/// [`Request`], because programs build that with all of its fields.
+#[derive(Debug, Default, PartialEq)]
+#[doc(hidden)]
+pub struct Traced {
+    pub request: Request,
+    pub trace: Option<TraceId>,
+}
+
+/// The number of that field, which `proto/kv.proto` reserves.
+const TRACE_TAG: u32 = 24;
+
+impl Message for Traced {
+    fn encode_raw(&self, buf: &mut impl BufMut) {
+        self.request.encode_raw(buf);
+        if let Some(id) = self.trace.map(TraceId::to_bytes) {
+            encoding::encode_key(TRACE_TAG, WireType::LengthDelimited, buf);
+            encoding::encode_varint(id.len() as u64, buf);
+            buf.put_slice(&id);
+        }
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buf: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        if tag != TRACE_TAG {
+            return self.request.merge_field(tag, wire_type, buf, context);
+        }
+        let mut id = bytes::Bytes::new();
+        encoding::bytes::merge(wire_type, &mut id, buf, context)?;
+        self.trace = TraceId::from_bytes(&id);
+        Ok(())
+    }
+
+    fn encoded_len(&self) -> usize {
+        // The key, one byte for the length, and the id.
+        self.request.encoded_len()
+            + self.trace.map_or(0, |id| encoding::key_len(TRACE_TAG) + 1 + id.to_bytes().len())
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+/// When one request reached each of its stages, by the node's clock; `None` for those that it did not pass.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stages {
+    /// The replica took it out of its queue.
+    pub taken: Option<Moment>,
+    /// A majority had the entry; for a read, a majority had answered the leader.
+    pub committed: Option<Moment>,
+    /// It is on this node's disk.
+    pub durable: Option<Moment>,
+    /// It was applied, or the state was read.
+    pub applied: Option<Moment>,
+}
+
+impl Stages {
+    /// Returns the time in each stage, for a request that arrived at `begun`. A stage that was not reached has no time.
+    pub fn spent(&self, begun: Moment) -> Spent {
+        let between = |from: Option<Moment>, to: Option<Moment>| Some(to?.since(from?));
+        let Self { taken, committed, durable, applied } = *self;
+        Spent {
+            queue: between(Some(begun), taken),
+            replicate: between(taken, committed),
+            sync: between(taken, durable),
+            apply: between(committed.max(durable), applied),
+        }
+    }
+}
+
+/// The time that a request spent in each stage. A majority and this node's disk are waited for at the same time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Spent {
+    /// Before the replica took it.
+    pub queue: Option<Duration>,
+    /// Until a majority had it.
+    pub replicate: Option<Duration>,
+    /// Until it was on this node's disk.
+    pub sync: Option<Duration>,
+    /// From then on until it was applied.
+    pub apply: Option<Duration>,
+}
+
+/// A request that took long.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowRequest {
+    /// The operation: `get`, `put`, ….
+    pub operation: &'static str,
+    /// The outcome: `ok`, `unknown`, or the reason of a refusal.
+    pub code: &'static str,
+    /// The time from its arrival to its answer.
+    pub total: Duration,
+    /// Where that went.
+    pub spent: Spent,
+    /// The name of the command; reads have none.
+    pub command: Option<CommandId>,
+    /// The trace that the client's caller has begun.
+    pub trace: Option<TraceId>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes and clients of the first release know only the request.
+    #[test]
+    fn a_trace_travels_as_a_further_field_of_its_request() {
+        let request = Request { id: 7, deadline_ms: 5_000, operation: None, shard: Some(3) };
+        let plain = request.encode_to_vec();
+        let field = [&[0xC2, 0x01, 16][..], &9_u128.to_be_bytes()].concat();
+        for (trace, further) in [(None, &[][..]), (Some(TraceId(9)), &field)] {
+            let traced = Traced { request: request.clone(), trace };
+            let bytes = traced.encode_to_vec();
+            assert_eq!((&bytes, traced.encoded_len()), (&[&plain, further].concat(), bytes.len()));
+            assert_eq!(Request::decode(&bytes[..]).as_ref(), Ok(&request));
+            assert_eq!(Traced::decode(&bytes[..]), Ok(traced));
+        }
+    }
+
+    #[test]
+    fn a_traceparent_is_taken_over_if_it_is_one() {
+        let trace = "0af7651916cd43dd8448eb211c80319c";
+        let id = TraceId::from_traceparent(&format!("00-{trace}-b7ad6b7169203331-01")).unwrap();
+        assert_eq!((id.to_string(), TraceId::from_bytes(&id.to_bytes())), (trace.to_owned(), Some(id)));
+        assert_eq!(TraceId::from_traceparent(&format!("01-{trace}-b7ad6b7169203331-01-more")), Some(id));
+        for bad in [
+            String::new(),
+            trace.to_owned(),
+            format!("ff-{trace}-b7ad6b7169203331-01"),
+            format!("00-{trace}-b7ad6b7169203331-01-more"),
+            format!("00-{}-b7ad6b7169203331-01", trace.to_uppercase()),
+            format!("00-{}-b7ad6b7169203331-01", "0".repeat(32)),
+            format!("00-+{}-b7ad6b7169203331-01", &trace[1..]),
+        ] {
+            assert_eq!(TraceId::from_traceparent(&bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_stages_of_a_request_add_up() {
+        let at = |ms| Moment(Duration::from_millis(ms));
+        let [taken, committed, durable, applied] = [12, 30, 40, 41].map(|ms| Some(at(ms)));
+        let stages = Stages { taken, committed, durable, applied };
+        let time = |ms| Some(Duration::from_millis(ms));
+        let spent = Spent { queue: time(2), replicate: time(18), sync: time(28), apply: time(1) };
+        assert_eq!(stages.spent(at(10)), spent);
+        assert_eq!(Stages::default().spent(at(10)), Spent::default());
+    }
+}

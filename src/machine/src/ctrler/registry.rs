@@ -1,0 +1,85 @@
+//! The controllers' record of each shard group's identity and recovery epoch. Shards are handed over only between
+//! recorded identities.
+//!
+//! A record is stored under `i/` and the group number (8 bytes, big endian). It is created by a claim of the group's
+//! leader. When the group has left and holds nothing, the record is released: a new group may claim the number, but
+//! earlier epochs of the recorded group still may not.
+
+use prost::Message as _;
+
+use super::machine::latest_config;
+use super::records::{damaged, load_progress, load_state};
+use crate::view::{Batch, View, ViewError};
+use eraft_base::mutants::{Mutants, planted};
+use eraft_base::types::GroupId;
+use eraft_proto::ctrler::{self as pb, Claim};
+use eraft_proto::fencing::Relation;
+use eraft_proto::raft::GroupIdentity;
+
+/// The most groups that one query is answered for.
+const GROUPS_PER_QUERY_MAX: usize = 4096;
+
+fn key(group: GroupId) -> Vec<u8> {
+    [b"i/", &group.0.to_be_bytes()[..]].concat()
+}
+
+fn load(view: &dyn View, group: GroupId) -> Result<pb::Registration, ViewError> {
+    let key = key(group);
+    let record = view.get(&key)?.unwrap_or_default();
+    pb::Registration::decode(&record[..]).map_err(|error| damaged(&key, &error.to_string()))
+}
+
+fn put(batch: &mut Batch, group: GroupId, identity: GroupIdentity, released: bool) {
+    let record = pb::Registration { identity: Some(identity), released, ..pb::Registration::default() };
+    batch.put(key(group), record.encode_to_vec());
+}
+
+/// Releases the record of `group`, if it has one.
+pub(super) fn release(view: &dyn View, group: GroupId, batch: &mut Batch) -> Result<(), ViewError> {
+    if let Some(identity) = load(view, group)?.identity {
+        put(batch, group, identity, true);
+    }
+    Ok(())
+}
+
+/// Checks the sender of `report` against the record, and records its claim if that is allowed. Returns the recorded
+/// identity if the report is rejected.
+pub(super) fn admit(
+    view: &dyn View,
+    report: &pb::Report,
+    batch: &mut Batch,
+    mutants: Mutants,
+) -> Result<Result<(), GroupIdentity>, ViewError> {
+    let (group, sender) = (GroupId(report.group), report.sender.unwrap_or_default().of_group());
+    let record = load(view, group)?;
+    if report.claim() == Claim::None || sender.id == 0 {
+        return Ok(record.check(sender));
+    }
+    if let Some(recorded) = record.identity {
+        if !sender.may_replace(recorded, record.released || report.claim() == Claim::DataLost) {
+            return Ok(Err(recorded));
+        }
+        planted!(mutants, FencingEpochNotRecorded => return Ok(Ok(())));
+    }
+    // Members of one branch may have different counters for a while after they were unfenced.
+    let same = record.identity.filter(|recorded| sender.relation_to(*recorded) == Relation::Same);
+    let epoch = sender.epoch.max(same.unwrap_or_default().epoch);
+    put(batch, group, GroupIdentity { epoch, ..sender }, false);
+    Ok(Ok(()))
+}
+
+/// Answers a query for the records of `groups`. `controllers` is the identity of the controller group itself.
+#[doc(hidden)]
+pub fn look_up(view: &dyn View, groups: &[u64], controllers: GroupIdentity) -> Result<pb::Answer, ViewError> {
+    let state = load_state(view)?;
+    let (config, progress) = (latest_config(view, &state)?, load_progress(view)?);
+    let mut registry = pb::Registry { controllers: Some(controllers), groups: Vec::new() };
+    for group in groups.iter().take(GROUPS_PER_QUERY_MAX).copied().map(GroupId) {
+        let listed = config.groups.get(&group).or(config.left.get(&group));
+        let addresses = listed.map(|addresses| addresses.as_slice().to_vec()).unwrap_or_default();
+        let active = progress.contains_key(&group);
+        registry.groups.push(pb::Registration { group: group.0, addresses, active, ..load(view, group)? });
+    }
+    let (latest, oldest) = (state.latest.0, state.oldest.0);
+    Ok(pb::Answer { latest, oldest, registry: Some(registry), ..pb::Answer::default() })
+}

@@ -1,0 +1,138 @@
+//! The key-value state machine. Each command produces one write batch and one reply.
+
+use bytes::Bytes;
+
+use super::operation::{execute, user_key};
+use super::{KvLimits, LimitError};
+use crate::StateMachine;
+use crate::session::{self, OWN_PREFIXES, Reply, SessionCommand, load_table};
+use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
+use eraft_base::mutants::Mutants;
+use eraft_base::types::Position;
+
+/// The key-value state machine. See [`super`] for its key layout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct KvMachine {
+    limits: KvLimits,
+    mutants: Mutants,
+}
+
+/// A query of the store's state.
+#[derive(Clone, Debug)]
+pub enum KvQuery {
+    /// The value of a key.
+    Get {
+        /// The user's key.
+        key: Bytes,
+    },
+    /// A page of the keys that start with `prefix`, in order.
+    Scan {
+        /// The key prefix; empty to match all keys.
+        prefix: Bytes,
+        /// The key after which the page begins; `None` for the first page.
+        after: Option<Bytes>,
+        /// The maximum size of the page.
+        limit: PageLimit,
+    },
+    /// The state machine's section of the node status.
+    Status,
+}
+
+/// The answer to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KvAnswer {
+    /// The answer to [`KvQuery::Get`].
+    Value {
+        /// The value; `None` if there is no such key.
+        value: Option<Vec<u8>>,
+    },
+    /// The answer to [`KvQuery::Scan`].
+    Pairs {
+        /// Keys and values.
+        pairs: Vec<Pair>,
+        /// True if there are no further pairs.
+        all: bool,
+    },
+    /// The answer to [`KvQuery::Status`].
+    Status(KvStatus),
+}
+
+/// The state machine's section of the node status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KvStatus {
+    /// The number of open sessions.
+    pub sessions: u64,
+    /// The highest timestamp applied so far, in milliseconds.
+    pub time_ms: u64,
+}
+
+impl KvStatus {
+    pub(crate) fn of(view: &dyn View) -> Result<Self, ViewError> {
+        let table = load_table(view)?;
+        Ok(Self { sessions: table.sessions, time_ms: table.time_ms })
+    }
+}
+
+impl KvMachine {
+    /// Creates a machine. `limits` apply to commands that carry none.
+    pub fn new(limits: KvLimits, mutants: Mutants) -> Result<Self, LimitError> {
+        limits.validate()?;
+        Ok(Self { limits, mutants })
+    }
+
+    /// The limits for commands that carry none.
+    pub fn limits(&self) -> &KvLimits {
+        &self.limits
+    }
+
+    /// As `apply`, for a command that is already parsed.
+    pub(crate) fn apply_parsed(
+        &self,
+        view: &dyn View,
+        at: Position,
+        command: SessionCommand,
+    ) -> Result<(Batch, Reply), ViewError> {
+        let limits = match command.limits_or(self.limits) {
+            Ok(limits) => limits,
+            Err(reply) => return Ok((Batch::new(), reply)),
+        };
+        session::apply(view, &limits.sessions, self.mutants, at, command, |operation, batch| {
+            execute(view, &limits, operation, batch)
+        })
+    }
+}
+
+impl StateMachine for KvMachine {
+    type Reply = Reply;
+    type Query = KvQuery;
+    type Answer = KvAnswer;
+
+    fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, Reply), ViewError> {
+        match SessionCommand::parse(command) {
+            Ok(command) => self.apply_parsed(view, at, command),
+            Err(detail) => Ok((Batch::new(), Reply::malformed(detail))),
+        }
+    }
+
+    fn read(&self, view: &dyn View, query: &KvQuery) -> Result<KvAnswer, ViewError> {
+        match query {
+            KvQuery::Get { key } => Ok(KvAnswer::Value { value: view.get(&user_key(key))? }),
+            KvQuery::Scan { prefix, after, limit } => {
+                let mut range = KeyRange::prefix(&user_key(prefix));
+                if let Some(after) = after {
+                    range = range.after(&user_key(after));
+                }
+                let (mut pairs, all) = collect(view, range, *limit)?;
+                for (key, _) in &mut pairs {
+                    key.drain(..user_key(b"").len());
+                }
+                Ok(KvAnswer::Pairs { pairs, all })
+            }
+            KvQuery::Status => Ok(KvAnswer::Status(KvStatus::of(view)?)),
+        }
+    }
+
+    fn own_prefixes() -> &'static [&'static [u8]] {
+        OWN_PREFIXES
+    }
+}

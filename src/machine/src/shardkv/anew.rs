@@ -1,0 +1,113 @@
+//! Restarts a group from empty state, when it reuses the ID of a group that left or has permanently lost its data.
+//!
+//! In both cases the group proposes synthetic configs, which the controllers never created but which are equivalent for
+//! this group. Its state machine adopts them by the usual rules (`adopt.rs`), so its log contains nothing that other
+//! versions cannot apply.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::chunk::pack;
+use super::machine::ShardMachine;
+use super::migrate::{Stage, Tenure, TenureId};
+use super::query::Pulled;
+use super::record::{data_prefix, load_tenures};
+use crate::ctrler::{Config, Placement, Source};
+use crate::session::{count_open, table_of};
+use crate::view::{View, ViewError, Within};
+use eraft_base::addresses::Addresses;
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+
+/// Stands for all other groups where it does not matter which one had a shard.
+const SOMEBODY: GroupId = GroupId(u64::MAX);
+
+/// Returns `config` for the new group `me`, whose number another group had: `me` is the source of no shard in it,
+/// because it does not have that group's data. `me` is not joined in `config`.
+pub(super) fn for_a_new_group(config: &Config, me: GroupId) -> Config {
+    let mut config = config.clone();
+    for placement in &mut config.shards {
+        placement.source = placement.source.filter(|source| source.group != me);
+    }
+    config.left.remove(&me);
+    config
+}
+
+/// Returns the config that the group `me`, whose data is gone or old, adopts after `adopted`. The controllers keep none
+/// before `oldest`, so those in between are made up from what `oldest` says of them. A group that holds something or
+/// was joined adopts each of them; `held` is its adopted config then. Any other group skips to the config before its
+/// first tenure, or before `oldest` if it has none: a group never leaves out a config that joined it.
+pub(super) fn from_before(oldest: &Config, me: GroupId, adopted: ConfigNum, held: Option<&Config>) -> Config {
+    let had = oldest.shards.iter().flat_map(|placement| {
+        let now = placement.owner.map(|group| TenureId { group, epoch: placement.epoch });
+        [now, placement.source.map(TenureId::from)].into_iter().flatten()
+    });
+    let first =
+        had.filter(|tenure| tenure.group == me).map(|tenure| tenure.epoch).min().unwrap_or(oldest.num);
+    let num = match held {
+        Some(_) => adopted.next(),
+        None => adopted.next().max(ConfigNum(first.0.saturating_sub(1))),
+    };
+    as_of(oldest, me, num, held)
+}
+
+/// Makes up config `num` from the later config `later`. Only what it says of the group `me` is meant to be true.
+fn as_of(later: &Config, me: GroupId, num: ConfigNum, held: Option<&Config>) -> Config {
+    let place = |(shard, placement): (ShardId, &Placement)| {
+        let was_mine = placement.source.filter(|source| source.group == me && source.epoch <= num);
+        let has_begun = placement.owner.is_some() && placement.epoch <= num;
+        let now = match was_mine {
+            _ if has_begun && (placement.owner == Some(me) || was_mine.is_some()) => *placement,
+            Some(mine) => Placement { owner: Some(me), epoch: mine.epoch, ..Placement::default() },
+            None => Placement { owner: Some(SOMEBODY), ..Placement::default() },
+        };
+        // Once a shard has moved on from its next owner, `later` no longer shows that this group owned it. The group
+        // must still hand it over.
+        match held.and_then(|held| last_had(held.placement(shard)?, me)) {
+            Some(mine) if now.source != Some(mine) && (now.owner, now.epoch) != (Some(me), mine.epoch) => {
+                Placement { owner: Some(SOMEBODY), epoch: num, source: Some(mine), pinned: false }
+            }
+            _ => now,
+        }
+    };
+    let shards: Vec<Placement> = later.placements().map(place).collect();
+    let at = |group: GroupId| {
+        let nowhere = || Addresses::new(vec!["nobody:1".to_owned()]).expect("it is an address");
+        (group, later.addresses(group).cloned().unwrap_or_else(nowhere))
+    };
+    let owners: BTreeSet<GroupId> = shards.iter().filter_map(|placement| placement.owner).collect();
+    let sources = shards.iter().filter_map(|placement| placement.source.map(|source| source.group));
+    let left: BTreeMap<_, _> = sources.filter(|group| !owners.contains(group)).map(at).collect();
+    Config { num, groups: owners.into_iter().map(at).collect(), left, shards }
+}
+
+/// The tenure of the group `me` that has no successor in `placement`.
+fn last_had(placement: &Placement, me: GroupId) -> Option<Source> {
+    match placement.owner {
+        Some(owner) => (owner == me).then_some(Source { group: me, epoch: placement.epoch }),
+        None => placement.source.filter(|source| source.group == me),
+    }
+}
+
+impl ShardMachine {
+    /// Returns the last chunk of a shard whose source has lost the rest: the data here, up to the key `after`, counts as whole.
+    pub(super) fn rest(
+        &self,
+        view: &dyn View,
+        shard: ShardId,
+        by: TenureId,
+        after: &[u8],
+    ) -> Result<Pulled, ViewError> {
+        let tenures = load_tenures(view, shard)?;
+        let is_awaited = |tenure: &&Tenure| matches!(&tenure.stage, Stage::Pulling(here) if here == after);
+        let Some(here) = tenures.0.get(&by.epoch).filter(is_awaited) else {
+            return Ok(Pulled::NotYet(
+                "it is not awaited, or what came before is not inserted yet".to_owned(),
+            ));
+        };
+        // The sessions may have arrived without their table, whose key sorts after theirs.
+        let prefix = data_prefix(shard, by.epoch);
+        let (key, table) = table_of(count_open(&Within::new(view, &prefix))?);
+        let pairs = if after.is_empty() || after >= &key[..] { Vec::new() } else { vec![(key, table)] };
+        let whole = pairs.iter().fold(here.content, |content, (key, value)| content.with(key, value));
+        Ok(Pulled::Chunk(pack(shard, by, after, pairs, Some((whole, 0)))))
+    }
+}

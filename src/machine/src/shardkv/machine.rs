@@ -1,0 +1,290 @@
+//! The state machine of a shard group. It applies client commands to the shards that it serves, and migration steps.
+//!
+//! Invariants:
+//! - a client command takes effect only in the tenure that is served at its log position; its writes, the cached reply
+//!   and the shard's checksum are written in one batch;
+//! - every migration step names a shard and a config, and is idempotent;
+//! - configs are adopted one at a time and in order; `adopt.rs` describes when one may be skipped;
+//! - an invalid command writes nothing and is rejected identically on every replica.
+
+use prost::Message as _;
+
+use super::chunk::check;
+use super::migrate::{ChunkSummary, NotServed, Stage, TenureId, Tenures};
+use super::query::{ShardAnswer, ShardQuery};
+use super::record::{Adopted, damaged, data_prefix, load_adopted, load_tenures, save_tenures, shard_prefix};
+use crate::ctrler::shard_of;
+use crate::kv::{KvLimits, KvMachine, KvReply, LimitError, USER_PREFIX};
+use crate::session::SessionCommand;
+use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
+use crate::{Content, StateMachine, hash_delta};
+use eraft_base::mutants::{Mutants, planted};
+use eraft_base::types::Position;
+use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
+use eraft_proto::shardkv::{self as pb, command};
+
+/// The most pairs that one step of deleting removes.
+pub const DELETE_PAIRS_MAX: usize = 1 << 10;
+
+/// The most bytes that one step of deleting reads before it takes no further pair.
+pub const DELETE_BYTES_MAX: usize = 1 << 20;
+
+/// The refusal of a key of another shard. Clients know it by its text, which is part of the replicated state.
+#[doc(hidden)]
+pub const OTHER_SHARD: &str = "the key is of another shard";
+
+/// The state machine of one group; see [`super`] for its keys.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ShardMachine {
+    #[doc(hidden)]
+    pub group: GroupId,
+    #[doc(hidden)]
+    pub kv: KvMachine,
+    pub(super) mutants: Mutants,
+}
+
+/// The reply to the proposer of an entry.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShardReply {
+    /// The reply to a client's command: the result, and the shard's position at which it was given.
+    Kv(KvReply, u64),
+    /// The reply to a client's command for a shard that is not served here.
+    NotServed {
+        /// The reason.
+        why: NotServed,
+        /// The config that this group has adopted.
+        config: ConfigNum,
+    },
+    /// The reply to a config: the config that is adopted after this entry.
+    Adopted(ConfigNum),
+    /// The reply to a chunk: whether this entry has added it.
+    Inserted(bool),
+    /// The reply to the other steps: the step is done, by this entry or an earlier one.
+    Done,
+    /// Nothing was done, for this reason.
+    Refused(String),
+}
+
+impl ShardMachine {
+    /// Creates the machine of `group`. Its `limits` travel with the commands that its node proposes.
+    pub fn new(group: GroupId, limits: KvLimits, mutants: Mutants) -> Result<Self, LimitError> {
+        Ok(Self { group, kv: KvMachine::new(limits, mutants)?, mutants })
+    }
+
+    fn client(
+        &self,
+        view: &dyn View,
+        at: Position,
+        shard: u64,
+        command: &[u8],
+        batch: &mut Batch,
+    ) -> Result<ShardReply, ViewError> {
+        let command = match SessionCommand::parse(command) {
+            Ok(command) => command,
+            Err(detail) => return Ok(ShardReply::Refused(detail.to_owned())),
+        };
+        let adopted = load_adopted(view)?;
+        let Some(shard) = known(shard, &adopted) else {
+            return Ok(ShardReply::NotServed { why: NotServed::Elsewhere, config: adopted.config });
+        };
+        if command.key().is_some_and(|key| shard_of(key, adopted.shards) != shard) {
+            return Ok(ShardReply::Refused(OTHER_SHARD.to_owned()));
+        }
+        let mut tenures = load_tenures(view, shard)?;
+        let before = tenures.clone();
+        let tenure = match tenures.served(true, self.mutants) {
+            Ok(tenure) => tenure,
+            Err(why) => return Ok(ShardReply::NotServed { why, config: adopted.config }),
+        };
+        let (born, position) = (tenure.born, tenure.position(at.index.0));
+        let prefix = data_prefix(shard, born);
+        let within = Within::new(view, &prefix);
+        let place = Position { index: Index(position), term: at.term };
+        let (writes, reply) = self.kv.apply_parsed(&within, place, command)?;
+        let (delta, users) = (hash_delta(&within, &writes)?, users_delta(&within, &writes)?);
+        if let Some(tenure) = tenures.0.get_mut(&born) {
+            tenure.content = tenure.content.after(delta);
+            tenure.user_keys = tenure.user_keys.saturating_add_signed(users);
+        }
+        batch.extend_within(&prefix, writes);
+        save_tenures(shard, &before, &tenures, batch);
+        Ok(ShardReply::Kv(reply, position))
+    }
+
+    fn insert(
+        &self,
+        view: &dyn View,
+        at: Position,
+        insert: &pb::Insert,
+        batch: &mut Batch,
+    ) -> Result<ShardReply, ViewError> {
+        let Some(shard) = known(insert.shard, &load_adopted(view)?) else { return Ok(unknown_shard()) };
+        let Some(chunk) = &insert.chunk else {
+            return Ok(ShardReply::Refused("there is no chunk".to_owned()));
+        };
+        let born = ConfigNum(insert.born);
+        if let Err(detail) = check(shard, TenureId { group: self.group, epoch: born }, chunk) {
+            return Ok(ShardReply::Refused(detail.to_owned()));
+        }
+        let before = load_tenures(view, shard)?;
+        let mut tenures = before.clone();
+        let prefix = data_prefix(shard, born);
+        let mut writes = Batch::new();
+        for pair in &chunk.pairs {
+            writes.put(pair.key.clone(), pair.value.clone());
+        }
+        let summary = ChunkSummary {
+            after: &chunk.after,
+            last: chunk.pairs.last().map(|pair| &pair.key[..]),
+            adds: hash_delta(&Within::new(view, &prefix), &writes)?,
+            whole: chunk.whole.map(|whole| (whole.content.unwrap_or_default().into(), whole.position)),
+        };
+        Ok(match tenures.insert(born, &summary, at.index.0, self.mutants) {
+            Ok(true) => {
+                if let Some(tenure) = tenures.0.get_mut(&born) {
+                    tenure.user_keys += users_in(&writes);
+                }
+                batch.extend_within(&prefix, writes);
+                save_tenures(shard, &before, &tenures, batch);
+                ShardReply::Inserted(true)
+            }
+            Ok(false) => ShardReply::Inserted(false),
+            Err(detail) => ShardReply::Refused(format!("shard {shard}: {detail}")),
+        })
+    }
+
+    /// Deletes the first of the remaining pairs of a shard, after the confirmation.
+    fn delete(
+        &self,
+        view: &dyn View,
+        delete: pb::Delete,
+        batch: &mut Batch,
+    ) -> Result<ShardReply, ViewError> {
+        let Some(shard) = known(delete.shard, &load_adopted(view)?) else { return Ok(unknown_shard()) };
+        let born = ConfigNum(delete.born);
+        let before = load_tenures(view, shard)?;
+        let Some(tenure) = before.0.get(&born).filter(|tenure| tenure.stage == Stage::Deleting) else {
+            return Ok(ShardReply::Done);
+        };
+        let mut prefix = data_prefix(shard, born);
+        planted!(self.mutants, ShardkvDeleteReturned => prefix = shard_prefix(shard));
+        let within = Within::new(view, &prefix);
+        let limit = PageLimit { pairs_max: DELETE_PAIRS_MAX, bytes_max: DELETE_BYTES_MAX };
+        let everything = KeyRange::all();
+        let range = match &tenure.deleted_to[..] {
+            [] => everything,
+            deleted_to => everything.after(deleted_to),
+        };
+        let (pairs, all) = collect(&within, range, limit)?;
+        let last = pairs.last().map(|(key, _)| key.clone());
+        let mut writes = Batch::new();
+        for (key, _) in pairs {
+            writes.delete(key);
+        }
+        let mut content = tenure.content.after(hash_delta(&within, &writes)?);
+        planted!(self.mutants, ShardkvDeleteReturned => if all { content = Content::default() });
+        if all && content != Content::default() {
+            return Err(damaged(&prefix, "what was there is not what its record says"));
+        }
+        let mut tenures = before.clone();
+        if let Some(tenure) = tenures.0.get_mut(&born) {
+            tenure.user_keys = tenure.user_keys.saturating_sub(users_in(&writes));
+        }
+        planted!(self.mutants, ShardkvNeverDeletes => (content, writes) = (Content::default(), Batch::new()));
+        tenures.deleted(born, last, content);
+        batch.extend_within(&prefix, writes);
+        save_tenures(shard, &before, &tenures, batch);
+        Ok(ShardReply::Done)
+    }
+
+    /// Changes the tenures of one shard and writes only these.
+    fn change(
+        &self,
+        view: &dyn View,
+        shard: u64,
+        batch: &mut Batch,
+        change: impl FnOnce(&mut Tenures, &Adopted) -> Result<(), String>,
+    ) -> Result<ShardReply, ViewError> {
+        let adopted = load_adopted(view)?;
+        let Some(shard) = known(shard, &adopted) else { return Ok(unknown_shard()) };
+        let before = load_tenures(view, shard)?;
+        let mut tenures = before.clone();
+        if let Err(detail) = change(&mut tenures, &adopted) {
+            return Ok(ShardReply::Refused(format!("shard {shard}: {detail}")));
+        }
+        save_tenures(shard, &before, &tenures, batch);
+        Ok(ShardReply::Done)
+    }
+}
+
+impl StateMachine for ShardMachine {
+    type Reply = ShardReply;
+    type Query = ShardQuery;
+    type Answer = ShardAnswer;
+
+    fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, ShardReply), ViewError> {
+        use command::Operation as To;
+        let mut batch = Batch::new();
+        let operation = pb::Command::decode(command).ok().and_then(|command| command.operation);
+        let reply = match &operation {
+            None => ShardReply::Refused("the command does not decode".to_owned()),
+            Some(To::Client(client)) => self.client(view, at, client.shard, &client.command, &mut batch)?,
+            Some(To::Adopt(adopt)) => self.adopt(view, at, adopt, &mut batch)?,
+            Some(To::Freeze(freeze)) => {
+                self.change(view, freeze.shard, &mut batch, |tenures, _| match freeze.by {
+                    Some(by) => tenures.freeze(ConfigNum(freeze.epoch), by.into(), at.index.0),
+                    None => Err("nobody pulls".to_owned()),
+                })?
+            }
+            Some(To::Insert(insert)) => self.insert(view, at, insert, &mut batch)?,
+            Some(To::Confirm(confirm)) => {
+                self.change(view, confirm.shard, &mut batch, |tenures, adopted| match confirm.by {
+                    Some(by) => tenures.confirm(ConfigNum(confirm.epoch), by.into(), adopted.config),
+                    None => Err("nobody confirms".to_owned()),
+                })?
+            }
+            Some(To::Told(confirmed)) => self.change(view, confirmed.shard, &mut batch, |tenures, _| {
+                tenures.confirmed(ConfigNum(confirmed.born));
+                Ok(())
+            })?,
+            Some(To::Delete(delete)) => self.delete(view, *delete, &mut batch)?,
+        };
+        Ok((batch, reply))
+    }
+
+    fn read(&self, view: &dyn View, query: &ShardQuery) -> Result<ShardAnswer, ViewError> {
+        self.answer(view, query)
+    }
+}
+
+/// Returns the change of the number of users' keys by a client's command, which writes each key at most once.
+fn users_delta(view: &dyn View, batch: &Batch) -> Result<i64, ViewError> {
+    let mut delta = 0;
+    for (key, new) in batch.writes.iter().filter(|(key, _)| key.starts_with(USER_PREFIX)) {
+        delta += i64::from(new.is_some()) - i64::from(view.peek(key)?.is_some());
+    }
+    Ok(delta)
+}
+
+/// Returns the number of users' keys in a batch.
+fn users_in(batch: &Batch) -> u64 {
+    batch.writes.iter().filter(|(key, _)| key.starts_with(USER_PREFIX)).count() as u64
+}
+
+/// Returns the shard with this number, if the cluster has it.
+pub(super) fn known(shard: u64, adopted: &Adopted) -> Option<ShardId> {
+    (shard < adopted.shards as u64).then_some(ShardId(shard))
+}
+
+fn unknown_shard() -> ShardReply {
+    ShardReply::Refused("there is no such shard".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    /// Clients, including older versions, recognize this error by its text.
+    #[test]
+    fn other_shard_error_text_is_stable() {
+        assert_eq!(super::OTHER_SHARD, "the key is of another shard");
+    }
+}

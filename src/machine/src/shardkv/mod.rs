@@ -1,0 +1,69 @@
+//! The sharded store. Each group serves some shards of the key space, and migrates shards while it serves the others.
+//!
+//! A config ([`crate::ctrler::Config`]) assigns each shard to a group. A group adopts configs in order, each
+//! as soon as it has adopted the previous one, and then migrates **per shard** (`migrate.rs`). The old owner serves the
+//! shard until the new owner requests its data, and then freezes it. The new owner pulls and inserts the data chunk by
+//! chunk, and serves the shard once the last chunk is committed. The old owner then confirms the handover, deletes its
+//! copy in small batches, and removes its record. Every step goes through the logs of the two groups, so crashes,
+//! leader changes, and lost or duplicated messages only delay a migration.
+//!
+//! [`ShardMachine`] runs the state machine of [`crate::kv`] once per shard, over that shard's keys. A shard's
+//! sessions and session table are stored among its pairs, so they migrate with it: a retry that reaches the new owner
+//! gets the reply that the old owner cached.
+//!
+//! # Keys in the state store
+//!
+//! | key | value |
+//! |---|---|
+//! | `0x00 …` | the driver's own records |
+//! | `n` | [`proto::shardkv::Adopted`](eraft_proto::shardkv::Adopted): the number of the adopted config, and of shards |
+//! | `c` | the adopted config |
+//! | `h/` shard | [`proto::shardkv::Tenures`](eraft_proto::shardkv::Tenures) |
+//! | `d/` shard, born, then a key of [`crate::kv`] | that shard's values, sessions and table |
+//!
+//! In these keys the shard takes 2 bytes and its data epoch (`born`, the config that brought the data here) takes 8,
+//! both big endian. One shard's data from one epoch is therefore exactly one key range. Deleting that range affects
+//! neither a neighboring shard (in eRaft it did: B1) nor the same shard if it has since been assigned back.
+//!
+//! # Positions
+//!
+//! A shard's entry positions continue across owners: a tenure's `offset` converts the group's log indexes to shard
+//! positions. The indexes that clients see, and the positions by which sessions are evicted, therefore increase
+//! monotonically across migrations.
+
+mod adopt;
+mod anew;
+mod chunk;
+mod follow;
+mod machine;
+mod migrate;
+mod old_names;
+mod query;
+mod record;
+mod task;
+
+#[cfg(test)]
+mod adopt_tests;
+#[cfg(test)]
+mod anew_tests;
+#[cfg(test)]
+mod machine_tests;
+#[cfg(test)]
+mod migrate_tests;
+#[cfg(test)]
+mod model_tests;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod testing;
+
+#[doc(hidden)]
+pub use chunk::BEHIND_ALL;
+pub use chunk::CHUNK_LIMIT;
+pub use follow::{Follow, Follower, adopt, follow};
+#[doc(hidden)]
+pub use machine::OTHER_SHARD;
+pub use machine::{DELETE_BYTES_MAX, DELETE_PAIRS_MAX, ShardMachine, ShardReply};
+pub use migrate::{Next, NotServed, ShardState, Stage, Tenure, TenureId, Tenures};
+pub use query::{Held, Pulled, ShardAnswer, ShardQuery};
+pub use record::data_of_key;
+pub use task::{Answered, Question, Task, TaskId, Tasks, due, due_or_begun};

@@ -1,0 +1,289 @@
+//! Read-only queries of a shard group's state, and their results.
+
+use super::chunk::pack;
+use super::machine::{OTHER_SHARD, ShardMachine, known};
+use super::migrate::{Next, NotServed, ShardState, Stage, Tenure, TenureId, Tenures};
+use super::record::{data_prefix, load_adopted, load_all_tenures, load_config, load_tenures};
+use super::task::Tasks;
+use crate::ctrler::{Config, shard_of};
+use crate::kv::{KvAnswer, KvQuery, USER_PREFIX};
+use crate::view::{KeyRange, PageLimit, View, ViewError, Within, collect};
+use crate::{Content, StateMachine as _};
+use eraft_base::mutants::{MutantId, planted};
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_proto::shardkv::{self as pb, command::Operation};
+
+/// A query of a group's state.
+#[derive(Clone, Debug)]
+pub enum ShardQuery {
+    /// A client's query of a shard.
+    Kv {
+        /// The shard.
+        shard: ShardId,
+        /// The question.
+        query: KvQuery,
+    },
+    /// Asks for a chunk of a shard. Any replica may answer without a barrier, because the data is frozen by then, and so
+    /// the same on all.
+    Pull {
+        /// The shard.
+        shard: ShardId,
+        /// The config that gave it to this group.
+        epoch: ConfigNum,
+        /// The tenure that pulls.
+        by: TenureId,
+        /// The last key that it has inserted.
+        after: Vec<u8>,
+        /// The most that the chunk may hold.
+        limit: PageLimit,
+    },
+    /// Asks this group itself for the last chunk of a shard whose source has lost the rest: what has arrived is all of it.
+    Rest {
+        /// The shard.
+        shard: ShardId,
+        /// The tenure that pulls.
+        by: TenureId,
+        /// The last key that it has inserted.
+        after: Vec<u8>,
+    },
+    /// Asks for the tasks of the group's leader.
+    Chores,
+    /// Asks what data the group has, by shard.
+    Held,
+    /// The adopted config.
+    Config,
+    /// Asks for the group's next report to the controllers.
+    Standing,
+    /// Asks for the same with the whole config, which decides what may follow on it.
+    Following,
+    /// Asks for the group's part of the status that operators see.
+    Status,
+}
+
+/// The answer to a query.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShardAnswer {
+    /// The answer to [`ShardQuery::Kv`]. The number turns the index at which it was read into a position of the shard.
+    Kv(KvAnswer, i64),
+    /// The answer to [`ShardQuery::Kv`] for a shard that is not served here.
+    NotServed {
+        /// The reason.
+        why: NotServed,
+        /// The config that this group has adopted.
+        config: ConfigNum,
+    },
+    /// The answer to [`ShardQuery::Pull`] and [`ShardQuery::Rest`].
+    Pulled(Pulled),
+    /// The answer to [`ShardQuery::Chores`].
+    Chores(Tasks),
+    /// The answer to [`ShardQuery::Held`], ordered by shard and then from the oldest.
+    Held(Vec<Held>),
+    /// The answer to [`ShardQuery::Config`]; `None` before the first config.
+    Config(Option<Config>),
+    /// The answer to [`ShardQuery::Standing`].
+    Standing {
+        /// The adopted config; 0 before the first.
+        config: ConfigNum,
+        /// True if the group owns a shard, or keeps data that another group has yet to pull.
+        holds: bool,
+    },
+    /// The answer to [`ShardQuery::Following`].
+    Following {
+        /// The adopted config; `None` before the first.
+        config: Option<Config>,
+        /// True if the group owns a shard, or keeps data that another group has yet to pull.
+        holds: bool,
+    },
+    /// The answer to [`ShardQuery::Status`].
+    Status {
+        /// The group.
+        group: GroupId,
+        /// The config that it has adopted.
+        config: ConfigNum,
+        /// The data that the group has, with the number of open sessions in it.
+        held: Vec<(Held, u64)>,
+    },
+    /// The query makes no sense, for this reason.
+    Refused(String),
+}
+
+impl ShardAnswer {
+    /// Returns the command that the group has to apply before `query` gets its real answer, if this answer calls for one.
+    pub fn needs(&self, query: &ShardQuery) -> Option<Operation> {
+        match (self, query) {
+            (ShardAnswer::Pulled(Pulled::Served), ShardQuery::Pull { shard, epoch, by, .. }) => {
+                let by = Some((*by).into());
+                Some(Operation::Freeze(pb::Freeze { shard: shard.0, epoch: epoch.0, by }))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The answer of a source to a pull.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Pulled {
+    /// The next chunk.
+    Chunk(pb::Chunk),
+    /// The data is not complete, or not for this tenure yet. Ask again later.
+    NotYet(String),
+    /// The shard is served until this pull begins: its data has to be [frozen](ShardAnswer::needs) first.
+    Served,
+    /// The source has confirmed that the tenure that asks has the data, so it is deleting the data or has forgotten it.
+    Gone,
+}
+
+/// The data that a group has of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Held {
+    /// The shard.
+    pub shard: ShardId,
+    /// The config since which the group has the shard.
+    pub epoch: ConfigNum,
+    /// Its state.
+    pub state: ShardState,
+    /// The config under whose number the data is stored.
+    pub born: ConfigNum,
+    /// The sum of its pairs: values, sessions and their table.
+    pub content: Content,
+    /// The number of pairs that are users' keys.
+    pub user_keys: u64,
+}
+
+impl Held {
+    fn new(shard: ShardId, tenure: &Tenure) -> Self {
+        let Tenure { epoch, born, content, user_keys, .. } = *tenure;
+        Self { shard, epoch, state: tenure.state(), born, content, user_keys }
+    }
+}
+
+impl ShardMachine {
+    /// Answers `query`.
+    pub(super) fn answer(&self, view: &dyn View, query: &ShardQuery) -> Result<ShardAnswer, ViewError> {
+        match query {
+            ShardQuery::Kv { shard, query } => {
+                let adopted = load_adopted(view)?;
+                let elsewhere = |why| ShardAnswer::NotServed { why, config: adopted.config };
+                let Some(shard) = known(shard.0, &adopted) else {
+                    return Ok(elsewhere(NotServed::Elsewhere));
+                };
+                let key = if let KvQuery::Get { key } = query { Some(key) } else { None };
+                if key.is_some_and(|key| shard_of(key, adopted.shards) != shard) {
+                    return Ok(ShardAnswer::Refused(OTHER_SHARD.to_owned()));
+                }
+                match load_tenures(view, shard)?.served(false, self.mutants) {
+                    Ok(tenure) => {
+                        let prefix = data_prefix(shard, tenure.born);
+                        let answer = self.kv.read(&Within::new(view, &prefix), query)?;
+                        Ok(ShardAnswer::Kv(answer, tenure.offset))
+                    }
+                    Err(why) => Ok(elsewhere(why)),
+                }
+            }
+            ShardQuery::Pull { shard, epoch, by, after, limit } => {
+                Ok(ShardAnswer::Pulled(self.pull(view, *shard, *epoch, *by, after, *limit)?))
+            }
+            ShardQuery::Rest { shard, by, after } => {
+                Ok(ShardAnswer::Pulled(self.rest(view, *shard, *by, after)?))
+            }
+            ShardQuery::Chores => {
+                let mut all = Tasks::default();
+                self.each_shard(view, |shard, tenures| {
+                    let tasks = tenures.tasks(self.group, self.mutants);
+                    all.todo.extend(tasks.into_iter().map(|task| (shard, task)));
+                    all.addresses.extend(tenures.addresses());
+                })?;
+                Ok(ShardAnswer::Chores(all))
+            }
+            ShardQuery::Held => {
+                let mut all = Vec::new();
+                self.each_shard(view, |shard, tenures| {
+                    all.extend(tenures.0.values().map(|tenure| Held::new(shard, tenure)));
+                })?;
+                Ok(ShardAnswer::Held(all))
+            }
+            ShardQuery::Standing => {
+                let config = load_adopted(view)?.config;
+                Ok(ShardAnswer::Standing { config, holds: self.holds(view)? })
+            }
+            ShardQuery::Following => {
+                Ok(ShardAnswer::Following { config: load_config(view)?, holds: self.holds(view)? })
+            }
+            ShardQuery::Status => self.status(view),
+            ShardQuery::Config => Ok(ShardAnswer::Config(load_config(view)?)),
+        }
+    }
+
+    /// Returns the prefix under which `view` has the users' keys of `shard`; `None` if the group does not serve it there.
+    #[doc(hidden)]
+    pub fn users_of(&self, view: &dyn View, shard: ShardId) -> Result<Option<Vec<u8>>, ViewError> {
+        let Some(shard) = known(shard.0, &load_adopted(view)?) else { return Ok(None) };
+        let tenures = load_tenures(view, shard)?;
+        let served = tenures.served(false, self.mutants).ok();
+        Ok(served.map(|tenure| [&data_prefix(shard, tenure.born)[..], USER_PREFIX].concat()))
+    }
+
+    fn pull(
+        &self,
+        view: &dyn View,
+        shard: ShardId,
+        epoch: ConfigNum,
+        by: TenureId,
+        after: &[u8],
+        limit: PageLimit,
+    ) -> Result<Pulled, ViewError> {
+        let adopted = load_adopted(view)?;
+        if adopted.config < by.epoch {
+            return Ok(Pulled::NotYet(format!("config {} is not adopted here", by.epoch)));
+        }
+        let tenures = load_tenures(view, shard)?;
+        let Some(tenure) = tenures.of_epoch(epoch) else { return Ok(Pulled::Gone) };
+        match (&tenure.stage, tenure.next) {
+            (Stage::Deleting, _) => return Ok(Pulled::Gone),
+            (Stage::Pulling(_), _) => return Ok(Pulled::NotYet("it has not arrived here".to_owned())),
+            (Stage::Here | Stage::Leaving, next) if next != Next::Group(by) => {
+                return Ok(Pulled::NotYet(format!("it is followed by {next:?}, not by {by:?}")));
+            }
+            (Stage::Leaving, _) if self.mutants.is(MutantId::ShardkvPullWhileServed) => {}
+            (Stage::Leaving, _) => return Ok(Pulled::Served),
+            (Stage::Here, _) => {}
+        }
+        let (mut data, frozen) = (tenure, tenure.frozen);
+        planted!(self.mutants, ShardkvPullFromNewer => data = tenures.last().unwrap_or(tenure));
+        let prefix = data_prefix(shard, data.born);
+        let within = Within::new(view, &prefix);
+        let mut moved = KeyRange::all();
+        planted!(self.mutants, ShardkvSessionsNotMoved => moved = KeyRange::prefix(USER_PREFIX));
+        let range = if after.is_empty() { moved } else { moved.after(after) };
+        let (pairs, all) = collect(&within, range, limit)?;
+        let whole = all.then_some((data.content, frozen));
+        Ok(Pulled::Chunk(pack(shard, by, after, pairs, whole)))
+    }
+
+    /// Calls a function for each shard that the group has data of.
+    pub(super) fn each_shard(
+        &self,
+        view: &dyn View,
+        mut each: impl FnMut(ShardId, &Tenures),
+    ) -> Result<(), ViewError> {
+        for (shard, tenures) in load_all_tenures(view)? {
+            each(shard, &tenures);
+        }
+        Ok(())
+    }
+
+    fn status(&self, view: &dyn View) -> Result<ShardAnswer, ViewError> {
+        let mut held = Vec::new();
+        self.each_shard(view, |shard, tenures| {
+            held.extend(tenures.0.values().map(|tenure| (Held::new(shard, tenure), 0)));
+        })?;
+        for (held, sessions) in &mut held {
+            let prefix = data_prefix(held.shard, held.born);
+            if let KvAnswer::Status(own) = self.kv.read(&Within::new(view, &prefix), &KvQuery::Status)? {
+                *sessions = own.sessions;
+            }
+        }
+        let config = load_adopted(view)?.config;
+        Ok(ShardAnswer::Status { group: self.group, config, held })
+    }
+}

@@ -1,0 +1,14 @@
+//! An eraft node: a replica of a state machine, the services that it offers, and the process around it.
+//!
+//! Each module uses only those listed before it. Applications use them through the `eraft` crate.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`replica`] | The I/O shell around the Raft core: event loop, persistence, snapshots, peer streams |
+//! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
+//! | `process` | Running a node as a process: logging, signals, the admin port. Not part of simulation builds |
+
+#[cfg(not(madsim))]
+pub mod process;
+pub mod replica;
+pub mod service;

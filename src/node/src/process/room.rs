@@ -1,0 +1,145 @@
+//! Monitors a node's free disk space, and notifies the node when it drops below the reserve.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use rustix::fs::{StatVfs, statvfs};
+
+use crate::replica::Handle;
+use eraft_machine::StateMachine;
+
+/// The pause between two looks at the disk.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// The files (inodes) that stay free on a disk that can have a bounded number of them: 1%, and this many at most. A store
+/// makes some dozens at a time.
+const FILES_RESERVE_MAX: u64 = 256;
+
+/// Hysteresis: a disk stops being low on space once its free space exceeds the reserve by the reserve divided by this.
+const RESERVE_PARTS: u64 = 4;
+
+/// The disk space that a node keeps free, so that its log, its store and deletes can still make progress.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Reserve {
+    /// 1% of the disk, and 256 MiB at most.
+    Usual,
+    /// This many bytes.
+    Bytes(u64),
+    /// This part of the disk, in percent.
+    Percent(f64),
+}
+
+impl Reserve {
+    /// The reserve on a disk of this size.
+    pub fn of(self, disk_bytes: u64) -> u64 {
+        match self {
+            Reserve::Usual => (disk_bytes / 100).min(256 << 20),
+            Reserve::Bytes(bytes) => bytes,
+            Reserve::Percent(percent) => (disk_bytes as f64 * percent / 100.0) as u64,
+        }
+    }
+}
+
+impl FromStr for Reserve {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let how = || "expected a size or a percentage, such as 1GiB or 5%".to_owned();
+        match text.strip_suffix('%') {
+            Some(percent) => match percent.trim().parse() {
+                Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Reserve::Percent(percent)),
+                _ => Err(how()),
+            },
+            None => ByteSize::from_str(text).map(|size| Reserve::Bytes(size.as_u64())).map_err(|_| how()),
+        }
+    }
+}
+
+/// Whether a disk with `free` bytes is low on space.
+fn is_short(free: u64, reserve: u64, was_short: bool) -> bool {
+    free < if was_short { reserve.saturating_add(reserve / RESERVE_PARTS) } else { reserve }
+}
+
+/// Says what `disk` is short of, if it has less free than is to stay.
+fn shortage(disk: &StatVfs, reserve: Reserve, was_short: bool) -> Option<String> {
+    let reserve = reserve.of(disk.f_blocks.saturating_mul(disk.f_frsize));
+    if is_short(disk.f_bavail.saturating_mul(disk.f_frsize), reserve, was_short) {
+        return Some(format!("less than {} free on its disk", ByteSize(reserve)));
+    }
+    // A file system that makes inodes as it needs them has none at all.
+    let files = (disk.f_files / 100).min(FILES_RESERVE_MAX);
+    is_short(disk.f_favail, files, was_short)
+        .then(|| format!("fewer than {files} files (inodes) free on its disk"))
+}
+
+/// The disk with the data directory of a node.
+#[derive(Clone, Debug)]
+pub struct Disk {
+    /// The data directory.
+    pub directory: PathBuf,
+    /// What is to stay free on its disk.
+    pub reserve: Reserve,
+}
+
+impl Disk {
+    /// Monitors free disk space for the replica behind `handle`. Runs until it is dropped.
+    pub async fn watch<M: StateMachine>(self, handle: Handle<M>) {
+        let Self { directory, reserve } = self;
+        let mut told = None;
+        loop {
+            // A disk whose free space cannot be queried is not treated as low on space; the next write reveals any
+            // problem.
+            if let Ok(disk) = statvfs(&directory) {
+                let why = shortage(&disk, reserve, told.is_some());
+                if why != told {
+                    told.clone_from(&why);
+                    match &why {
+                        Some(why) => {
+                            tracing::warn!(target: "eraft::node", "this node has {why} (--disk-reserve)")
+                        }
+                        None => {
+                            tracing::info!(target: "eraft::node", "free disk space is above --disk-reserve again")
+                        }
+                    }
+                    handle.set_no_room(why);
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserve_is_bytes_or_a_part_of_the_disk() {
+        assert_eq!("1GiB".parse(), Ok(Reserve::Bytes(1 << 30)));
+        assert_eq!("2.5%".parse::<Reserve>().unwrap().of(1000), 25);
+        for wrong in ["", "%", "101%", "-1%", "NaN%", "much"] {
+            assert!(wrong.parse::<Reserve>().is_err(), "{wrong:?}");
+        }
+        assert_eq!([64 << 20, 1 << 40].map(|size| Reserve::Usual.of(size)), [(64 << 20) / 100, 256 << 20]);
+    }
+
+    #[test]
+    fn a_disk_that_was_short_of_room_needs_a_little_more_than_the_reserve() {
+        assert!(is_short(99, 100, false) && !is_short(100, 100, false));
+        assert!(is_short(124, 100, true) && !is_short(125, 100, true));
+    }
+
+    #[test]
+    fn a_disk_that_can_have_few_more_files_is_short_of_room() {
+        let mut disk = statvfs(".").expect("there is a disk");
+        let reserve = Reserve::Bytes(0);
+        for (files, free, is_short) in
+            [(0, 0, false), (1_000_000, 255, true), (1_000_000, 256, false), (60, 0, false)]
+        {
+            (disk.f_files, disk.f_favail) = (files, free);
+            assert_eq!(shortage(&disk, reserve, false).is_some(), is_short, "{free} of {files}");
+        }
+    }
+}

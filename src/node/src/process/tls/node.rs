@@ -1,0 +1,75 @@
+//! Loads a node's certificates once for both its incoming and its outgoing connections.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use eraft_env::link::Link;
+use eraft_tls::check::{Holder, Purpose};
+use eraft_tls::credentials::Credentials;
+use eraft_tls::files::Files;
+use eraft_tls::outgoing::link;
+
+/// The credentials of a node.
+#[derive(Clone)]
+#[doc(hidden)]
+pub struct NodeCredentials {
+    /// The credentials for client connections, or `None` if clients do not use TLS.
+    pub(super) clients: Option<Arc<Credentials>>,
+    /// The credentials for peer connections, or `None` if peers do not use TLS.
+    pub(super) peers: Option<Arc<Credentials>>,
+    /// Whether connections without TLS are also allowed.
+    pub(super) is_optional: bool,
+}
+
+impl NodeCredentials {
+    /// Loads the files. The arguments are those of [`Server::new`](super::Server::new).
+    pub fn load(clients: Option<Files>, peers: Option<Files>, is_optional: bool) -> Result<Self, String> {
+        if [&clients, &peers].into_iter().flatten().any(|files| files.own.is_none()) {
+            return Err("a node needs a certificate and its private key".to_owned());
+        }
+        let load_peers = |files: Files| {
+            let ca = files.ca.clone().ok_or("TLS between nodes needs a CA certificate")?;
+            Credentials::load(files, Purpose::Peer, Some(ca))
+        };
+        let peers = peers.map(load_peers).transpose()?;
+        let load_clients = |files: Files| match &peers {
+            Some(peers) if peers.files == files => Ok(peers.clone()),
+            // The issuer of a certificate that is presented only to clients is unknown. It may be a public CA.
+            _ => {
+                let shared = peers.as_ref().filter(|peers| peers.files.own == files.own);
+                Credentials::load(files, Purpose::Server, shared.and_then(|peers| peers.files.ca.clone()))
+            }
+        };
+        let clients = clients.map(load_clients).transpose()?;
+        Ok(Self { clients, peers, is_optional })
+    }
+
+    /// Whether the node uses TLS for clients or for peers.
+    pub fn has_tls(&self) -> bool {
+        self.clients.is_some() || self.peers.is_some()
+    }
+
+    /// The link for connections to other nodes.
+    pub fn link(&self) -> Link {
+        self.peers.clone().map_or(Link, |peers| link(peers, self.is_optional))
+    }
+
+    fn distinct(&self) -> impl Iterator<Item = &Arc<Credentials>> {
+        let is_shared = |clients| self.peers.as_ref().is_some_and(|peers| Arc::ptr_eq(peers, clients));
+        self.peers.iter().chain(self.clients.as_ref().filter(|clients| !is_shared(*clients)))
+    }
+
+    /// Sets the node's name, such as `g100/n1`, and its advertised `HOST:PORT`. Logs a warning if others would reject
+    /// the current certificates. A renewal must remain valid for this name and host.
+    pub fn set_holder(&self, node: &str, address: &str) {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        for credentials in self.distinct() {
+            credentials.set_holder(Holder { node: node.to_owned(), host: host.to_owned() });
+        }
+    }
+
+    /// See [`Server::ends`](super::Server::ends).
+    pub(super) fn expiry(&self) -> Option<SystemTime> {
+        self.distinct().filter_map(|credentials| credentials.expiry()).min()
+    }
+}

@@ -1,0 +1,57 @@
+//! The status that a replica piggybacks on each batch of Raft messages to its peers.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use eraft_proto::raft as pb;
+
+/// The reason why a group takes only what frees room.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Full {
+    /// The reason in words, for clients and operators.
+    pub why: String,
+    /// True if disks are low on space. Otherwise the state has reached its quota, which applies only to client writes.
+    pub is_disk: bool,
+}
+
+/// The condition of one replica: its driver, its streams and its handles share it.
+#[derive(Default)]
+pub(super) struct Condition {
+    told: Mutex<pb::Condition>,
+    /// Why this replica's group takes only what frees room, as of the last time that it led.
+    full: Mutex<Option<Full>>,
+    /// Describes stalled leader work on this replica's node; empty if nothing is stalled.
+    concern: Mutex<String>,
+}
+
+impl Condition {
+    /// What the peers are told; `None` if there is nothing to tell.
+    pub fn told(&self) -> Option<pb::Condition> {
+        let told = lock(&self.told);
+        (*told != pb::Condition::default()).then(|| told.clone())
+    }
+
+    /// Changes what the peers are told.
+    pub fn tell(&self, change: impl FnOnce(&mut pb::Condition)) {
+        change(&mut lock(&self.told));
+    }
+
+    pub fn full(&self) -> Option<Full> {
+        lock(&self.full).clone()
+    }
+
+    pub fn set_full(&self, full: Option<Full>) {
+        *lock(&self.full) = full;
+    }
+
+    pub fn concern(&self) -> String {
+        lock(&self.concern).clone()
+    }
+
+    pub fn set_concern(&self, concern: String) {
+        *lock(&self.concern) = concern;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

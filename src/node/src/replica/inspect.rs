@@ -1,0 +1,184 @@
+//! Inspects the stores of a stopped replica without repairing them.
+
+use super::LOG_STORE;
+use super::driver::ReplicaError;
+use super::log_store::LogStore;
+use super::pointer::{StatePointer, Trust};
+use super::state::{State, Summary};
+use eraft_base::mutants::Mutants;
+use eraft_machine::DRIVER_PREFIX;
+use eraft_machine::view::{KeyRange, PageLimit, Pair, View as _, ViewError};
+use eraft_raft::{HardState, Log, Membership, Position};
+use eraft_storage::Volume;
+use eraft_storage::names::STORES_DIRECTORY;
+
+/// The size of the pages in which keys are read.
+const PAGE: PageLimit = PageLimit { pairs_max: 1024, bytes_max: 1 << 20 };
+
+/// The log of a stopped replica.
+#[doc(hidden)]
+pub struct StoppedLog {
+    pub hard: HardState,
+    pub log: Log,
+    is_blank: bool,
+}
+
+/// The stores of a stopped replica. Either may be damaged.
+#[doc(hidden)]
+pub struct Inspection {
+    pub log: Result<StoppedLog, ReplicaError>,
+    state: Result<State, ReplicaError>,
+    /// The store of a damaged state that is kept until a snapshot has come, and what can be read of it.
+    damaged: Option<(String, Result<State, ReplicaError>)>,
+    trust: Trust,
+}
+
+/// Opens the stores in `volume`, which is a copy: opening them writes.
+pub(crate) async fn inspect(volume: &dyn Volume) -> Result<Inspection, ReplicaError> {
+    let pointer = StatePointer::read(volume).await?;
+    let log = open_log(volume).await;
+    let members = log.as_ref().map(|found| found.log.membership().clone()).unwrap_or_default();
+    let state = open_state(volume, &pointer.store(), &members).await;
+    let damaged = match pointer.damaged(&volume.list().await?) {
+        Some(name) => Some((name.clone(), open_state(volume, &name, &members).await)),
+        None => None,
+    };
+    Ok(Inspection { log, state, damaged, trust: pointer.trust })
+}
+
+async fn open_log(volume: &dyn Volume) -> Result<StoppedLog, ReplicaError> {
+    let stores = volume.list().await?;
+    if !stores.is_empty() && !stores.iter().any(|store| store == LOG_STORE) {
+        return Err(ReplicaError::Inconsistent("it is missing; only the state store exists".to_owned()));
+    }
+    let (store, hard, log) = LogStore::open(volume.open(LOG_STORE).await?, &Membership::default())?;
+    Ok(StoppedLog { hard, log, is_blank: store.was_blank() })
+}
+
+async fn open_state(volume: &dyn Volume, name: &str, members: &Membership) -> Result<State, ReplicaError> {
+    Ok(State::open(volume.open(name).await?, members, Mutants::default())?)
+}
+
+impl Inspection {
+    /// The position and the sum of the state, as it records them itself.
+    #[doc(hidden)]
+    pub fn summary(&self) -> Option<&Summary> {
+        self.state.as_ref().ok().map(State::durable)
+    }
+
+    /// Reads everything, and returns what is wrong, and what is only worth knowing.
+    #[doc(hidden)]
+    pub fn verify(&self) -> (Vec<String>, Vec<String>) {
+        let (mut wrong, mut known) = (Vec::new(), Vec::new());
+        wrong.extend(self.log.as_ref().err().map(|error| format!("the log: {error}")));
+        match &self.state {
+            Err(error) => wrong.push(format!("the state: {error}")),
+            Ok(state) => wrong.extend(state.verify().err().map(|error| format!("the state: {error}"))),
+        }
+        if let (Ok(log), Ok(state)) = (&self.log, &self.state) {
+            let applied = state.durable().base.position;
+            let Fit { wrong: bad, known: note } = fit(log, applied, self.trust);
+            wrong.extend(bad);
+            known.extend(note);
+        }
+        if let Some((store, state)) = &self.damaged {
+            let why = match state {
+                Ok(state) => state.verify().err().map(|error| error.to_string()),
+                Err(error) => Some(error.to_string()),
+            };
+            known.push(match why {
+                Some(why) => format!(
+                    "the corrupt state is kept in {STORES_DIRECTORY}/{store} until the snapshot arrives; \
+                     `eraft data dump` prints its readable part ({why})"
+                ),
+                None => format!(
+                    "the state in {STORES_DIRECTORY}/{store} is readable again; if no other member survives, \
+                     run `eraft data recover`"
+                ),
+            });
+        }
+        if self.trust == Trust::Suspect {
+            known.push(
+                "a read of the state failed, so the node verifies the state at its next start".to_owned(),
+            );
+        }
+        (wrong, known)
+    }
+
+    /// The state with the node's data, damaged or not.
+    fn data(&self) -> &Result<State, ReplicaError> {
+        self.damaged.as_ref().map_or(&self.state, |(_, state)| state)
+    }
+
+    /// Whether [`Inspection::pairs`] can look for any.
+    #[doc(hidden)]
+    pub fn has_pairs(&self) -> bool {
+        self.data().is_ok()
+    }
+
+    /// Returns the next pairs of the state after the key `after`, without the driver's own record.
+    #[doc(hidden)]
+    pub fn pairs(&self, after: Option<&[u8]>) -> Result<Vec<Pair>, ViewError> {
+        let Ok(state) = self.data() else { return Ok(Vec::new()) };
+        let all = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };
+        state.page(&after.map_or(all.clone(), |key| all.after(key)), PAGE)
+    }
+}
+
+/// Whether a log and a state belong together.
+#[derive(Debug, Default, PartialEq)]
+struct Fit {
+    wrong: Option<String>,
+    known: Option<String>,
+}
+
+/// Compares a log with a state that ends with `applied`, by the rule with which a replica opens them.
+fn fit(StoppedLog { log, is_blank, .. }: &StoppedLog, applied: Position, trust: Trust) -> Fit {
+    let wrong = |why: String| Fit { wrong: Some(why), known: None };
+    let known = |why: String| Fit { wrong: None, known: Some(why) };
+    let ends = applied.index;
+    if *is_blank && applied != Position::default() {
+        return wrong(format!("the state ends at entry {ends}, but the Raft log is missing"));
+    }
+    if log.first_index() > ends.next() {
+        return match trust {
+            Trust::Rebuilding => {
+                known("the state was corrupt, and the node is waiting for a snapshot".to_owned())
+            }
+            _ => wrong(format!(
+                "the log starts at entry {} but the state ends at entry {ends}: the entries between are missing",
+                log.first_index()
+            )),
+        };
+    }
+    if ends > log.last().index || log.term_at(ends).is_some_and(|term| term != applied.term) {
+        return known(
+            "the state is ahead of the log, as after a crash while a snapshot was installed; the next start resets the log"
+                .to_owned(),
+        );
+    }
+    Fit::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eraft_base::types::{Index, Term};
+    use eraft_raft::Base;
+
+    #[test]
+    fn a_hole_between_state_and_log_is_damage_unless_the_state_is_rebuilt() {
+        let at = |index| Position { index: Index(index), term: Term(1) };
+        let log = |base| StoppedLog {
+            hard: HardState::default(),
+            log: Log::new(Base { position: at(base), membership: Membership::default() }),
+            is_blank: false,
+        };
+        assert_eq!(fit(&log(5), at(5), Trust::Whole), Fit::default());
+        assert!(fit(&log(5), at(3), Trust::Whole).wrong.unwrap().contains("starts at entry 6"));
+        assert!(fit(&log(5), at(0), Trust::Rebuilding).known.unwrap().contains("waiting for a snapshot"));
+        assert!(fit(&log(5), at(9), Trust::Whole).known.unwrap().contains("ahead of the log"));
+        let blank = StoppedLog { is_blank: true, ..log(0) };
+        assert!(fit(&blank, at(9), Trust::Whole).wrong.unwrap().contains("the Raft log is missing"));
+    }
+}

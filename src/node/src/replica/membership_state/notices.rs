@@ -1,0 +1,118 @@
+//! Status notices about a node's group and its members.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use super::super::strangers::Stranger;
+use super::{Known, MembershipState, Place, REMOVED};
+use eraft_base::types::{NodeId, StoreId};
+use eraft_env::timers::Moment;
+use eraft_proto::raft as pb;
+use eraft_raft::Membership;
+
+/// Says that a node has come under a member's id with an empty data directory.
+pub(super) fn has_come(node: NodeId, membership: &Membership) -> String {
+    if membership.store_of(node) == Some(StoreId(0)) {
+        return format!("{node} has connected and is joining the group");
+    }
+    if membership.voters.len() == 2 && membership.voters.contains(&node) {
+        return format!(
+            "{node} has connected with an empty data directory, but the only other voter is not a majority \
+             and cannot admit it; restore the old directory or, if it is permanently lost, run `eraft data \
+             recover` on the other voter"
+        );
+    }
+    format!(
+        "{node} has connected with an empty data directory and counts as unavailable; it replaces the old \
+         directory once that has stopped responding and a majority of the other members agrees"
+    )
+}
+
+/// A node with an empty disk that is told of itself alone begins a group of its own, although it was a member of one.
+fn claim(from: NodeId, own: NodeId) -> String {
+    format!(
+        "{from} belongs to another group, which has recorded a different data directory for {own}; if the \
+         disk of {own} was replaced, stop {own}, move its directory aside, and start it with all members in \
+         --cluster; otherwise correct the --cluster of {from}"
+    )
+}
+
+/// The notice that `node` has reappeared after this node was force-recovered without it.
+fn has_returned(node: NodeId) -> String {
+    format!(
+        "{node} belongs to the cluster that this node was recovered from, and has contacted this node; check with \
+         `eraft status` that it is fenced, then stop it and keep its data directory, which may hold writes that this group lacks"
+    )
+}
+
+impl MembershipState {
+    /// Remembers the sender of `hello`, and warns once, if it is of another cluster that has recorded this very data directory.
+    pub fn note_returned(&self, hello: &pb::Hello) {
+        let is_known = self.store != StoreId(0) && hello.known_store == self.store.0;
+        if !is_known || hello.cluster_id == self.identity.cluster_id {
+            return;
+        }
+        let node = NodeId(hello.from);
+        if self.returned.lock().unwrap_or_else(PoisonError::into_inner).insert(node) {
+            tracing::warn!(target: "eraft::node", node = %self.id(), "{}", has_returned(node));
+        }
+    }
+
+    /// Remembers that `from` belongs to another group that this node is a member of, with another data directory.
+    pub(super) fn note_claim(&self, from: NodeId) {
+        let mut claimed_by = self.claimed_by.lock().unwrap_or_else(PoisonError::into_inner);
+        if claimed_by.replace(from) != Some(from) {
+            tracing::warn!(target: "eraft::node", node = %self.id(), "{}", claim(from, self.id()));
+        }
+    }
+
+    /// Describes for operators how the group differs `now` from this node's configuration; empty if it does not.
+    pub fn notice(&self, now: Moment) -> String {
+        if self.is_removed() {
+            return format!(
+                "{} {REMOVED}; stop it, and keep its data directory until the group is healthy",
+                self.identity.id
+            );
+        }
+        let place = self.place();
+        let Place::Group(Known { members: membership, .. }) = &*place else { return String::new() };
+        let members = membership.members();
+        let strangers = self.strangers(now);
+        // Skip the founders, which also came with empty directories but are recorded with them, and members that have left.
+        let waits = |(node, who): &(&NodeId, &Stranger)| {
+            members.contains(node) && membership.store_of(**node) != Some(who.store)
+        };
+        let strangers = strangers.iter().filter(waits);
+        let mut notices: Vec<String> = strangers.map(|(node, _)| has_come(*node, membership)).collect();
+        let listed: BTreeSet<NodeId> = self.identity.nodes.keys().copied().collect();
+        if !self.joins && listed != members {
+            let names = |nodes: &BTreeSet<NodeId>| {
+                nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+            };
+            notices.push(format!(
+                "the group's members are {}, but --cluster lists {}; the group's membership takes precedence{}",
+                names(&members),
+                names(&listed),
+                if listed.len() == 1 {
+                    ", but this node would bootstrap a separate group if it lost its disk"
+                } else {
+                    ""
+                }
+            ));
+        }
+        if let Some(from) = *self.claimed_by.lock().unwrap_or_else(PoisonError::into_inner) {
+            notices.push(claim(from, self.id()));
+        }
+        let returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner);
+        notices.extend(returned.iter().copied().map(has_returned));
+        let recorded = membership.store_of(self.id()).filter(|store| *store != self.store);
+        if recorded.is_some() && self.store != StoreId(0) {
+            notices.push(format!(
+                "the group has retired this data directory of {} because its disk was declared lost; stop the \
+                 node, move the directory aside, and restart it",
+                self.id()
+            ));
+        }
+        notices.join("; ")
+    }
+}

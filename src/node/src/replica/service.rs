@@ -1,0 +1,322 @@
+//! The gRPC service for the peers' streams. It puts their messages into the driver's inbox.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _};
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::Handle;
+use super::condition::Condition;
+use super::driver::Event;
+use super::identity::Identity;
+use super::membership_state::MembershipState;
+use super::options::Options;
+use super::snapshots::{Receiving, Travelled, answer_frame, receive};
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{NodeId, StoreId};
+use eraft_env::caller::Caller;
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_env::hello::{HANDSHAKE_MAX, first_message};
+use eraft_env::link::{Channel, Frames, Party, Route};
+use eraft_env::{Surroundings, channel_frames, incoming, spawn};
+use eraft_machine::StateMachine;
+use eraft_proto::raft as pb;
+use eraft_proto::raft::founding_server::Founding;
+use eraft_proto::raft::raft_server::Raft;
+use eraft_raft::Message;
+use eraft_storage::Volume;
+
+/// The most answers that wait on a snapshot stream; there are only two.
+const ANSWERS_MAX: usize = 2;
+
+/// The parts of a replica that its services use besides the driver.
+pub(super) struct Context {
+    pub identity: Identity,
+    pub membership_state: Arc<MembershipState>,
+    pub options: Options,
+    pub surroundings: Surroundings,
+    pub volume: Arc<dyn Volume>,
+    /// Planted bugs; of size zero without the feature `mutants`.
+    pub mutants: Mutants,
+    pub travelled: Arc<Travelled>,
+    pub condition: Arc<Condition>,
+}
+
+/// Receives the peers' streams for one replica.
+pub struct RaftService<M: StateMachine> {
+    handle: Handle<M>,
+}
+
+impl<M: StateMachine> Clone for RaftService<M> {
+    fn clone(&self) -> Self {
+        Self { handle: self.handle.clone() }
+    }
+}
+
+type Answers = std::pin::Pin<Box<dyn Stream<Item = Result<pb::Frame, Status>> + Send>>;
+
+/// The frames of a peer's stream, whatever brings them.
+type Payloads = BoxStream<'static, Result<Bytes, Status>>;
+
+fn payloads(frames: Streaming<pb::Frame>) -> Payloads {
+    frames.map(|frame| frame.map(|frame| frame.payload)).boxed()
+}
+
+/// Copies each frame of a member's messages. gRPC cuts frames out of a shared buffer, and the log keeps entries for long:
+/// without the copy, one entry would keep hundreds of heartbeats in memory.
+fn own_payloads(frames: impl Stream<Item = Result<pb::Frame, Status>> + Send + 'static) -> Payloads {
+    frames.map(|frame| frame.map(|frame| Bytes::copy_from_slice(&frame.payload))).boxed()
+}
+
+#[tonic::async_trait]
+impl<M: StateMachine> Raft for RaftService<M> {
+    type MessagesStream = Answers;
+
+    async fn messages(&self, request: Request<Streaming<pb::Frame>>) -> Result<Response<Answers>, Status> {
+        let (handle, caller) = (self.handle.clone(), Caller::of(request.extensions()));
+        let frames = own_payloads(request.into_inner());
+        let answers = async_stream::stream! {
+            // The stream of answers stays empty. Its end tells the peer why the connection was closed.
+            match handle.receive_messages(frames, &caller).await {
+                Ok(()) => {}
+                Err(reason) => yield Err(Status::failed_precondition(reason)),
+            }
+        };
+        Ok(Response::new(Box::pin(answers)))
+    }
+
+    type SnapshotStream = Answers;
+
+    async fn snapshot(&self, request: Request<Streaming<pb::Frame>>) -> Result<Response<Answers>, Status> {
+        let (handle, caller) = (self.handle.clone(), Caller::of(request.extensions()));
+        let mut frames = payloads(request.into_inner());
+        let answers = async_stream::stream! {
+            let from = match handle.snapshot_hello(&mut frames, &caller).await {
+                Ok(from) => from,
+                Err(reason) => {
+                    yield Err(Status::failed_precondition(reason));
+                    return;
+                }
+            };
+            let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
+            let route = handle.context.route(from, Channel::Snapshot);
+            let mut outbound = handle.context.surroundings.link.outbound(route.back(), channel_frames(receiver));
+            // The snapshot is received in a task of its own: gRPC drops this call when the sender goes away, but the
+            // driver waits to hear how the snapshot ended.
+            spawn(handle.receive_snapshot(from, frames, answers));
+            while let Some(payload) = outbound.next().await {
+                yield payload.map(|payload| pb::Frame { payload }).map_err(Status::unavailable);
+            }
+        };
+        Ok(Response::new(Box::pin(answers)))
+    }
+}
+
+#[tonic::async_trait]
+impl<M: StateMachine> Founding for RaftService<M> {
+    async fn begin_without(&self, request: Request<pb::LeaveOut>) -> Result<Response<pb::LeftOut>, Status> {
+        let caller = Caller::of(request.extensions());
+        let pb::LeaveOut { cluster_id, nodes } = request.into_inner();
+        let nodes: BTreeSet<NodeId> = nodes.into_iter().map(NodeId).collect();
+        let context = &self.handle.context;
+        let left = match &context.identity.cluster_id {
+            own if !cluster_id.is_empty() && *own != cluster_id => Err(format!("this is cluster {own:?}")),
+            _ => context
+                .membership_state
+                .founding(|founding| founding.leave_out(&nodes))
+                .unwrap_or_else(|| Err(format!("{} already belongs to a group", context.identity.id))),
+        };
+        let refused = left.err().unwrap_or_default();
+        let what = || {
+            format!(
+                "bootstrap without {}",
+                nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+            )
+        };
+        caller.audit(context.identity.id, what, if refused.is_empty() { "done" } else { &refused });
+        Ok(Response::new(pb::LeftOut { refused }))
+    }
+
+    type MeetStream = Answers;
+
+    async fn meet(&self, request: Request<Streaming<pb::Frame>>) -> Result<Response<Answers>, Status> {
+        let (context, caller) = (self.handle.context.clone(), Caller::of(request.extensions()));
+        let frames = payloads(request.into_inner());
+        let answers = async_stream::stream! {
+            match context.meet(frames, &caller).await {
+                Ok(mut answers) => while let Some(payload) = answers.next().await {
+                    yield payload.map(|payload| pb::Frame { payload }).map_err(Status::unavailable);
+                },
+                Err(reason) => yield Err(Status::failed_precondition(reason)),
+            }
+        };
+        Ok(Response::new(Box::pin(answers)))
+    }
+}
+
+impl<M: StateMachine> RaftService<M> {
+    pub(super) fn new(handle: Handle<M>) -> Self {
+        Self { handle }
+    }
+}
+
+impl<M: StateMachine> Handle<M> {
+    /// Takes the messages of a peer up to the end of its stream. The error says why it is not heard.
+    pub(crate) async fn receive_messages(&self, mut frames: Payloads, caller: &Caller) -> Result<(), String> {
+        let hello = hello(&mut frames).await?;
+        let membership_state = &self.context.membership_state;
+        membership_state.note_returned(&hello);
+        self.context.check_caller(caller, &hello)?;
+        let mut is_heard = self.admit(&hello).await?.is_some();
+        let store = StoreId(hello.store);
+        let from = NodeId(hello.from);
+        self.events.send(Event::PeerOpened { from }).await.map_err(|_| "the node is stopping")?;
+        let mut frames = self.context.inbound(from, Channel::Peer, frames);
+        let mut joiner = Joiner::default();
+        while let Some(frame) = frames.next().await {
+            let Some(batch) = joiner.join(frame?)? else { continue };
+            // Check the sender again if this node had no group when the stream began, or if the sender has been removed
+            // or this node fenced since. The error tells the sender.
+            if !is_heard || membership_state.has_lost(from) || membership_state.fencing.fenced_by().is_some()
+            {
+                is_heard = self.admit(&hello).await?.is_some();
+            }
+            if !is_heard {
+                continue;
+            }
+            let batch = pb::Batch::decode(batch).map_err(|error| error.to_string())?;
+            let Some(pb::batch::Content::Messages(batch)) = batch.content else {
+                return Err("protocol error: expected Raft messages".to_owned());
+            };
+            let messages = batch.messages.into_iter().map(Message::try_from).collect::<Result<Vec<_>, _>>();
+            let messages = messages.map_err(|error| error.to_string())?;
+            // Waiting here is the back-pressure, because the stream is not read meanwhile.
+            let condition = batch.condition.unwrap_or_default();
+            let event = Event::Messages { from, store, condition, messages };
+            self.events.send(event).await.map_err(|_| "the node is stopping")?;
+        }
+        Ok(())
+    }
+}
+
+impl<M: StateMachine> Handle<M> {
+    /// As [`Context::admit`]. Also passes on identities that the peer knows and this node does not. They reach the driver
+    /// before the peer's messages or snapshot do.
+    async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
+        let admitted = self.context.admit(hello).await?;
+        if let Some(news) = admitted.and(self.context.membership_state.fencing.news_in(hello)) {
+            self.events.send(Event::Identities(news)).await.map_err(|_| "the node is stopping")?;
+        }
+        Ok(admitted)
+    }
+
+    async fn snapshot_hello(&self, frames: &mut Payloads, caller: &Caller) -> Result<NodeId, String> {
+        let hello = first_message(frames, HANDSHAKE_MAX).await?;
+        let content = pb::SnapshotFrame::decode(hello).map_err(|error| error.to_string())?.content;
+        let Some(pb::snapshot_frame::Content::Hello(hello)) = content else {
+            return Err("protocol error: the stream did not start with a hello".to_owned());
+        };
+        self.context.check_caller(caller, &hello)?;
+        let admitted = self.admit(&hello).await?;
+        admitted.map(|(from, _)| from).ok_or_else(|| "this node does not belong to a group yet".to_owned())
+    }
+
+    async fn receive_snapshot(self, from: NodeId, frames: Payloads, answers: mpsc::Sender<Bytes>) {
+        let context = &*self.context;
+        let frames = context.inbound(from, Channel::Snapshot, frames);
+        let receiving = Receiving { from, frames, answers: &answers, context };
+        let result = receive(receiving, &self.events).await;
+        if let Err(reason) = &result {
+            tracing::debug!(%from, reason, "snapshot not installed");
+        }
+        let installed = result.is_ok();
+        let result = pb::SnapshotResult { installed, reason: result.err().unwrap_or_default() };
+        // If the sender is gone, it will learn the result from this node's answers to its appends.
+        let _ = answers.send(answer_frame(pb::snapshot_answer::Content::Result(result))).await;
+    }
+}
+
+impl Context {
+    fn route(&self, from: NodeId, channel: Channel) -> Route {
+        Route { from: Party::Node(from), to: Party::Node(self.identity.id), channel }
+    }
+
+    /// Answers a node that looks for its group.
+    async fn meet(&self, mut frames: Payloads, caller: &Caller) -> Result<Frames, String> {
+        let hello = hello(&mut frames).await?;
+        self.check_caller(caller, &hello)?;
+        let from = self.identity.check_group(&hello)?;
+        self.membership_state.fencing.check_version(&hello).map_err(|rejection| rejection.to_string())?;
+        self.membership_state.note_bootstrap_version(&hello);
+        let mut frames = self.inbound(from, Channel::Peer, frames);
+        let mut joiner = Joiner::default();
+        let question = loop {
+            let frame = frames
+                .next()
+                .await
+                .ok_or("protocol error: the stream ended before the discovery request")??;
+            if let Some(question) = joiner.join(frame)? {
+                break pb::Batch::decode(question).map_err(|error| error.to_string())?;
+            }
+        };
+        let Some(pb::batch::Content::Newcomer(question)) = question.content else {
+            return Err("protocol error: expected a discovery request".to_owned());
+        };
+        let address = question.address.clone();
+        let answer = self
+            .membership_state
+            .answer(from, &question.into(), &address, self.surroundings.clock.now())
+            .ok_or("this node is about to join a group")?;
+        let mut answer = pb::Batch::from(&answer);
+        if let Some(pb::batch::Content::Belongs(belongs)) = &mut answer.content {
+            belongs.identities = Some(self.membership_state.fencing.identities());
+        }
+        let answer = Splitter::default().split(&answer).into_iter().map(Ok);
+        let route = self.route(from, Channel::Peer);
+        Ok(self.surroundings.link.outbound(route.back(), futures_util::stream::iter(answer).boxed()))
+    }
+
+    /// Returns an error if the certificate of `caller` is not that of the node that says `hello`.
+    fn check_caller(&self, caller: &Caller, hello: &pb::Hello) -> Result<(), String> {
+        let from = self.identity.check_group(hello)?;
+        caller.check_node(&self.identity.service.node_name(from))
+    }
+
+    fn inbound(&self, from: NodeId, channel: Channel, frames: Payloads) -> Frames {
+        let route = self.route(from, channel);
+        self.surroundings.link.inbound(route, incoming(frames, |frame| frame))
+    }
+}
+
+/// The hello that a stream of batches begins with.
+async fn hello(frames: &mut Payloads) -> Result<pb::Hello, String> {
+    match pb::Batch::decode(first_message(frames, HANDSHAKE_MAX).await?)
+        .map_err(|error| error.to_string())?
+        .content
+    {
+        Some(pb::batch::Content::Hello(hello)) => Ok(hello),
+        _ => Err("protocol error: the stream did not start with a hello".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// With TLS the log of a quiet follower held all heartbeats that had come between its entries.
+    #[test]
+    fn what_the_log_keeps_of_a_message_holds_no_others() {
+        let buffer = Bytes::from(vec![7; 8 << 10]);
+        let frame = pb::Frame { payload: buffer.slice(..100) };
+        let kept = own_payloads(futures_util::stream::iter([Ok(frame)])).next().now_or_never();
+        let kept = kept.flatten().expect("it is there").expect("it is a frame");
+        assert!(kept == buffer[..100] && buffer.is_unique());
+    }
+}

@@ -1,0 +1,76 @@
+//! Resumable, chunked snapshot transfer between replicas (InstallSnapshot).
+//!
+//! A transfer uses one bidirectional stream. The sender sends a hello and offers its durable state, which it streams
+//! from a store snapshot and never holds in memory as a whole. The receiver consults its Raft core, looks for a partial
+//! copy of the same state, and replies with the key after which to resume. The sender then sends chunks in key order
+//! and an end marker, and the receiver replies with the result.
+//!
+//! - The receiver writes and fsyncs each chunk into a store next to the current one ([`staging`]). If the stream breaks
+//!   or either side crashes, only the chunk in flight is lost.
+//! - The received data must match the sender's summary of its state: the replica hash and the number and size of all
+//!   pairs. The data may come from several attempts and several senders, because replicas that have applied the same
+//!   entries hold the same pairs.
+//! - The applied-state record is written last, so a store without it is incomplete. The driver then switches the
+//!   pointer file to the new store.
+//! - After a failure the sender keeps its store snapshot for `snapshot_hold_ms`, so that the next attempt offers the
+//!   same state. The receiver keeps its partial copy for the same time.
+//! - Transfers of a large state are throttled while clients are being served ([`throttle`]).
+
+mod receive;
+mod send;
+mod staging;
+mod throttle;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use xxhash_rust::xxh3::Xxh3Default;
+
+pub(super) use receive::{Receiving, Staged, answer_frame, receive};
+pub(super) use send::{BUSY, SendError, Sending, send};
+pub(super) use throttle::Load;
+
+use super::state::Summary;
+use eraft_machine::view::View;
+use eraft_proto::raft as pb;
+
+/// A durable state that is being sent, or may be asked for again.
+pub(super) struct Snapshot {
+    /// The position that it covers, and its sum.
+    pub summary: Summary,
+    /// Its pairs.
+    pub view: Arc<dyn View + Send + Sync>,
+}
+
+/// The bytes of snapshots that this node has sent and received since the process started.
+#[derive(Debug, Default)]
+pub(super) struct Travelled {
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
+}
+
+impl Travelled {
+    /// Bytes of keys and values that were handed to streams.
+    pub fn sent_bytes(&self) -> u64 {
+        self.sent_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of keys and values that were received and are durable.
+    pub fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// The checksum of one chunk.
+fn checksum(pairs: &[pb::KeyValue]) -> u64 {
+    let mut hasher = Xxh3Default::new();
+    for part in pairs.iter().flat_map(|pair| [&pair.key, &pair.value]) {
+        hasher.update(&(part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    hasher.digest()
+}
+
+fn bytes_of(pairs: &[pb::KeyValue]) -> u64 {
+    pairs.iter().map(|pair| (pair.key.len() + pair.value.len()) as u64).sum()
+}

@@ -1,0 +1,135 @@
+//! The receiving side: from the offer to a complete, verified and durable store that the driver can switch to.
+
+use std::future::{Future, pending};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use prost::Message as _;
+use tokio::sync::{mpsc, oneshot};
+
+use super::super::driver::{Event, SnapshotOrder};
+use super::super::options::ms;
+use super::super::service::Context;
+use super::super::state::Summary;
+use super::bytes_of;
+use super::staging::Staging;
+use eraft_base::mutants::planted;
+use eraft_base::types::{NodeId, Term};
+use eraft_env::frames::{Joiner, Splitter};
+use eraft_env::link::Frames;
+use eraft_machine::StateMachine;
+use eraft_proto::raft as pb;
+use eraft_proto::raft::snapshot_answer::Content as Answer;
+use eraft_proto::raft::snapshot_frame::Content;
+use eraft_raft::Base;
+use eraft_storage::Store;
+
+/// A complete, verified and durable snapshot beside the current state.
+pub(in crate::replica) struct Staged {
+    /// The sender's term in its offer.
+    pub term: Term,
+    /// The position that it covers, with the members there.
+    pub base: Base,
+    /// The name of the store that holds it.
+    pub name: String,
+    /// The store.
+    pub store: Arc<dyn Store>,
+}
+
+/// One stream of a snapshot, after its hello.
+pub(in crate::replica) struct Receiving<'a> {
+    pub from: NodeId,
+    pub frames: Frames,
+    /// The frames of the answers to the sender.
+    pub answers: &'a mpsc::Sender<Bytes>,
+    pub context: &'a Context,
+}
+
+/// Receives one snapshot. The driver decides at the start whether it is wanted, and at the end whether it is installed.
+pub(in crate::replica) async fn receive<M: StateMachine>(
+    mut receiving: Receiving<'_>,
+    inbox: &mpsc::Sender<Event<M>>,
+) -> Result<(), String> {
+    let stopping = "the node is stopping";
+    let (from, context) = (receiving.from, receiving.context);
+    let mut joiner = Joiner::default();
+    let Content::Offer(offer) = receiving.next(&mut joiner, pending::<()>()).await? else {
+        return Err("protocol error: the snapshot stream did not start with an offer".to_owned());
+    };
+    let summary = offer.state.ok_or("protocol error: the snapshot offer describes no state")?;
+    let summary = Summary::from_record(summary).map_err(|error| error.to_string())?;
+    let term = Term(offer.term);
+
+    let (decision, decided) = oneshot::channel();
+    let offered = Event::SnapshotOffered { from, term, position: summary.base.position, decision };
+    inbox.send(offered).await.map_err(|_| stopping)?;
+    let SnapshotOrder { name, mut superseded } = decided.await.map_err(|_| stopping)??;
+
+    let staged = async {
+        let staging = Staging::open(&*context.volume, &name, summary.clone(), context.mutants).await;
+        let mut staging = staging.map_err(|error| error.to_string())?;
+        let wanted = staging.wanted();
+        tracing::debug!(%from, pairs = wanted.pairs, "receiving a snapshot, starting after the given number of pairs");
+        // If the sender is gone, its frames end, and the loop below notices.
+        let _ = receiving.answers.send(answer_frame(Answer::Wanted(wanted))).await;
+        loop {
+            match receiving.next(&mut joiner, &mut superseded).await? {
+                Content::Chunk(chunk) => {
+                    let bytes = bytes_of(&chunk.pairs);
+                    staging.add(chunk).await?;
+                    context.travelled.received_bytes.fetch_add(bytes, Ordering::Relaxed);
+                }
+                Content::End(end) => return staging.finish(&end).await,
+                _ => return Err("protocol error: unexpected offer or hello during a snapshot transfer".to_owned()),
+            }
+        }
+    }
+    .await;
+    let staged = staged.map(|store| Staged { term, base: summary.base, name, store });
+    planted!(context.mutants, AsyncPanicSwallowed => if staged.is_err() {
+        return Err("the snapshot transfer ended without a result".to_owned());
+    });
+    let (installed, answer) = oneshot::channel();
+    let received = Event::SnapshotReceived { from, staged, installed };
+    inbox.send(received).await.map_err(|_| stopping)?;
+    answer.await.map_err(|_| stopping)?
+}
+
+impl Receiving<'_> {
+    /// Returns the next message. Gives the sender up after a long silence, or after a shorter one if the snapshot is
+    /// `superseded`.
+    async fn next(
+        &mut self,
+        joiner: &mut Joiner,
+        mut superseded: impl Future + Unpin,
+    ) -> Result<Content, String> {
+        let Context { options, surroundings, .. } = self.context;
+        let silence = ms(options.snapshot_silence_ms);
+        let short = silence.min(ms(options.peer_silence_ms));
+        loop {
+            let mut frame = surroundings.clock.timeout(short, self.frames.next()).await;
+            if frame.is_none() {
+                frame = tokio::select! {
+                    biased;
+                    frame = surroundings.clock.timeout(silence - short, self.frames.next()) => frame,
+                    _ = &mut superseded => None,
+                };
+            }
+            let frame = frame
+                .ok_or("timed out waiting for data from the sender")?
+                .ok_or("the stream ended early")??;
+            if let Some(message) = joiner.join(frame)? {
+                let frame = pb::SnapshotFrame::decode(message).map_err(|error| error.to_string())?;
+                return frame.content.ok_or_else(|| "protocol error: empty frame".to_owned());
+            }
+        }
+    }
+}
+
+/// Encodes an answer to the sender. It is small, so it fits into one frame.
+pub(in crate::replica) fn answer_frame(content: Answer) -> Bytes {
+    let answer = pb::SnapshotAnswer { content: Some(content) };
+    Splitter::default().split(&answer).swap_remove(0)
+}

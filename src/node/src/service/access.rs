@@ -1,0 +1,107 @@
+//! The roles that each call to a node requires. Calls that are not listed here are rejected.
+
+use eraft_env::caller::Role::{self, Client, Operator, Peer};
+use eraft_proto::kv::{Mutation, mutation, request};
+
+/// The rights of which a caller needs one.
+type Needed = &'static [Role];
+
+/// Every method of the node's gRPC services.
+#[cfg(not(madsim))]
+const METHODS: &[(&str, Needed)] = &[
+    ("/eraft.raft.v1.Raft/Messages", &[Peer]),
+    ("/eraft.raft.v1.Raft/Snapshot", &[Peer]),
+    ("/eraft.raft.v1.Founding/Meet", &[Peer]),
+    ("/eraft.raft.v1.Founding/BeginWithout", &[Operator]),
+    ("/eraft.admin.v1.Admin/GetStatus", &[Client, Operator, Peer]),
+    ("/eraft.admin.v1.Admin/TransferLeadership", &[Operator]),
+    ("/eraft.admin.v1.Admin/Drain", &[Operator]),
+    ("/eraft.admin.v1.Admin/ChangeMembers", &[Operator]),
+    ("/eraft.admin.v1.Admin/Compare", &[Operator]),
+    ("/eraft.admin.v1.Admin/LogLevel", &[Operator]),
+    ("/eraft.admin.v1.Admin/Settings", &[Operator]),
+    ("/eraft.admin.v1.Admin/Profile", &[Operator]),
+    ("/eraft.backup.v1.Backup/Read", &[Operator]),
+    // A supervisor needs a certificate like any other caller, or asks the admin port.
+    ("/grpc.health.v1.Health/Check", &[Client, Operator, Peer]),
+    ("/grpc.health.v1.Health/Watch", &[Client, Operator, Peer]),
+    // What each request on a session needs is said below.
+    ("/eraft.kv.v1.Kv/Session", &[Client, Operator, Peer]),
+    ("/eraft.kv.v1.Kv/Call", &[Client, Operator, Peer]),
+];
+
+/// Returns what the gRPC method at `path` needs.
+#[cfg(not(madsim))]
+pub(super) fn method(path: &str) -> Needed {
+    METHODS.iter().find(|(method, _)| *method == path).map_or(&[], |(_, needed)| needed)
+}
+
+/// Returns what a request on a session needs.
+pub(super) fn operation(operation: &request::Operation) -> Needed {
+    match operation {
+        request::Operation::OpenSession(_)
+        | request::Operation::CloseSession(_)
+        | request::Operation::Get(_)
+        | request::Operation::Scan(_)
+        | request::Operation::Read(_) => &[Client, Operator],
+        request::Operation::Execute(execute) => match placement_change(execute.mutation.as_ref()) {
+            Some(_) => &[Operator],
+            None => &[Client, Operator],
+        },
+        request::Operation::Query(_) => &[Client, Operator, Peer],
+        request::Operation::Report(_) | request::Operation::Pull(_) | request::Operation::Arrived(_) => {
+            &[Peer]
+        }
+    }
+}
+
+/// The change of the controllers' config in a mutation.
+pub(super) fn placement_change(mutation: Option<&Mutation>) -> Option<&eraft_proto::ctrler::Change> {
+    match mutation?.operation.as_ref()? {
+        mutation::Operation::Change(change) => Some(change),
+        _ => None,
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// The methods in a `.proto` file, as gRPC calls them.
+    fn methods(proto: &str) -> BTreeSet<String> {
+        let word = |line: &str, after: &str| {
+            let rest = line.trim().strip_prefix(after)?;
+            Some(rest.split(|c: char| !c.is_alphanumeric() && c != '.').next()?.to_owned())
+        };
+        let package = proto.lines().find_map(|line| word(line, "package ")).expect("a package");
+        let (mut service, mut found) = (String::new(), BTreeSet::new());
+        for line in proto.lines() {
+            if let Some(name) = word(line, "service ") {
+                service = name;
+            } else if let Some(name) = word(line, "rpc ") {
+                found.insert(format!("/{package}.{service}/{name}"));
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn every_method_of_every_service_is_listed() {
+        let protos = [
+            include_str!("../../../../proto/admin.proto"),
+            include_str!("../../../../proto/backup.proto"),
+            include_str!("../../../../proto/ctrler.proto"),
+            include_str!("../../../../proto/kv.proto"),
+            include_str!("../../../../proto/raft.proto"),
+            include_str!("../../../../proto/shardkv.proto"),
+        ];
+        let health = ["Check", "Watch"].map(|method| format!("/grpc.health.v1.Health/{method}"));
+        let all: BTreeSet<String> = protos.into_iter().flat_map(methods).chain(health).collect();
+        let listed: BTreeSet<String> = METHODS.iter().map(|(path, _)| (*path).to_owned()).collect();
+        assert_eq!(all, listed);
+        assert!(METHODS.iter().all(|(_, needed)| !needed.is_empty()));
+        assert!(method("/eraft.admin.v1.Admin/Other").is_empty(), "nobody may call what is not listed");
+    }
+}

@@ -1,0 +1,272 @@
+//! Delivers replies to the stream or call that is waiting for them.
+//!
+//! Most replies are produced by the replica's loop, many per iteration. A stream is woken once for all of its ready
+//! replies, and a request that the loop answers needs neither a task nor a future while it waits.
+//!
+//! Replies may be large, so if a client sends reads without consuming the replies, the loop applies backpressure and
+//! serves only some of the reads.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
+
+use prost::Message as _;
+
+use super::replies::{denied, stopping};
+use super::requests::Begun;
+use crate::replica::{Decision, Denial, Recipient};
+use eraft_env::trace::Stages;
+use eraft_proto::kv::Reply;
+
+/// While replies of so many bytes wait for a stream, its further reads wait in the replica's loop.
+pub(super) const REPLY_BYTES_PER_STREAM_MAX: usize = 8 << 20;
+
+/// The same bound for the replies that wait for all streams of a node. The first [`REPLY_BYTES_FREE`] bytes of each stream
+/// are not counted, and below them its reads never wait. So clients that take nothing cannot stop other streams.
+const REPLY_BYTES_MAX: usize = 128 << 20;
+const REPLY_BYTES_FREE: usize = 64 << 10;
+
+/// The replies to the requests of one stream, in the order in which they were made.
+#[derive(Default)]
+pub(super) struct Answered {
+    replies: Mutex<Replies>,
+    /// The bytes of those that wait for all streams of the node.
+    all_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Default)]
+struct Replies {
+    /// Each with its bytes.
+    made: VecDeque<(Begun, Reply, usize)>,
+    bytes: usize,
+    /// Whether the stream has ended, so that replies are dropped.
+    is_closed: bool,
+    /// Wakes the task that waits for the next reply.
+    waker: Option<Waker>,
+}
+
+impl Answered {
+    /// For a stream of the node whose streams are counted in `all_bytes`. It has to be [closed](Self::close).
+    pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
+        Self { replies: Mutex::default(), all_bytes }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Replies> {
+        self.replies.lock().expect("nothing panics while it holds the replies")
+    }
+
+    /// Notes how many bytes wait for this stream.
+    fn count(&self, replies: &mut Replies, bytes: usize) {
+        let [before, after] = [replies.bytes, bytes].map(|bytes| bytes.saturating_sub(REPLY_BYTES_FREE));
+        replies.bytes = bytes;
+        if before != after {
+            self.all_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed); // less than zero wraps round
+        }
+    }
+
+    /// Whether a further read should be answered. A single reply may be larger than any bound.
+    fn has_room(&self) -> bool {
+        let replies = self.lock();
+        let all_bytes = || self.all_bytes.load(Ordering::Relaxed);
+        let is_free = replies.is_closed || replies.bytes < REPLY_BYTES_FREE;
+        is_free || (replies.bytes < REPLY_BYTES_PER_STREAM_MAX && all_bytes() < REPLY_BYTES_MAX)
+    }
+
+    /// Drops all replies, and those that are still to come.
+    pub(super) fn close(&self) {
+        let mut replies = self.lock();
+        replies.is_closed = true;
+        self.count(&mut replies, 0);
+        let made = std::mem::take(&mut replies.made);
+        drop(replies);
+        drop(made);
+    }
+
+    /// Adds the reply to a request.
+    pub(super) fn add(&self, begun: Begun, reply: Reply) {
+        let bytes = reply.encoded_len();
+        let mut replies = self.lock();
+        if replies.is_closed {
+            return;
+        }
+        let all = replies.bytes + bytes;
+        self.count(&mut replies, all);
+        replies.made.push_back((begun, reply, bytes));
+        let waker = replies.waker.take();
+        drop(replies);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Takes the next reply, with the request that it answers.
+    pub(super) fn poll_next(&self, context: &mut Context<'_>) -> Poll<(Begun, Reply)> {
+        let mut replies = self.lock();
+        if let Some((begun, reply, bytes)) = replies.made.pop_front() {
+            let left = replies.bytes - bytes;
+            self.count(&mut replies, left);
+            return Poll::Ready((begun, reply));
+        }
+        if !replies.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
+            replies.waker = Some(context.waker().clone());
+        }
+        Poll::Pending
+    }
+}
+
+/// Owes the reply to one request. If it is dropped without one, this node is stopping, and the reply says so.
+pub(super) struct Responder {
+    /// `None` once the reply is made.
+    begun: Option<Begun>,
+    to: Arc<Answered>,
+    /// Whether the request is a read: without an answer it is refused, because it has changed nothing.
+    is_read: bool,
+}
+
+impl Responder {
+    pub(super) fn new(begun: Begun, to: Arc<Answered>) -> Self {
+        Self { begun: Some(begun), to, is_read: false }
+    }
+
+    /// The id of the request.
+    pub(super) fn id(&self) -> u64 {
+        self.begun.as_ref().map_or(0, |begun| begun.id)
+    }
+
+    /// Forgets that the request is watched: its client has asked to wait for something, so its time says nothing.
+    pub(super) fn unwatch(&mut self) {
+        if let Some(begun) = &mut self.begun {
+            begun.watched = None;
+        }
+    }
+
+    /// Gives the reply to a request that has passed these stages.
+    pub(super) fn respond_after(mut self, stages: Stages, reply: Reply) {
+        if let Some(watched) = self.begun.as_mut().and_then(|begun| begun.watched.as_mut()) {
+            watched.stages = stages;
+        }
+        self.respond(reply);
+    }
+
+    /// Gives the reply.
+    pub(super) fn respond(mut self, reply: Reply) {
+        if let Some(begun) = self.begun.take() {
+            self.to.add(begun, reply);
+        }
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        if let Some(begun) = self.begun.take() {
+            let reply = match self.is_read {
+                true => denied(begun.id, &Denial::Unhealthy),
+                false => stopping(begun.id),
+            };
+            self.to.add(begun, reply);
+        }
+    }
+}
+
+/// Receives the outcome of a read in the replica's loop, once its stream has buffer space for the reply.
+pub(super) struct Reading<F> {
+    responder: Responder,
+    take: F,
+}
+
+impl<F> Reading<F> {
+    /// `take` gets the responder and the outcome.
+    pub(super) fn new(mut responder: Responder, take: F) -> Self {
+        responder.is_read = true;
+        Self { responder, take }
+    }
+}
+
+impl<A, F: FnOnce(Responder, Decision<A>, Stages) + Send> Recipient<A> for Reading<F> {
+    fn has_room(&self) -> bool {
+        self.responder.to.has_room()
+    }
+
+    fn take(self: Box<Self>, decision: Decision<A>, stages: Stages) {
+        let Self { responder, take } = *self;
+        take(responder, decision, stages);
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use std::future::poll_fn;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use eraft_proto::kv::{Refused, reply};
+
+    #[tokio::test]
+    async fn replies_come_in_their_order_and_none_stays_owed() {
+        let answered = Arc::new(Answered::default());
+        let responder = |id| Responder::new(Begun { id, ..Begun::default() }, answered.clone());
+        let [first, second, third] = [1, 2, 3].map(responder);
+        let next = || poll_fn(|context| answered.poll_next(context));
+        assert!(next().now_or_never().is_none());
+        let waiting = next();
+        let paying = async {
+            second.respond(Reply { id: 2, outcome: None });
+            first.respond(Reply { id: 1, outcome: None });
+            drop(third);
+        };
+        let ((begun, reply), ()) = tokio::join!(waiting, paying);
+        assert_eq!((begun.id, reply.id), (2, 2));
+        assert_eq!(next().await.1.id, 1);
+        let (begun, reply) = next().await;
+        assert_eq!((begun.id, reply.id), (3, 3));
+        assert!(matches!(reply.outcome, Some(reply::Outcome::Unknown(_))), "{reply:?}");
+    }
+
+    /// *Unknown* would have its client look for an effect.
+    #[tokio::test]
+    async fn a_read_that_a_stopping_node_drops_is_refused() {
+        let answered = Arc::new(Answered::default());
+        let responder = Responder::new(Begun { id: 1, ..Begun::default() }, answered.clone());
+        drop(Reading::new(responder, ()));
+        let (_, reply) = poll_fn(|context| answered.poll_next(context)).await;
+        assert!(matches!(reply.outcome, Some(reply::Outcome::Refused(_))), "{reply:?}");
+    }
+
+    fn large(id: u64) -> Reply {
+        let refused = Refused { detail: "-".repeat(REPLY_BYTES_PER_STREAM_MAX), ..Refused::default() };
+        Reply { id, outcome: Some(reply::Outcome::Refused(refused)) }
+    }
+
+    #[tokio::test]
+    async fn a_stream_has_room_for_one_reply_of_any_size_however_many_bytes_wait_for_others() {
+        for others in [0, REPLY_BYTES_MAX] {
+            let all = Arc::new(AtomicUsize::new(others));
+            let answered = Answered::new(all.clone());
+            answered.add(Begun::default(), Reply { id: 1, outcome: None });
+            assert!(answered.has_room());
+            answered.add(Begun::default(), large(2));
+            assert!(!answered.has_room() && all.load(Ordering::Relaxed) > others);
+            for id in [1, 2] {
+                assert_eq!(poll_fn(|context| answered.poll_next(context)).await.1.id, id);
+            }
+            assert!(answered.has_room() && all.load(Ordering::Relaxed) == others);
+            answered.add(Begun::default(), large(3));
+            answered.close();
+            answered.add(Begun::default(), large(4));
+            assert_eq!(all.load(Ordering::Relaxed), others, "nothing waits for a stream that is closed");
+        }
+    }
+
+    #[test]
+    fn reads_of_a_stream_wait_while_others_have_most_of_the_room() {
+        let all = Arc::new(AtomicUsize::new(0));
+        let answered = Answered::new(all.clone());
+        let refused = Refused { detail: "-".repeat(REPLY_BYTES_FREE), ..Refused::default() };
+        answered.add(Begun::default(), Reply { id: 1, outcome: Some(reply::Outcome::Refused(refused)) });
+        assert!(answered.has_room());
+        all.fetch_add(REPLY_BYTES_MAX, Ordering::Relaxed);
+        assert!(!answered.has_room());
+    }
+}

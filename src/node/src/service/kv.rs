@@ -1,0 +1,120 @@
+//! Serves the key-value store to clients.
+
+use std::time::Duration;
+
+use crate::service::{Action, Refusal, Served, of_reply};
+use eraft_base::types::{Index, ShardId};
+use eraft_machine::kv::{KvAnswer, KvLimits, KvMachine, KvQuery, KvReply, USER_PREFIX};
+use eraft_machine::view::{PageLimit, View, ViewError};
+use eraft_proto::admin;
+use eraft_proto::kv::mutation::Operation;
+use eraft_proto::kv::{Execute, GetResult, Limits, Pair, RefusedReason, ScanResult, command, done, request};
+
+impl Served for KvMachine {
+    fn take(&self, operation: request::Operation, _: Option<ShardId>) -> Action<KvQuery> {
+        match operation {
+            request::Operation::Get(get) => {
+                Action::Query { query: KvQuery::Get { key: get.key }, stale: get.stale, wait: Duration::ZERO }
+            }
+            request::Operation::Scan(scan) => {
+                let limit = PageLimit { pairs_max: pairs_max(scan.pairs_max), ..SCAN_LIMIT };
+                let query = KvQuery::Scan { prefix: scan.prefix, after: scan.after, limit };
+                Action::Query { query, stale: scan.stale, wait: Duration::ZERO }
+            }
+            request::Operation::OpenSession(open) => Action::Command(command::Operation::OpenSession(open)),
+            request::Operation::CloseSession(close) => {
+                Action::Command(command::Operation::CloseSession(close))
+            }
+            request::Operation::Execute(execute) => match refuse_early(self.limits(), &execute) {
+                Some(refusal) => Action::Refused(refusal),
+                None => Action::Command(command::Operation::Execute(execute)),
+            },
+            request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
+                Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
+            ),
+            request::Operation::Read(_) => Action::Refused(no_application()),
+            request::Operation::Pull(_) | request::Operation::Arrived(_) => Action::Refused(
+                Refusal::not_served("this node is not sharded and does not support shard migration"),
+            ),
+        }
+    }
+
+    fn told(reply: KvReply) -> Result<done::Result, Refusal> {
+        of_reply(reply)
+    }
+
+    fn answered(answer: KvAnswer, index: Index) -> Result<(done::Result, u64), Refusal> {
+        let result = match answer {
+            KvAnswer::Value { value } => done::Result::Get(GetResult { value: value.map(Into::into) }),
+            KvAnswer::Pairs { pairs, all } => {
+                let pair = |(key, value): (Vec<u8>, Vec<u8>)| Pair { key: key.into(), value: value.into() };
+                done::Result::Scan(ScanResult { pairs: pairs.into_iter().map(pair).collect(), more: !all })
+            }
+            KvAnswer::Status(_) => return Err(Refusal::malformed("unexpected response type")),
+        };
+        Ok((result, index.0))
+    }
+
+    fn limits(&self) -> Option<Limits> {
+        Some((*self.limits()).into())
+    }
+
+    fn time_query(_: Option<ShardId>) -> Option<KvQuery> {
+        Some(KvQuery::Status)
+    }
+
+    fn time_ms(answer: &KvAnswer) -> Option<u64> {
+        if let KvAnswer::Status(own) = answer { Some(own.time_ms) } else { None }
+    }
+
+    fn user_prefix(&self, _: &dyn View, shard: Option<ShardId>) -> Result<Option<Vec<u8>>, ViewError> {
+        Ok(shard.is_none().then(|| USER_PREFIX.to_vec()))
+    }
+
+    fn status_query() -> KvQuery {
+        KvQuery::Status
+    }
+
+    fn add_status(answer: KvAnswer, status: &mut admin::Status) {
+        if let KvAnswer::Status(own) = answer {
+            status.sessions = own.sessions;
+        }
+    }
+}
+
+/// The most that one page of a scan may hold, whatever a client asks for.
+const SCAN_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 512 << 10 };
+
+/// Returns how many pairs a page may hold if a client asks for `wanted`.
+fn pairs_max(wanted: u64) -> usize {
+    match usize::try_from(wanted) {
+        Ok(wanted @ 1..) => wanted.min(SCAN_LIMIT.pairs_max),
+        _ => SCAN_LIMIT.pairs_max,
+    }
+}
+
+/// Refuses commands that the machine would refuse anyway, so that they do not go through the log.
+fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
+    let operation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
+    let (key, value) = match operation {
+        None => return Some(Refusal::malformed("the request contains no mutation")),
+        Some(Operation::Put(put)) => (&put.key, put.value.len()),
+        Some(Operation::Append(append)) => (&append.key, append.value.len()),
+        Some(Operation::Delete(delete)) => (&delete.key, 0),
+        Some(Operation::Cas(cas)) => (&cas.key, cas.new.len()),
+        Some(Operation::Application(_)) => return Some(no_application()),
+        Some(Operation::Change(_)) => {
+            return Some(Refusal::not_served(
+                "this node is a key-value node; send config changes to the controllers",
+            ));
+        }
+    };
+    let checks = [("key", key.len(), limits.key_bytes_max), ("value", value, limits.value_bytes_max)];
+    let (what, bytes, bytes_max) = checks.into_iter().find(|(_, bytes, bytes_max)| bytes > bytes_max)?;
+    let detail = format!("the {what} has {bytes} bytes; at most {bytes_max} are allowed");
+    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
+}
+
+fn no_application() -> Refusal {
+    Refusal::not_served("this node is a key-value node and does not run a custom application")
+}

@@ -1,0 +1,85 @@
+//! Accepts a node's incoming connections, in production and simulation builds.
+
+#[cfg(not(madsim))]
+mod authenticator;
+#[cfg(not(madsim))]
+mod direct;
+#[cfg(not(madsim))]
+mod guard;
+#[cfg(not(madsim))]
+mod handshake;
+#[cfg(not(madsim))]
+mod limit;
+#[cfg(not(madsim))]
+mod tcp;
+
+use std::time::Duration;
+
+use tonic::transport::Server;
+
+#[cfg(not(madsim))]
+pub(crate) use authenticator::Authenticator;
+#[cfg(not(madsim))]
+pub(super) use direct::Streams;
+#[cfg(madsim)]
+pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
+#[cfg(not(madsim))]
+pub(super) use tcp::{for_clients, for_operators, for_peers, listen, serve_router};
+
+/// An HTTP/2 ping is sent to a client that has been silent for this long.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+/// The connection is closed if the ping is not answered within this time, which frees the client's resources.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A gRPC server without services.
+pub(super) fn server() -> Server {
+    with_keepalive(KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT)
+}
+
+fn with_keepalive(interval: Duration, timeout: Duration) -> Server {
+    Server::builder().http2_keepalive_interval(Some(interval)).http2_keepalive_timeout(Some(timeout))
+}
+
+/// The simulator models neither file descriptor limits nor vanished hosts. Its server binds the address itself and
+/// accepts every connection.
+#[cfg(madsim)]
+mod simulated {
+    use std::future::Future;
+    use std::net::SocketAddr;
+
+    use tonic::transport::server::Router;
+
+    use crate::service::node::NodeError;
+    use eraft_base::types::NodeId;
+    use eraft_env::timers::Clock;
+
+    pub struct Listener(SocketAddr);
+
+    pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
+        Ok(Listener(address))
+    }
+
+    pub fn for_peers<S>(service: S) -> S {
+        service
+    }
+
+    pub fn for_clients<S>(service: S) -> S {
+        service
+    }
+
+    pub fn for_operators<S>(service: S) -> S {
+        service
+    }
+
+    pub async fn serve_router(
+        router: Router,
+        Listener(address): Listener,
+        _: NodeId,
+        _: Clock,
+        stopped: impl Future<Output = ()> + Send,
+    ) {
+        if let Err(error) = router.serve_with_shutdown(address, stopped).await {
+            tracing::error!(%error, "the server stopped");
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Accepts a node's TCP connections in production builds.
+
+use std::future::Future;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tonic::transport::server::{Router, TcpIncoming};
+
+use super::KEEPALIVE_INTERVAL;
+use super::authenticator::{Authenticated, Authenticator, Known};
+use super::direct::{Streams, others};
+use super::guard::Guarded;
+use super::limit::{Connection, ConnectionLimit, admit_client, admit_operator, admit_peer};
+use crate::service::node::NodeError;
+use eraft_base::types::NodeId;
+use eraft_env::caller::Caller;
+use eraft_env::hello::HANDSHAKE_MAX;
+use eraft_env::timers::{Clock, Moment};
+
+/// The interval between TCP keepalive probes, which start after [`KEEPALIVE_INTERVAL`] without data.
+const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// A connection is closed after this many unanswered probes. This detects a dead host where HTTP/2 pings are not in
+/// use.
+const TCP_KEEPALIVE_RETRIES: u32 = 3;
+
+/// The delay before retrying after `accept` has failed.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The minimum interval between log lines about failures of `accept`.
+const ACCEPT_SILENCE: Duration = Duration::from_secs(60);
+
+pub struct Listener {
+    tcp: TcpListener,
+    authenticator: Option<Arc<dyn Authenticator>>,
+    handshake_max: Duration,
+}
+
+impl Listener {
+    /// Sets the authenticator for incoming connections. Without one, every caller is trusted.
+    pub fn with_authenticator(self, authenticator: Option<Arc<dyn Authenticator>>) -> Self {
+        Self { authenticator, ..self }
+    }
+}
+
+pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
+    match TcpListener::bind(address).await {
+        Ok(tcp) => Ok(Listener { tcp, authenticator: None, handshake_max: HANDSHAKE_MAX }),
+        Err(error) => Err(NodeError::Listen { address, reason: error.to_string() }),
+    }
+}
+
+/// Wraps a service that only peers use.
+pub fn for_peers<S>(service: S) -> Guarded<S> {
+    Guarded::new(service, admit_peer)
+}
+
+/// Wraps a service that clients use. A client's connection may stay open indefinitely.
+pub fn for_clients<S>(service: S) -> Guarded<S> {
+    Guarded::new(service, admit_client)
+}
+
+/// Wraps a service for short operator calls.
+pub fn for_operators<S>(service: S) -> Guarded<S> {
+    Guarded::new(service, admit_operator)
+}
+
+pub async fn serve_router(
+    router: Router,
+    listener: Listener,
+    node: NodeId,
+    clock: Clock,
+    streams: Arc<dyn Streams>,
+    stopped: impl Future<Output = ()> + Send,
+) {
+    // If the limit cannot be read, assume the Linux default.
+    let files_max = rlimit::Resource::NOFILE.get_soft().unwrap_or(1024);
+    let Listener { tcp, authenticator, handshake_max } = listener;
+    let accepted = TcpIncoming::from(tcp)
+        .with_nodelay(Some(true))
+        .with_keepalive(Some(KEEPALIVE_INTERVAL))
+        .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
+        .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
+    let limit = ConnectionLimit::new(node, files_max);
+    let served = match authenticator {
+        None => {
+            let accepted = accepted.map(|stream| stream.and_then(trusted));
+            let accepted = connections(accepted, limit, handshake_max, node, clock.clone());
+            router.serve_with_incoming_shutdown(others(accepted, streams, clock), stopped).await
+        }
+        Some(authenticator) => {
+            let accepted =
+                accepted.map(move |stream| stream.and_then(|stream| authenticated(&*authenticator, stream)));
+            router
+                .serve_with_incoming_shutdown(
+                    connections(accepted, limit, handshake_max, node, clock),
+                    stopped,
+                )
+                .await
+        }
+    };
+    if let Err(error) = served {
+        tracing::error!(%error, "the server stopped");
+    }
+}
+
+/// Returns the caller's address. Fails if the caller has already disconnected.
+fn from(stream: &TcpStream) -> io::Result<SocketAddr> {
+    stream.peer_addr().map_err(|_| ErrorKind::ConnectionAborted.into())
+}
+
+fn trusted(stream: TcpStream) -> io::Result<(TcpStream, Known)> {
+    let caller = Caller::trusted(from(&stream)?);
+    Ok((stream, Known::new(caller.into())))
+}
+
+fn authenticated(authenticator: &dyn Authenticator, stream: TcpStream) -> io::Result<(Authenticated, Known)> {
+    let (from, known) = (from(&stream)?, Known::default());
+    Ok((Authenticated::new(authenticator.authenticate(stream, from), known.clone()), known))
+}
+
+/// Registers accepted connections with `limit` and starts their handshake deadline. Pauses after an error, because
+/// tonic would retry immediately even if the process has no free file descriptor.
+fn connections<S: Send>(
+    accepted: impl Stream<Item = io::Result<(S, Known)>> + Send,
+    limit: Arc<ConnectionLimit>,
+    handshake_max: Duration,
+    node: NodeId,
+    clock: Clock,
+) -> impl Stream<Item = io::Result<Connection<S>>> + Send {
+    async_stream::stream! {
+        let mut accepted = std::pin::pin!(accepted);
+        let mut said: Option<Moment> = None;
+        while let Some(next) = accepted.next().await {
+            match next {
+                Ok((stream, known)) => yield Ok(limit.accept(stream, known).with_deadline(clock.sleep(handshake_max))),
+                // The other side closed the connection before it was accepted.
+                Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
+                Err(error) => {
+                    let now = clock.now();
+                    if said.is_none_or(|said| now.since(said) >= ACCEPT_SILENCE) {
+                        said = Some(now);
+                        tracing::error!(%node, %error, "cannot accept connections; retrying");
+                    }
+                    limit.evict_one();
+                    clock.sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::time::Instant;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tonic::service::Routes;
+
+    use super::super::direct::Echo;
+    use super::super::{server, with_keepalive};
+    use super::*;
+    use eraft_env::BoxFuture;
+    use eraft_env::direct::{self, Opened};
+    use eraft_env::link::Link;
+    use eraft_env::wire::BoxWire;
+
+    #[tokio::test]
+    async fn a_failed_accept_is_followed_by_a_pause_and_by_the_next_connection() {
+        let full = || Err(io::Error::from_raw_os_error(libc::EMFILE));
+        let accepted = futures_util::stream::iter([full(), full(), Ok((duplex(1).0, Known::default()))]);
+        let limit = ConnectionLimit::new(NodeId(1), 1024);
+        let begun = Instant::now();
+        let mut connections =
+            Box::pin(connections(accepted, limit, HANDSHAKE_MAX, NodeId(1), Clock::default()));
+        assert!(matches!(connections.next().await, Some(Ok(_))));
+        assert!(begun.elapsed() >= 2 * ACCEPT_PAUSE);
+    }
+
+    /// The client's host acknowledges all packets, but the client itself does not answer.
+    #[tokio::test]
+    async fn a_client_that_does_not_answer_is_given_up() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+        let address = listener.tcp.local_addr().expect("its address");
+        let wait = Duration::from_millis(50);
+        let router = with_keepalive(wait, wait).add_routes(Routes::default());
+        let never = std::future::pending();
+        tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+        let mut client = TcpStream::connect(address).await.expect("it listens");
+        let greeting = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"; // no settings follow
+        client.write_all(greeting).await.expect("it is taken");
+        let mut said = Vec::new();
+        let ended = tokio::time::timeout(Duration::from_secs(20), client.read_to_end(&mut said)).await;
+        assert!(ended.is_ok_and(|end| end.is_ok()), "{said:?}");
+    }
+
+    /// Waits for the caller's first byte, as TLS detection does, and then trusts the caller.
+    struct AfterFirstByte;
+
+    impl Authenticator for AfterFirstByte {
+        fn authenticate(
+            &self,
+            stream: TcpStream,
+            from: SocketAddr,
+        ) -> BoxFuture<io::Result<(BoxWire, Caller)>> {
+            Box::pin(async move {
+                stream.peek(&mut [0]).await?;
+                Ok((Box::new(stream) as BoxWire, Caller::trusted(from)))
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn listener_closes_exactly_the_connections_that_miss_the_handshake_deadline() {
+        const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        let session = [&direct::PREFACE[..], b"\0\0\0\x01a"].concat();
+        for authenticator in [None, Some(Arc::new(AfterFirstByte) as Arc<dyn Authenticator>)] {
+            let complete: &[&[u8]] = if authenticator.is_none() { &[HTTP2, &session] } else { &[HTTP2] };
+            let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+            let listener = Listener { authenticator, handshake_max: Duration::from_millis(200), ..listener };
+            let address = listener.tcp.local_addr().expect("its address");
+            let send = async |bytes: &[u8]| {
+                let mut caller = TcpStream::connect(address).await.expect("the port is open");
+                caller.write_all(bytes).await.expect("the bytes are sent");
+                caller
+            };
+            let (mut kept, mut closed) = (Vec::new(), Vec::new());
+            for bytes in complete {
+                kept.push(send(bytes).await);
+            }
+            let (preface, messages) = (&direct::PREFACE[..], &direct::MESSAGES[..]);
+            for bytes in [&[][..], b"e", b"P", &HTTP2[..24], &HTTP2[..32], preface, messages, &session[..28]]
+            {
+                closed.push((bytes, send(bytes).await));
+            }
+            let (router, never) = (server().add_routes(Routes::default()), std::future::pending());
+            tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+            let is_closed = async |caller: &mut TcpStream, within| {
+                tokio::time::timeout(within, caller.read_to_end(&mut Vec::new())).await.is_ok()
+            };
+            for (bytes, caller) in &mut closed {
+                assert!(is_closed(caller, Duration::from_secs(8)).await, "{}", bytes.escape_ascii());
+            }
+            for caller in &mut kept {
+                assert!(!is_closed(caller, Duration::from_millis(100)).await);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn session_streams_and_http2_come_to_one_port() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+        let address = listener.tcp.local_addr().expect("its address");
+        let router = server().add_routes(Routes::default());
+        let never = std::future::pending();
+        tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+
+        let (mut silent, link) = (TcpStream::connect(address).await.expect("it listens"), Link);
+        let Ok(Opened::Session(mut session)) = direct::open(&link, address).await else {
+            panic!("no client stream is opened")
+        };
+        for request in ["one", "two"] {
+            session.requests.push(request.as_bytes());
+        }
+        poll_fn(|context| session.requests.poll_flush(context)).await.expect("they are taken");
+        for request in ["one", "two"] {
+            assert_eq!(session.replies.next().await.expect("an answer").expect("a frame"), request);
+        }
+
+        let opened = direct::open_as(direct::MESSAGES, &link, address).await;
+        let Ok(Opened::Session(mut member)) = opened else { panic!("no stream of messages is opened") };
+        member.requests.push(b"hello");
+        poll_fn(|context| member.requests.poll_flush(context)).await.expect("it is taken");
+        let reason = member.replies.next().await.expect("an answer").expect_err("no frame");
+        assert_eq!(reason.message(), "hello");
+
+        silent.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("it is taken");
+        let mut settings = [0; 4];
+        silent.read_exact(&mut settings).await.expect("an answer");
+        assert_eq!((settings[..2].to_vec(), settings[3]), (vec![0, 0], 4), "the frame type of settings");
+    }
+}

@@ -1,0 +1,87 @@
+//! The names of requests and outcomes in metrics and logs.
+
+#[cfg(not(madsim))]
+use bytes::Bytes;
+#[cfg(not(madsim))]
+use prost::Message as _;
+
+#[cfg(not(madsim))]
+use crate::replica::Service;
+#[cfg(not(madsim))]
+use eraft_env::trace::CommandId;
+use eraft_proto::kv::{RefusedReason, Reply, mutation, reply, request};
+#[cfg(not(madsim))]
+use eraft_proto::{
+    kv::{Command, command},
+    shardkv,
+};
+
+/// Returns the name of the client's command in an entry of the log of `service`; `None` if it is none of a session.
+#[cfg(not(madsim))]
+pub(crate) fn command_of(service: Service, entry: &Bytes) -> Option<CommandId> {
+    let entry = match service {
+        Service::Kv | Service::Ctrler => entry.clone(),
+        Service::Shard(_) => match shardkv::Command::decode(entry.clone()).ok()?.operation? {
+            shardkv::command::Operation::Client(client) => client.command,
+            _ => return None,
+        },
+    };
+    match Command::decode(entry).ok()?.operation? {
+        command::Operation::Execute(execute) => Some(CommandId::of(&execute)),
+        _ => None,
+    }
+}
+
+/// Returns the name of an operation.
+pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
+    match asked {
+        None => "none",
+        Some(request::Operation::OpenSession(_)) => "open_session",
+        Some(request::Operation::CloseSession(_)) => "close_session",
+        Some(request::Operation::Get(_)) => "get",
+        Some(request::Operation::Scan(_)) => "scan",
+        Some(request::Operation::Query(_)) => "config",
+        Some(request::Operation::Report(_)) => "report",
+        Some(request::Operation::Pull(_)) => "pull",
+        Some(request::Operation::Arrived(_)) => "arrived",
+        Some(request::Operation::Read(_)) => "read",
+        Some(request::Operation::Execute(execute)) => {
+            match execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref()) {
+                None => "none",
+                Some(mutation::Operation::Put(_)) => "put",
+                Some(mutation::Operation::Append(_)) => "append",
+                Some(mutation::Operation::Delete(_)) => "delete",
+                Some(mutation::Operation::Cas(_)) => "cas",
+                Some(mutation::Operation::Change(_)) => "change_config",
+                Some(mutation::Operation::Application(_)) => "apply",
+            }
+        }
+    }
+}
+
+/// Returns the name of an outcome.
+pub(super) fn code(reply: &Reply) -> &'static str {
+    match &reply.outcome {
+        Some(reply::Outcome::Done(_)) => "ok",
+        Some(reply::Outcome::Unknown(_)) | None => "unknown",
+        Some(reply::Outcome::Refused(refused)) => match refused.reason() {
+            RefusedReason::RefusedUnspecified => "refused",
+            RefusedReason::RefusedNotLeader => "not_leader",
+            RefusedReason::RefusedOverloaded => "overloaded",
+            RefusedReason::RefusedFull => "full",
+            RefusedReason::RefusedDeadline => "deadline",
+            RefusedReason::RefusedTooLarge => "too_large",
+            RefusedReason::RefusedSessionExpired => "session_expired",
+            RefusedReason::RefusedStaleSequence => "stale_sequence",
+            RefusedReason::RefusedAboveWindow => "above_window",
+            RefusedReason::RefusedSessionsFull => "sessions_full",
+            RefusedReason::RefusedMalformed => "malformed",
+            RefusedReason::RefusedUnhealthy => "unhealthy",
+            RefusedReason::RefusedWrongCluster => "wrong_cluster",
+            RefusedReason::RefusedNotServed => "not_served",
+            RefusedReason::RefusedElsewhere => "elsewhere",
+            RefusedReason::RefusedNotArrived => "not_arrived",
+            RefusedReason::RefusedForbidden => "forbidden",
+        },
+    }
+}

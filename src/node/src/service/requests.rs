@@ -1,0 +1,541 @@
+//! Executes client requests on the replica, for any state machine.
+//!
+//! - A request whose deadline has passed is refused before it is proposed.
+//! - A request is answered with `Refused` only if it was definitely not executed.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use prost::Message as _;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::answered::{Answered, Reading, Responder};
+use super::backup::COPIES_MAX;
+use super::in_flight::{Entry, First, InFlight};
+use super::node::Ctrlers;
+use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
+use super::stamps::Stamps;
+use super::{Action, Controls, RateLimiter, Served, access, audit, measured};
+use crate::replica::{Decision, Denial, Handle, Identity, Service};
+use eraft_base::types::{GroupId, NodeId, ShardId};
+use eraft_client::Client;
+use eraft_env::buggify::Point;
+use eraft_env::caller::{Caller, Role};
+use eraft_env::observe::{Measured, NoObserver, Observer};
+use eraft_env::timers::Moment;
+use eraft_env::trace::{CommandId, SlowRequest, Stages, TraceId, Traced};
+use eraft_env::{Surroundings, spawn};
+use eraft_proto::ctrler::Claim;
+use eraft_proto::kv::{self as pb, RefusedReason, command, reply, request};
+
+/// The longest deadline that a request may ask for.
+pub const DEADLINE_MS_MAX: u64 = 60_000;
+
+/// A request of which an observer wants to know where the time went, if it is slow.
+pub(super) struct Watched {
+    after: Duration,
+    pub stages: Stages,
+    command: Option<CommandId>,
+    trace: Option<TraceId>,
+}
+
+/// What is kept of a request until its reply is there.
+#[derive(Default)]
+pub(super) struct Begun {
+    pub id: u64,
+    /// Its name.
+    pub operation: &'static str,
+    pub shard: Option<ShardId>,
+    pub placement: Option<Box<audit::UnderWay>>,
+    /// The time at which it came, if an observer measures it.
+    pub at: Option<Moment>,
+    pub watched: Option<Watched>,
+}
+
+/// The remaining work for a request that the replica's loop does not answer directly.
+pub(super) type Work = BoxFuture<'static, ()>;
+
+/// Serves the clients of one replica.
+#[derive(Clone)]
+pub struct ClientService<M: Served> {
+    pub(super) machine: M,
+    pub(super) handle: Handle<M>,
+    pub(super) identity: Arc<Identity>,
+    pub(super) surroundings: Surroundings,
+    in_flight: InFlight,
+    stamps: Stamps,
+    pub(super) streams: Arc<Semaphore>,
+    /// The bytes of the replies that wait for all streams.
+    pub(super) reply_bytes: Arc<AtomicUsize>,
+    /// Copies of the state that are being read.
+    pub(super) copies: Arc<Semaphore>,
+    pub(super) observer: Arc<dyn Observer>,
+    /// The settings of the node's process, if it lets operators change them.
+    pub(super) controls: Option<Arc<dyn Controls>>,
+    /// The addresses of the controllers that the group follows, if there are any.
+    pub(super) ctrlers: Arc<[String]>,
+    /// A client of these controllers.
+    pub(super) ctrlers_client: Option<Arc<Client>>,
+    rate_limiter: Option<Arc<RateLimiter>>,
+}
+
+impl<M: Served> ClientService<M> {
+    /// A service for `handle`, whose replica runs `machine`.
+    pub fn new(machine: M, handle: Handle<M>, identity: Identity, surroundings: Surroundings) -> Self {
+        let streams = Arc::new(Semaphore::new(handle.options().client_streams_max));
+        let copies = Arc::new(Semaphore::new(COPIES_MAX));
+        let (in_flight, stamps) = (InFlight::default(), Stamps::default());
+        Self {
+            machine,
+            handle,
+            identity: identity.into(),
+            surroundings,
+            in_flight,
+            stamps,
+            streams,
+            reply_bytes: Arc::default(),
+            copies,
+            observer: Arc::new(NoObserver),
+            controls: None,
+            ctrlers: Arc::default(),
+            ctrlers_client: None,
+            rate_limiter: None,
+        }
+    }
+
+    /// Bounds the requests of each client.
+    pub(crate) fn rate_limited_by(self, rate_limiter: Option<Arc<RateLimiter>>) -> Self {
+        Self { rate_limiter, ..self }
+    }
+
+    /// Reports the addresses of the `ctrlers` to operators, and has them verify both sides of a migration.
+    pub(crate) fn following(self, ctrlers: Option<Ctrlers>) -> Self {
+        let Some(Ctrlers { addresses, client }) = ctrlers else { return self };
+        Self { ctrlers: addresses.into(), ctrlers_client: Some(client), ..self }
+    }
+
+    /// Lets operators change the settings of the node's process.
+    pub(crate) fn controlled_by(self, controls: Option<Arc<dyn Controls>>) -> Self {
+        Self { controls, ..self }
+    }
+
+    /// Lets `observer` measure how long requests take.
+    pub fn observed_by(self, observer: Arc<dyn Observer>) -> Self {
+        Self { observer, ..self }
+    }
+
+    /// Begins to execute an encoded request of `caller`. The reply comes in `answered`; if work is returned, the caller has
+    /// to run it first. `trace` is used if the request itself has none.
+    pub(super) fn begin_encoded(
+        self: &Arc<Self>,
+        bytes: Bytes,
+        caller: &Caller,
+        trace: Option<TraceId>,
+        answered: &Arc<Answered>,
+    ) -> Option<Work> {
+        match Traced::decode(bytes) {
+            Ok(Traced { request, trace: own }) => self.begin(request, caller, own.or(trace), answered),
+            Err(error) => {
+                let reply = refusal(0, RefusedReason::RefusedMalformed, error.to_string(), 0);
+                answered.add(Begun::default(), reply);
+                None
+            }
+        }
+    }
+
+    /// Executes a request of `caller` and returns the reply.
+    pub(super) async fn answer(
+        &self,
+        request: pb::Request,
+        caller: &Caller,
+        trace: Option<TraceId>,
+    ) -> pb::Reply {
+        let answered = Arc::default();
+        if let Some(work) = Arc::new(self.clone()).begin(request, caller, trace, &answered) {
+            work.await;
+        }
+        let (begun, mut reply) = std::future::poll_fn(|context| answered.poll_next(context)).await;
+        self.end(begun, &mut reply);
+        reply
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        request: pb::Request,
+        caller: &Caller,
+        trace: Option<TraceId>,
+        answered: &Arc<Answered>,
+    ) -> Option<Work> {
+        let slow_after = self.observer.slow_after();
+        let is_timed = self.observer.wants_times() || slow_after.is_some();
+        let watched = |after| Watched {
+            after,
+            stages: Stages::default(),
+            command: match &request.operation {
+                Some(request::Operation::Execute(execute)) => Some(CommandId::of(execute)),
+                _ => None,
+            },
+            trace,
+        };
+        let begun = Begun {
+            id: request.id,
+            operation: measured::operation(request.operation.as_ref()),
+            shard: request.shard.map(ShardId),
+            at: is_timed.then(|| self.surroundings.clock.now()),
+            placement: audit::placement(&request)
+                .map(|what| audit::UnderWay::new(self.identity.id, caller, what).into()),
+            watched: slow_after.map(watched),
+        };
+        let admitted = self.admit(&request, begun.operation, caller);
+        let responder = Responder::new(begun, answered.clone());
+        match admitted {
+            Ok(()) => self.decide(request, responder),
+            Err((reason, detail)) => {
+                responder.respond(refusal(request.id, reason, detail, 0));
+                None
+            }
+        }
+    }
+
+    /// Reports the `reply` to the audit log and the observer, and adds the addresses that the client may need.
+    pub(super) fn end(&self, begun: Begun, reply: &mut pb::Reply) {
+        let Begun { id: _, operation, shard, placement, at, watched } = begun;
+        if let Some(placement) = placement {
+            placement.ended(audit::outcome(reply));
+        }
+        self.refer(reply);
+        if let Some(shard) = shard.filter(|_| matches!(reply.outcome, Some(reply::Outcome::Done(_)))) {
+            self.observer.served(self.identity.id, shard, operation);
+        }
+        if let Some(at) = at {
+            let (code, total) = (measured::code(reply), self.surroundings.clock.now().since(at));
+            self.observer.took(self.identity.id, Measured::Request { operation, code }, total);
+            if let Some(Watched { after, stages, command, trace }) = watched
+                && total >= after
+            {
+                let spent = stages.spent(at);
+                let slow = SlowRequest { operation, code, total, spent, command, trace };
+                self.observer.slow(self.identity.id, &slow);
+            }
+        }
+    }
+
+    /// Returns an error if `caller` may not make this request, or not so soon. `operation` is the request's name.
+    fn admit(
+        &self,
+        request: &pb::Request,
+        operation: &str,
+        caller: &Caller,
+    ) -> Result<(), (RefusedReason, String)> {
+        let Some(asked) = &request.operation else { return Ok(()) };
+        let needed = access::operation(asked);
+        caller.check(operation, needed).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        if let request::Operation::Report(report) = asked
+            && report.claim() != Claim::None
+        {
+            let member = Service::Shard(GroupId(report.group)).node_name(NodeId(report.node));
+            caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        }
+        // What nodes ask each other keeps the cluster going, and is not counted.
+        let rate_limiter = self.rate_limiter.as_ref().filter(|_| !needed.contains(&Role::Peer));
+        if rate_limiter
+            .is_some_and(|rate_limiter| !rate_limiter.allows(caller.id(), self.surroundings.clock.now()))
+        {
+            let reason = "this client exceeded the node's per-client rate limit (--client-requests-max)";
+            return Err((RefusedReason::RefusedOverloaded, reason.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Adds the leader's address to a reply that names the leader, because the client may know only this node's. A
+    /// client that asked the wrong node also gets the present members.
+    fn refer(&self, reply: &mut pb::Reply) {
+        if let Some(reply::Outcome::Refused(refused)) = &mut reply.outcome
+            && refused.reason() == RefusedReason::RefusedNotLeader
+        {
+            refused.members = self.handle.addresses();
+            refused.not_member = self.handle.has_left();
+            if let Some(notice) = self.handle.fence_notice() {
+                refused.detail = notice;
+            }
+        }
+        let (leader, address) = match &mut reply.outcome {
+            Some(reply::Outcome::Refused(refused)) => (refused.leader, &mut refused.leader_address),
+            Some(reply::Outcome::Unknown(unknown)) => (unknown.leader, &mut unknown.leader_address),
+            Some(reply::Outcome::Done(_)) | None => return,
+        };
+        *address = self.address_of(leader);
+    }
+
+    /// The address of node `id`; empty if it is not known.
+    pub(super) fn address_of(&self, id: u64) -> String {
+        self.handle.address_of(NodeId(id)).unwrap_or_default()
+    }
+
+    /// Begins to execute a request that is admitted.
+    fn decide(self: &Arc<Self>, request: pb::Request, responder: Responder) -> Option<Work> {
+        let id = request.id;
+        if request.deadline_ms == 0 {
+            responder.respond(refusal(
+                id,
+                RefusedReason::RefusedDeadline,
+                "the request deadline was exceeded",
+                0,
+            ));
+            return None;
+        }
+        let left = Duration::from_millis(request.deadline_ms.min(DEADLINE_MS_MAX));
+        let deadline = self.surroundings.clock.now().after(left);
+        let Some(mut operation) = request.operation else {
+            responder.respond(refusal(
+                id,
+                RefusedReason::RefusedMalformed,
+                "the request contains no operation",
+                0,
+            ));
+            return None;
+        };
+        if let Err(mismatch) = self.check_identities(&mut operation) {
+            responder.respond(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
+            return None;
+        }
+        match operation {
+            request::Operation::Query(query)
+                if !query.identities_of.is_empty() && self.identity.service == Service::Ctrler =>
+            {
+                let service = self.clone();
+                Some(Box::pin(async move { responder.respond(service.registry(id, &query, deadline).await) }))
+            }
+            request::Operation::Arrived(confirm) => {
+                let service = self.clone();
+                Some(Box::pin(async move {
+                    if let Err(refused) = service.check_new_owner(id, &confirm, deadline).await {
+                        return responder.respond(refused);
+                    }
+                    if let Some(work) =
+                        service.dispatch(request::Operation::Arrived(confirm), None, deadline, responder)
+                    {
+                        work.await;
+                    }
+                }))
+            }
+            operation => self.dispatch(operation, request.shard.map(ShardId), deadline, responder),
+        }
+    }
+
+    /// Passes an operation to the machine, and begins to do what that makes of it.
+    fn dispatch(
+        self: &Arc<Self>,
+        operation: request::Operation,
+        shard: Option<ShardId>,
+        deadline: Moment,
+        mut responder: Responder,
+    ) -> Option<Work> {
+        let id = responder.id();
+        let reads = matches!(
+            operation,
+            request::Operation::Get(_) | request::Operation::Scan(_) | request::Operation::Read(_)
+        );
+        match self.machine.take(operation, shard) {
+            Action::Command(command) => {
+                return self.execute_or_join(id, command, shard, deadline, responder);
+            }
+            Action::Entry(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
+                responder.respond_after(stages, decided::<M>(id, decision));
+            }),
+            // User reads never wait for a result to appear.
+            Action::Query { query, stale, .. }
+                if reads && self.surroundings.buggify.usually(Point::AnswerFromLoop) =>
+            {
+                self.handle.query_for(query, stale, deadline, Reading::new(responder, answer_read::<M>));
+            }
+            Action::Query { query, stale, wait } => {
+                if !wait.is_zero() {
+                    responder.unwatch();
+                }
+                return Some(Box::pin(self.clone().query(query, stale, wait, deadline, responder)));
+            }
+            Action::Refused(refused) => responder.respond(refusal_of(id, refused)),
+        }
+        None
+    }
+
+    /// Starts executing a command, or attaches to the same command if it is already in flight.
+    fn execute_or_join(
+        self: &Arc<Self>,
+        id: u64,
+        command: command::Operation,
+        shard: Option<ShardId>,
+        deadline: Moment,
+        responder: Responder,
+    ) -> Option<Work> {
+        let first = match self.in_flight.enter(shard, &command) {
+            Entry::First(first) => first,
+            Entry::Joined(outcome) => {
+                return Some(Box::pin(async move {
+                    responder.respond(match outcome.await {
+                        Ok(outcome) => pb::Reply { id, outcome: Some(outcome) },
+                        Err(_) => {
+                            let detail =
+                                "this node dropped the first attempt of this request without an outcome";
+                            unknown(id, detail, 0)
+                        }
+                    });
+                }));
+            }
+        };
+        // The command runs independently of its client, even while the client's stream is not polled. A client that
+        // times out closes the connection, and its retry on a new connection attaches to this command, which therefore
+        // must not stall.
+        let opens = matches!(command, command::Operation::OpenSession(_));
+        if !opens && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
+            self.execute_in_loop(first, command, shard, deadline, responder);
+            return None;
+        }
+        let service = self.clone();
+        drop(spawn(async move {
+            let (stages, reply) = service.execute(id, command, shard, deadline).await;
+            first.finish(reply.outcome.as_ref());
+            responder.respond_after(stages, reply);
+        }));
+        None
+    }
+
+    /// Proposes a command, with what it needs to have the same effect on every replica.
+    async fn execute(
+        &self,
+        id: u64,
+        operation: command::Operation,
+        shard: Option<ShardId>,
+        deadline: Moment,
+    ) -> (Stages, pb::Reply) {
+        // Opening a session removes those that the latest time in the log shows as expired: this node has to know that time.
+        if matches!(operation, command::Operation::OpenSession(_)) {
+            self.look_at_time(shard, deadline).await;
+        }
+        match self.entry(operation, shard) {
+            Ok(entry) => {
+                let (decision, stages) = self.handle.propose_timed(entry, deadline).await;
+                (stages, decided::<M>(id, decision))
+            }
+            Err(full) => (Stages::default(), refusal(id, RefusedReason::RefusedFull, full, 0)),
+        }
+    }
+
+    /// As [`Self::execute`], for a command that needs nothing but its entry. The replica's loop ends it, which takes no task.
+    fn execute_in_loop(
+        &self,
+        first: First,
+        operation: command::Operation,
+        shard: Option<ShardId>,
+        deadline: Moment,
+        responder: Responder,
+    ) {
+        let id = responder.id();
+        let end = move |stages: Stages, reply: pb::Reply| {
+            first.finish(reply.outcome.as_ref());
+            responder.respond_after(stages, reply);
+        };
+        match self.entry(operation, shard) {
+            Ok(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
+                end(stages, decided::<M>(id, decision));
+            }),
+            Err(full) => end(Stages::default(), refusal(id, RefusedReason::RefusedFull, full, 0)),
+        }
+    }
+
+    /// Returns the log entry for a command, including everything needed to apply it identically on all replicas, or the
+    /// reason why there is no space for it.
+    fn entry(&self, operation: command::Operation, shard: Option<ShardId>) -> Result<Bytes, String> {
+        if super::room::needs_room(&operation)
+            && let Some(full) = self.handle.full()
+        {
+            return Err(full.why);
+        }
+        let clock = &self.surroundings.clock;
+        let command = pb::Command {
+            time_ms: self.stamps.next(shard, clock.wall_ms(), clock.now()),
+            limits: self.machine.limits(),
+            operation: Some(operation),
+        };
+        Ok(self.machine.entry(command, shard))
+    }
+
+    /// Learns the time of the log, if this node leads. If that fails, timestamps stay as they were.
+    async fn look_at_time(&self, shard: Option<ShardId>, deadline: Moment) {
+        let Some(query) = M::time_query(shard).filter(|_| self.handle.leadership().term().is_some()) else {
+            return;
+        };
+        if let Decision::Done(answer, _) = self.handle.query(query, true, deadline).await
+            && let Some(time_ms) = M::time_ms(&answer)
+        {
+            self.stamps.learn(shard, time_ms, self.surroundings.clock.now());
+        }
+    }
+
+    /// Runs a query. If an entry is needed first, has it applied, which only a leader can. While the answer is still awaited,
+    /// runs the query again whenever entries were applied. The state only gets newer, so the repeated queries need not be
+    /// linearizable. The replica's loop makes the reply, so it counts towards the stream's bound even if this future is not
+    /// polled.
+    async fn query(
+        self: Arc<Self>,
+        query: M::Query,
+        mut stale: bool,
+        wait: Duration,
+        deadline: Moment,
+        mut responder: Responder,
+    ) {
+        let (id, clock) = (responder.id(), &self.surroundings.clock);
+        let until = clock.now().after(wait).min(deadline);
+        let mut has_entry = false;
+        loop {
+            // Enable the notification before the query, so that no entry applied after it is missed.
+            let mut applied = std::pin::pin!(self.handle.applied());
+            if !wait.is_zero() {
+                applied.as_mut().enable();
+            }
+            let (not_yet, goes_on) = oneshot::channel();
+            let (asked, clock_there) = (query.clone(), clock.clone());
+            let take = move |responder: Responder, decision: Decision<M::Answer>, stages: Stages| {
+                if let Decision::Done(answer, _) = &decision {
+                    let needed = M::needed(answer, &asked).filter(|_| !has_entry);
+                    if needed.is_some() || (clock_there.now() < until && M::is_awaited(answer, &asked)) {
+                        return drop(not_yet.send((responder, needed)));
+                    }
+                }
+                answer_read::<M>(responder, decision, stages);
+            };
+            self.handle.query_for(query.clone(), stale, deadline, Reading::new(responder, take));
+            let Ok((returned, needed)) = goes_on.await else { return };
+            responder = returned;
+            let Some(entry) = needed else {
+                clock.timeout(until.since(clock.now()), applied).await;
+                stale = true;
+                continue;
+            };
+            if let Err(refused) = self.check_source(id, deadline).await {
+                return responder.respond(refused);
+            }
+            match self.handle.propose(entry, deadline).await {
+                Decision::Done(..) => (has_entry, stale) = (true, true),
+                Decision::Refused(denial) => return responder.respond(denied(id, &denial)),
+                Decision::Unknown(leader) => {
+                    return responder.respond(denied(id, &Denial::NotLeader(leader)));
+                }
+            }
+        }
+    }
+}
+
+/// Gives the reply to a query that had this outcome.
+fn answer_read<M: Served>(responder: Responder, decision: Decision<M::Answer>, stages: Stages) {
+    let reply = read::<M>(responder.id(), decision);
+    responder.respond_after(stages, reply);
+}
+
+#[cfg(all(test, not(madsim)))]
+#[path = "requests_tests.rs"]
+mod tests;

@@ -1,0 +1,12 @@
+//! Classifies commands by whether they grow the state.
+
+use eraft_proto::kv::command;
+use eraft_proto::kv::mutation::Operation::{Append, Cas, Put};
+
+/// Whether a command may make the state larger. That is not known of an application's own commands, which may also be
+/// its way to free room.
+pub(super) fn needs_room(command: &command::Operation) -> bool {
+    let command::Operation::Execute(execute) = command else { return false };
+    let mutation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
+    matches!(mutation, Some(Put(_) | Append(_) | Cas(_)))
+}

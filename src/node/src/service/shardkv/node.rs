@@ -1,0 +1,96 @@
+//! Runs one node of a group of the sharded store, real or simulated.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::worker::{MigrationOptions, Worker, ctrlers_client};
+use crate::replica::{Handle, Identity, Service};
+use crate::service::node::{Asked, Ctrlers, Node, NodeError, NodeOptions, serve_with};
+use eraft_base::types::{GroupId, NodeId};
+use eraft_env::Surroundings;
+use eraft_env::names::written;
+use eraft_env::observe::Observer;
+use eraft_machine::kv::KvLimits;
+use eraft_machine::shardkv::ShardMachine;
+use eraft_storage::{BoxFuture, Volume};
+
+/// The options of a node of a group.
+#[derive(Clone, Debug)]
+pub struct GroupOptions {
+    /// The options that every node has. The service in its identity says which group the node belongs to.
+    pub node: NodeOptions,
+    /// The limits for clients' keys, values and sessions.
+    pub limits: KvLimits,
+    /// The controllers, whose configs the group follows.
+    pub ctrlers: BTreeMap<NodeId, SocketAddr>,
+    /// The timeouts and rate limits of shard migration.
+    pub migration: MigrationOptions,
+}
+
+impl GroupOptions {
+    /// The defaults for the node that `identity` names.
+    pub fn new(identity: Identity, ctrlers: BTreeMap<NodeId, SocketAddr>) -> Self {
+        let (limits, migration) = (KvLimits::default(), MigrationOptions::default());
+        Self { node: NodeOptions::new(identity), limits, ctrlers, migration }
+    }
+
+    /// Returns the group that the node belongs to, or an error if its service is another one.
+    fn group(&self) -> Result<GroupId, NodeError> {
+        match self.node.identity.service {
+            Service::Shard(GroupId(0)) => {
+                Err(NodeError::Options("group ID 0 is reserved; group IDs start at 1".to_owned()))
+            }
+            Service::Shard(group) => Ok(group),
+            other => Err(NodeError::Options(format!(
+                "a node of the service \"{other}\" does not belong to a shard group"
+            ))),
+        }
+    }
+}
+
+/// Runs a node of a group until `shutdown` resolves or something fails. It serves the group's shards and, while it
+/// leads, follows the controllers' configs and moves shards. `ready` gets the replica's handle once it listens.
+pub async fn serve(
+    options: GroupOptions,
+    volume: Arc<dyn Volume>,
+    surroundings: Surroundings,
+    observer: Arc<dyn Observer>,
+    ready: Option<oneshot::Sender<Handle<ShardMachine>>>,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), NodeError> {
+    serve_at(Asked::default(), options, volume, surroundings, observer, ready, shutdown).await
+}
+
+/// As [`serve`], as the command line has `asked`.
+#[doc(hidden)]
+pub async fn serve_at(
+    asked: Asked,
+    options: GroupOptions,
+    volume: Arc<dyn Volume>,
+    surroundings: Surroundings,
+    observer: Arc<dyn Observer>,
+    ready: Option<oneshot::Sender<Handle<ShardMachine>>>,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), NodeError> {
+    let group = options.group()?;
+    options.migration.check().map_err(NodeError::Options)?;
+    if options.ctrlers.is_empty() {
+        return Err(NodeError::Options("no controller addresses are configured".to_owned()));
+    }
+    let GroupOptions { node, limits, ctrlers, migration } = options;
+    let machine = ShardMachine::new(group, limits, node.raft.mutants)?;
+    let (identity, around) = (node.identity.clone(), surroundings.clone());
+    let addresses = ctrlers.values().map(|address| written(*address)).collect();
+    let client = Arc::new(ctrlers_client(&identity, ctrlers, around.clone()));
+    let ctrlers = Some(Ctrlers { addresses, client: client.clone() });
+    let data_lost = asked.data_lost;
+    let node = Node { machine, options: node, asked, volume, surroundings, observer, ctrlers, ready };
+    let work = |handle| -> BoxFuture<()> {
+        Box::pin(Worker::new(group, &identity, client, migration, around, handle, data_lost).run())
+    };
+    serve_with(node, |handle| Some(work(handle)), shutdown).await
+}

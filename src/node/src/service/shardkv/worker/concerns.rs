@@ -1,0 +1,47 @@
+//! Reports stalled work to operators: once in the log, and in the node's status for as long as it lasts.
+
+use std::collections::BTreeMap;
+
+use super::Worker;
+use eraft_base::types::GroupId;
+
+/// A step is reported after this many consecutive failures. That takes a few seconds, during which most transient
+/// failures, such as a leader election at the source, resolve.
+pub(super) const TOLD_AFTER_FAILURES: u32 = 6;
+
+/// The part of the work that a concern is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    /// The group does not follow the configs.
+    Configs,
+    /// The controllers record another identity for the group.
+    Identity,
+    /// The group's data is older than it was.
+    Older,
+    /// Shard migrations are stalled.
+    Shards {
+        /// The group that has to do something; `None` if it is this one.
+        source: Option<GroupId>,
+        /// It has to confirm that the shards are here, and not to hand them over.
+        confirms: bool,
+    },
+}
+
+/// What operators are told, by topic.
+pub(super) type Concerns = BTreeMap<Topic, String>;
+
+impl Worker {
+    /// Replaces what operators are told of the topics for which `replaces` is true.
+    pub(super) fn tell(&self, replaces: impl Fn(&Topic) -> bool, now: Concerns) {
+        let mut told = self.concerns.lock().expect("nothing panics while it holds them");
+        if now.is_empty() && !told.keys().any(&replaces) {
+            return;
+        }
+        for (_, words) in now.iter().filter(|(topic, _)| !told.contains_key(*topic)) {
+            tracing::warn!(target: "eraft::node", node = %self.node, "{words}");
+        }
+        told.retain(|topic, _| !replaces(topic));
+        told.extend(now);
+        self.handle.set_concern(told.values().map(String::as_str).collect::<Vec<_>>().join("; "));
+    }
+}

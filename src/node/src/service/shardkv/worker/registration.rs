@@ -1,0 +1,127 @@
+//! Registers the group's identity with the controllers, and reacts if they record another one.
+//!
+//! The leader claims the record only if one of the group's addresses in the config leads to this group. So a copy of a
+//! data directory that was recovered elsewhere, or a group of another cluster with a wrong `--ctrlers`, takes nothing over.
+
+use futures_util::future::join_all;
+
+use super::Worker;
+use super::concerns::{Concerns, Topic};
+use eraft_base::mutants::planted;
+use eraft_base::types::{ConfigNum, GroupId};
+use eraft_proto::ctrler::{Claim, Registration};
+use eraft_proto::fencing::Relation;
+use eraft_proto::raft::{GroupIdentity, Identities};
+
+/// The result of the last comparison with the controllers' record.
+#[derive(Clone, Debug)]
+pub(super) struct Checked {
+    /// The latest config at that time.
+    pub latest: ConfigNum,
+    /// Set if the controllers record another identity under this group's number; says what to do about it.
+    pub conflict: Option<String>,
+}
+
+impl Worker {
+    /// Compares this group's identity with the controllers' record, and updates whichever side is behind.
+    pub(super) async fn register(&self) -> Result<Checked, String> {
+        let own = self.handle.identities();
+        let (registry, latest) = self.ctrlers.registry(own, &[self.group]).await?;
+        let (group, controllers) = (own.of_group(), registry.controllers.unwrap_or_default());
+        let mut registration = registry.of(self.group);
+        if controllers.id != 0 && self.claim(own, &registration).await? {
+            registration = Registration { identity: Some(group), released: false, ..registration };
+        }
+        self.fence_if_superseded(&registration);
+        let checked = registration.check(group);
+        if checked.is_ok() && (own.cluster.is_some() || registration.current().is_some()) {
+            self.join_cluster(own, controllers).await;
+        }
+        let conflict = checked.err().map(|recorded| explain(self.group, group, recorded));
+        let concerns: Concerns = conflict.iter().map(|words| (Topic::Identity, words.clone())).collect();
+        self.tell(|topic| *topic == Topic::Identity, concerns);
+        Ok(Checked { latest, conflict })
+    }
+
+    /// Asks the controllers once whether the group was recovered while this node was down. The answer normally comes before
+    /// an election does, so a majority of old members does not serve at all.
+    pub(super) async fn check_at_start(&self) {
+        let own = self.handle.identities();
+        if own.cluster.is_some()
+            && let Ok((registry, _)) = self.ctrlers.registry(own, &[self.group]).await
+        {
+            self.fence_if_superseded(&registry.of(self.group));
+        }
+    }
+
+    fn fence_if_superseded(&self, registration: &Registration) {
+        planted!(self.handle.mutants(), FencingControllersIgnored => return);
+        let (own, recorded) =
+            (self.handle.identities().of_group(), registration.identity.unwrap_or_default());
+        if recorded.id == own.id && recorded.relation_to(own) == Relation::Later {
+            self.handle.fence(recorded);
+        }
+    }
+
+    /// Claims the record for this group if that is needed and allowed. Returns whether it has done so.
+    async fn claim(&self, own: Identities, registration: &Registration) -> Result<bool, String> {
+        let group = own.of_group();
+        let is_current =
+            |recorded: GroupIdentity| group.is_exactly(recorded) && group.epoch <= recorded.epoch;
+        let is_allowed = |recorded| group.may_replace(recorded, registration.released || self.data_lost);
+        let is_due = registration.active
+            && group.id != 0
+            && !registration.current().is_some_and(is_current)
+            && registration.identity.is_none_or(is_allowed);
+        if !is_due || !self.is_listed(group, &registration.addresses).await {
+            return Ok(false);
+        }
+        let claim = if self.data_lost { Claim::DataLost } else { Claim::Register };
+        self.ctrlers.claim(self.group, self.node, own, claim).await.into_result()?;
+        Ok(true)
+    }
+
+    /// Whether one of `addresses` leads to a member of `group`. True if the config has no addresses for it any more.
+    async fn is_listed(&self, group: GroupIdentity, addresses: &[String]) -> bool {
+        let own = self.handle.own_address();
+        if addresses.is_empty() || addresses.contains(&own) {
+            return true;
+        }
+        // The config may use other names for the members than they do, or list only the followers.
+        let answers = join_all(addresses.iter().map(|address| self.handle.identity_at(address))).await;
+        answers.into_iter().flatten().any(|found| found.is_exactly(group))
+    }
+
+    /// Replicates the identity of the `controllers`, if it is new. From then on the group follows no others.
+    async fn join_cluster(&self, own: Identities, controllers: GroupIdentity) {
+        let news = Identities { group: None, cluster: Some(controllers) };
+        if own.merged(news) != own {
+            // A failure is repaired by the next comparison.
+            self.handle
+                .propose_identities(news, self.surroundings.clock.now().after(self.call_timeout()))
+                .await;
+        }
+    }
+}
+
+/// Explains to operators why `group`, whose identity is `own`, moves no shards.
+pub(super) fn explain(group: GroupId, own: GroupIdentity, recorded: GroupIdentity) -> String {
+    let advice = match own.relation_to(recorded) {
+        Relation::Later => format!(
+            "it was recovered, and the config lists none of its addresses; run `eraft update {group}=HOST:PORT`, unless this is \
+             a drill"
+        ),
+        Relation::Conflicting => {
+            "two survivors were recovered independently; stop one of the two groups and keep its data directories".to_owned()
+        }
+        Relation::Earlier => "a forced recovery has replaced it; stop its nodes and keep their data directories".to_owned(),
+        Relation::Same => "this node has not applied its group's ID yet".to_owned(),
+        Relation::Foreign => format!(
+            "check --gid, --ctrlers and the data directories; if the recorded group's data is gone permanently, start these \
+             nodes with --data-lost and list them with `eraft update {group}=HOST:PORT`"
+        ),
+    };
+    format!(
+        "group {group} moves no shards, because it is {own} and the controllers record {recorded}: {advice}"
+    )
+}

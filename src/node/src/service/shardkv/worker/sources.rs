@@ -1,0 +1,302 @@
+//! Per-source migration state: which shard is pulled next, the size of each request, and its timeout.
+//!
+//! A slow source is indistinguishable from a dead one. After a data request times out, a small request is therefore
+//! sent first ([`Source::is_silent`]). If that succeeds, the source is slow, and later requests ask for less data or
+//! get a longer timeout.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+
+use eraft_base::addresses::Addresses;
+use eraft_base::types::GroupId;
+use eraft_client::{Client, ClientOptions, named_members};
+use eraft_env::Surroundings;
+use eraft_env::timers::Moment;
+use eraft_machine::Content;
+use eraft_machine::shardkv::CHUNK_LIMIT;
+
+/// The most time for one attempt to get a chunk. The largest value comes within it at 150 kB a second.
+const ATTEMPT_MS_MAX: u64 = 60_000;
+
+/// A slow source gets so many times the time for an attempt …
+const MORE_TIME: u64 = 4;
+
+/// … or is asked for so many times fewer pairs.
+const FEWER_PAIRS: u64 = 8;
+
+/// If the pairs of a shard have this many bytes on average, asking for fewer of them hardly makes a chunk smaller.
+const LARGE_BYTES: u64 = 64 << 10;
+
+/// A shard keeps its turn at a silent source for this long. Then the next shards get theirs: they may have been frozen
+/// earlier, and a single replica of the source can hand over a frozen shard.
+const TURN_KEPT: Duration = Duration::from_secs(60);
+
+/// The size of a request to a source, and the timeout of one attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PullLimits {
+    pairs_max: u64,
+    attempt_ms: u64,
+}
+
+impl PullLimits {
+    const PAIRS_MAX: u64 = CHUNK_LIMIT.pairs_max as u64;
+
+    /// The most pairs to ask for; 0 leaves that to the source.
+    pub fn pairs_max(self) -> u64 {
+        if self.pairs_max == Self::PAIRS_MAX { 0 } else { self.pairs_max }
+    }
+
+    /// The pace after a chunk of `shard` that did not come in time.
+    fn slower(self, shard: Content) -> Self {
+        let are_large = shard.bytes / shard.keys.max(1) >= LARGE_BYTES;
+        let more_time = if are_large || self.pairs_max == 1 { MORE_TIME } else { 1 };
+        Self {
+            pairs_max: (self.pairs_max / FEWER_PAIRS).max(1),
+            attempt_ms: ATTEMPT_MS_MAX.min(self.attempt_ms.saturating_mul(more_time)).max(self.attempt_ms),
+        }
+    }
+
+    /// The pace after an answer that took `took`. An attempt may always take `least_ms`.
+    fn after(self, took: Duration, least_ms: u64) -> Self {
+        let Self { mut pairs_max, mut attempt_ms } = self;
+        if took.saturating_mul(2) < Duration::from_millis(attempt_ms) {
+            pairs_max = Self::PAIRS_MAX.min(2 * pairs_max);
+        }
+        // Twice as much would come in time then, too.
+        if took.saturating_mul(2 * MORE_TIME as u32) < Duration::from_millis(attempt_ms) {
+            attempt_ms = least_ms.max(attempt_ms / MORE_TIME);
+        }
+        Self { pairs_max, attempt_ms }
+    }
+}
+
+/// The turn of a shard at its source. A source serves a shard until it is asked for it, so it is asked for one after the other.
+pub(super) enum Turn {
+    /// The others wait until this is dropped.
+    Held { _until_dropped: OwnedMutexGuard<()> },
+    /// The next one has its turn, because all of this shard's data has come. It may yet be lost here.
+    Over,
+}
+
+/// A group that shards come from.
+pub(super) struct Source {
+    /// The options of a client for data that comes soon enough.
+    options: ClientOptions,
+    surroundings: Surroundings,
+    client: Arc<Client>,
+    state: Mutex<State>,
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct State {
+    pace: PullLimits,
+    /// The time since which the source has not answered.
+    silent_since: Option<Moment>,
+    /// For data that takes longer.
+    patient: Option<Arc<Client>>,
+    /// For small questions, which would have to wait on a connection that late data fills.
+    small: Option<Arc<Client>>,
+}
+
+/// Connects to a source, with `attempt_ms` for an attempt and time for one at each node: any of them may be the only one that
+/// is left.
+fn connect(options: &ClientOptions, surroundings: &Surroundings, attempt_ms: u64) -> Arc<Client> {
+    let options =
+        ClientOptions { deadline_ms: deadline_ms(options, attempt_ms), attempt_ms, ..options.clone() };
+    Arc::new(Client::new(options, surroundings.clone(), None))
+}
+
+fn deadline_ms(options: &ClientOptions, attempt_ms: u64) -> u64 {
+    let attempts = options.nodes.len() as u64 + 1;
+    options.deadline_ms.max(attempts.saturating_mul(attempt_ms))
+}
+
+impl Source {
+    fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
+        let client = connect(&options, &surroundings, options.attempt_ms);
+        let pace = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
+        let state = Mutex::new(State { pace, silent_since: None, patient: None, small: None });
+        Self { options, surroundings, client, state, turn: Arc::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("nothing panics while it holds the state")
+    }
+
+    /// Waits until no other shard has its turn.
+    pub async fn turn(&self) -> Turn {
+        Turn::Held { _until_dropped: self.turn.clone().lock_owned().await }
+    }
+
+    /// The client for confirmations.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The client for small questions while data may be late.
+    pub fn for_small(&self) -> Arc<Client> {
+        let new = || connect(&self.options, &self.surroundings, self.options.attempt_ms);
+        self.state().small.get_or_insert_with(new).clone()
+    }
+
+    /// The client for data, and the pace at which to ask for it.
+    pub fn for_data(&self) -> (Arc<Client>, PullLimits) {
+        let mut state = self.state();
+        let pace = state.pace;
+        if pace.attempt_ms == self.options.attempt_ms {
+            return (self.client.clone(), pace);
+        }
+        let new = || connect(&self.options, &self.surroundings, pace.attempt_ms);
+        (state.patient.get_or_insert_with(new).clone(), pace)
+    }
+
+    /// Notes that a question for data at this `pace` was answered after `took`.
+    pub fn answered(&self, pace: PullLimits, took: Duration) {
+        let mut state = self.state();
+        state.silent_since = None;
+        // Others that were asked at the same time may have changed it.
+        if state.pace == pace {
+            state.go_on_at(pace.after(took, self.options.attempt_ms));
+        }
+    }
+
+    /// Notes that a question for data was not answered in time.
+    pub fn did_not_answer(&self, now: Moment) {
+        self.state().silent_since.get_or_insert(now);
+    }
+
+    /// Notes that a small question was answered. If the last question for data of `shard` was not, slows the pace down.
+    pub fn is_there(&self, shard: Content) {
+        let mut state = self.state();
+        if state.silent_since.take().is_some() {
+            let slower = state.pace.slower(shard);
+            state.go_on_at(slower);
+        }
+    }
+
+    /// Whether the last question for data was not answered in time.
+    pub fn is_silent(&self) -> bool {
+        self.state().silent_since.is_some()
+    }
+
+    /// Whether a shard that got no answer keeps its turn.
+    pub fn keeps_turns(&self, now: Moment) -> bool {
+        self.state().silent_since.is_none_or(|since| now.since(since) < TURN_KEPT)
+    }
+}
+
+impl State {
+    fn go_on_at(&mut self, pace: PullLimits) {
+        if pace.attempt_ms != self.pace.attempt_ms {
+            self.patient = None; // with its connections, on which late data may still come
+        }
+        self.pace = pace;
+    }
+}
+
+/// The groups that shards come from.
+pub(super) struct Sources {
+    options: ClientOptions,
+    surroundings: Surroundings,
+    known: Mutex<BTreeMap<GroupId, (Addresses, Arc<Source>)>>,
+}
+
+impl Sources {
+    /// Of the `options` for clients, each source gets its own nodes.
+    pub fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
+        Self { options, surroundings, known: Mutex::default() }
+    }
+
+    /// The source `group`, which is at `addresses`.
+    pub fn of(&self, group: GroupId, addresses: Addresses) -> Arc<Source> {
+        if let Some((known, source)) = self.known.lock().expect("nothing panics here").get(&group)
+            && *known == addresses
+        {
+            return source.clone();
+        }
+        let nodes = named_members(&addresses, &self.surroundings.link);
+        let options = ClientOptions { nodes, number: group.0, ..self.options.clone() };
+        let source = Arc::new(Source::new(options, self.surroundings.clone()));
+        self.known.lock().expect("nothing panics here").insert(group, (addresses, source.clone()));
+        source
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eraft_base::types::NodeId;
+
+    const FIRST_MS: u64 = 1_000;
+    const FIRST: PullLimits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: FIRST_MS };
+
+    fn shard(keys: u64, bytes: u64) -> Content {
+        Content { hash: 0, keys, bytes }
+    }
+
+    /// Asks for chunks of a shard until one comes in time. Returns how many did not, and the pace of the one that did.
+    fn find_pace(shard: Content, bytes_per_second: u64) -> (u32, PullLimits) {
+        let mut pace = FIRST;
+        for late in 0..20 {
+            let pairs = pace.pairs_max.min(shard.keys);
+            let pair = shard.bytes / shard.keys;
+            // A chunk ends with the pair that reaches its limit.
+            let bytes = (pairs * pair).min(CHUNK_LIMIT.bytes_max as u64 + pair);
+            if bytes * 1_000 / bytes_per_second < pace.attempt_ms {
+                return (late, pace);
+            }
+            pace = pace.slower(shard);
+        }
+        panic!("it never comes")
+    }
+
+    /// Regression: a chunk that took longer than a second never came, whatever was in it, and no group served its shard any more.
+    #[test]
+    fn a_slow_source_is_asked_for_less_or_given_more_time_until_its_data_comes() {
+        let (small, large) = (shard(1_000_000, 100_000_000), shard(20, 160 << 20));
+        assert_eq!(find_pace(small, 10_000_000), (0, FIRST));
+        let (late, pace) = find_pace(small, 100_000);
+        assert!(late > 0 && pace.attempt_ms == FIRST_MS, "{pace:?}");
+        let (late, pace) = find_pace(large, 150_000);
+        assert!((1..=3).contains(&late) && pace.attempt_ms == ATTEMPT_MS_MAX, "{late} {pace:?}");
+        let mixed = shard(1_000_000, 1_000_000);
+        let mut pace = FIRST;
+        (0..10).for_each(|_| pace = pace.slower(mixed));
+        assert_eq!(
+            pace,
+            PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX },
+            "one of its values may be large"
+        );
+    }
+
+    #[test]
+    fn a_source_that_answers_soon_is_asked_as_at_first_again() {
+        let mut pace = PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX };
+        let slow = Duration::from_secs(40);
+        assert_eq!(pace.after(slow, FIRST_MS), pace, "it needs the time");
+        (0..12).for_each(|_| pace = pace.after(Duration::from_millis(100), FIRST_MS));
+        assert_eq!((pace, pace.pairs_max()), (FIRST, 0));
+        assert_eq!(pace.after(Duration::ZERO, FIRST_MS), FIRST);
+    }
+
+    /// Other traffic may fill the link. Regression: from then on, each chunk of a shard held a single pair.
+    #[test]
+    fn a_source_whose_answers_all_take_long_is_asked_for_more_again() {
+        let mut pace = PullLimits { pairs_max: 1, attempt_ms: MORE_TIME * FIRST_MS };
+        (0..12).for_each(|_| pace = pace.after(Duration::from_secs(1), FIRST_MS));
+        assert_eq!(pace.pairs_max(), 0);
+    }
+
+    /// Once it ended before the third node was asked, which may be the only one that has the data.
+    #[test]
+    fn there_is_time_for_an_attempt_at_each_node() {
+        let nodes = (1..=5).map(|id| (NodeId(id), ([127, 0, 0, 1], 1).into())).collect();
+        let options = ClientOptions { deadline_ms: 2_000, ..ClientOptions::new(nodes) };
+        assert_eq!(deadline_ms(&options, FIRST_MS), 6_000);
+        let one = ClientOptions { nodes: BTreeMap::new(), ..options };
+        assert_eq!(deadline_ms(&one, FIRST_MS), 2_000);
+    }
+}

@@ -1,0 +1,50 @@
+//! Protobuf messages and gRPC services, generated from `proto/`.
+
+#[doc(hidden)] // shared with the state machines, the node and the operator tools
+pub mod fencing;
+mod old_names;
+mod position;
+
+/// Defines the module of one package. The generated code refers to other packages by relative paths, so the modules
+/// must be nested as deeply as the package's name.
+macro_rules! package {
+    ($(#[$doc:meta])* $name:ident = $package:literal $(, $old_names:path)?) => {
+        $(#[$doc])*
+        #[allow(missing_docs, clippy::all, rust_2018_idioms)]
+        pub mod $name {
+            pub use v1::*;
+            pub mod v1 {
+                $(#[doc(hidden)] pub use $old_names::*;)?
+                tonic::include_proto!($package);
+            }
+        }
+    };
+}
+
+package!(
+    /// Raft's wire and disk formats.
+    raft = "eraft.raft.v1"
+);
+package!(
+    /// The key-value store's commands and records, and the client protocol of all services.
+    kv = "eraft.kv.v1"
+);
+package!(
+    /// The configuration service's commands and records.
+    ctrler = "eraft.ctrler.v1"
+);
+package!(
+    /// The sharded store's commands, records and messages between groups.
+    shardkv = "eraft.shardkv.v1", crate::old_names
+);
+package!(
+    /// The administration API of a node.
+    admin = "eraft.admin.v1"
+);
+package!(
+    /// The format of user keys in backup streams and backup files.
+    backup = "eraft.backup.v1"
+);
+
+/// The version of the messages between peers and of the data on disk.
+pub const FORMAT_VERSION: u32 = 1;

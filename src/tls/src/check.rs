@@ -1,0 +1,145 @@
+//! Predicts whether the other side of a connection would reject this side's certificate.
+
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use humantime::format_rfc3339_seconds;
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::{self, CertificateError};
+
+use super::chain::{self, Step};
+use super::files::{Authorities, Loaded};
+use super::{names, provider};
+use eraft_env::caller::Role;
+
+/// How a certificate is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Purpose {
+    /// A client presents it to nodes.
+    Client,
+    /// A node presents it to clients.
+    Server,
+    /// A node presents it to other nodes, on both incoming and outgoing connections.
+    Peer,
+}
+
+/// The node that presents a certificate.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct Holder {
+    /// The node's name in certificates, such as `g100/n1`.
+    pub node: String,
+    /// The host name or IP address by which others connect to the node.
+    pub host: String,
+}
+
+/// A reason why the other side would reject a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Defect {
+    #[error("{label} expired at {}", format_rfc3339_seconds(*.at))]
+    Expired { label: String, at: SystemTime },
+    #[error("{label} is not valid before {} (check the clock)", format_rfc3339_seconds(*.at))]
+    NotYetValid { label: String, at: SystemTime },
+    #[error("{0} lacks the extended key usage serverAuth")]
+    NoServerAuth(String),
+    #[error("{0} lacks the extended key usage clientAuth")]
+    NoClientAuth(String),
+    #[error("the certificate was not issued by a CA in {}, or an intermediate certificate is missing", .0.display())]
+    UnknownIssuer(PathBuf),
+    #[error("the certificate chain fails verification: {0}")]
+    Invalid(String),
+    #[error("the certificate is not valid for the host {0}")]
+    WrongHost(String),
+    #[error("the certificate lacks the subject alternative name URI:{0}")]
+    MissingUri(String),
+}
+
+impl Loaded {
+    /// The path from this side's certificate to its root. Empty if there is no certificate.
+    pub(super) fn path(&self, now: SystemTime) -> Vec<Step> {
+        let chain = self.own.as_ref().map_or(&[][..], |own| &own.cert);
+        let anchors = self.issuers.as_ref().or(self.ca.as_ref());
+        chain::path(chain, anchors.map_or(&[][..], |anchors| &anchors.certificates), now)
+    }
+
+    /// Whether the certificate and its intermediate CAs are all within their validity periods.
+    pub(super) fn is_valid_at(&self, now: SystemTime) -> bool {
+        self.path(now).iter().all(|step| step.is_anchor || step.validity.contains(&now))
+    }
+
+    /// Returns the reasons why the other side would reject this side's certificate at `now`.
+    pub(super) fn defects(&self, purpose: Purpose, holder: Option<&Holder>, now: SystemTime) -> Vec<Defect> {
+        let chain = self.own.as_ref().map_or(&[][..], |own| &own.cert);
+        let Some(leaf) = chain.first() else { return Vec::new() };
+        let mut defects = Vec::new();
+        for Step { label, validity, allows_server, allows_client, .. } in
+            self.path(now).into_iter().filter(|step| !step.is_anchor)
+        {
+            if now > *validity.end() {
+                defects.push(Defect::Expired { label: label.clone(), at: *validity.end() });
+            } else if now < *validity.start() {
+                defects.push(Defect::NotYetValid { label: label.clone(), at: *validity.start() });
+            }
+            if purpose != Purpose::Client && !allows_server {
+                defects.push(Defect::NoServerAuth(label.clone()));
+            }
+            if purpose != Purpose::Server && !allows_client {
+                defects.push(Defect::NoClientAuth(label));
+            }
+        }
+        // Verification stops at its first error, which would only repeat one of the defects above.
+        if let Some(issuers) = self.issuers.as_ref().filter(|_| defects.is_empty()) {
+            defects.extend(verify(chain, issuers, purpose, now).err());
+        }
+        let names = names::read(leaf);
+        if purpose == Purpose::Client && names.roles.iter().all(|(role, _)| *role == Role::Peer) {
+            defects.push(Defect::MissingUri(names::uri(Role::Client, "NAME")));
+        }
+        if let Some(Holder { node, host }) = holder {
+            if purpose == Purpose::Peer && !names.nodes().contains(node) {
+                defects.push(Defect::MissingUri(names::uri(Role::Peer, node)));
+            }
+            if let (Ok(leaf), Ok(name)) =
+                (ParsedCertificate::try_from(leaf), ServerName::try_from(host.as_str()))
+                && verify_server_name(&leaf, &name).is_err()
+            {
+                defects.push(Defect::WrongHost(host.clone()));
+            }
+        }
+        defects
+    }
+}
+
+/// Verifies `chain` against `issuers` with the same code that the other side runs in a handshake.
+pub(super) fn verify(
+    chain: &[CertificateDer<'_>],
+    issuers: &Authorities,
+    purpose: Purpose,
+    now: SystemTime,
+) -> Result<(), Defect> {
+    let Some((leaf, intermediates)) = chain.split_first() else { return Ok(()) };
+    let now = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+    let defect = |error| match error {
+        rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => Defect::UnknownIssuer(issuers.path.clone()),
+        other => Defect::Invalid(other.to_string()),
+    };
+    if purpose != Purpose::Client {
+        let (leaf, algorithms) = (
+            ParsedCertificate::try_from(leaf).map_err(defect)?,
+            provider().signature_verification_algorithms.all,
+        );
+        verify_server_cert_signed_by_trust_anchor(&leaf, &issuers.roots, intermediates, now, algorithms)
+            .map_err(defect)?;
+    }
+    if purpose != Purpose::Server {
+        let verifier = WebPkiClientVerifier::builder_with_provider(issuers.roots.clone(), provider()).build();
+        let verifier = verifier.map_err(|error| Defect::Invalid(error.to_string()))?;
+        verifier.verify_client_cert(leaf, intermediates, now).map_err(defect)?;
+    }
+    Ok(())
+}
