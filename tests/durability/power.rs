@@ -191,7 +191,6 @@ async fn survives(plan: Plan) {
 #[test]
 fn a_loss_of_power_shows_syncs_that_were_left_out() {
     alone(async {
-        let mut site = draws("power").site("left-out", 0);
         let mut cluster = Cluster::new(3, true, &[]);
         cluster.start_all();
         let workload = Workload::start(&cluster, 1, 2, 0, None);
@@ -200,8 +199,12 @@ fn a_loss_of_power_shows_syncs_that_were_left_out() {
         let ledger = workload.abandon();
         let mut records = recorded(&cluster);
         records.values_mut().for_each(without_syncs_of_logs);
-        let (left, _) = lose_power(&empty(&cluster), &records, super::now_ns(), &mut site.next());
-        restore(&cluster, &left);
+        // All unsynced data is lost. If a random part survived, a node might notice that its state is ahead of its log
+        // and refuse to start, and the ledger would not be checked.
+        for (id, mut disk) in empty(&cluster) {
+            records[&id].iter().for_each(|record| disk.replay(record));
+            write_tree(&cluster.disk(id), &disk.durable());
+        }
         cluster.start_all();
         cluster.all_listen();
         let found = read_all(&cluster.client(None), &ledger).await;
