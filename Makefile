@@ -4,7 +4,7 @@ SIM_FLAGS := --config "build.rustflags=['--cfg','madsim']" --target-dir target/s
 # Seeds of the bounded fuzz that is part of `make test`.
 FUZZ_SEEDS ?= 0..200
 # The simulator's command. `make test` has built it with its tests.
-SIM ?= cargo sim
+SIM ?= cargo sim-release
 
 .PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-operations bench-backup bench-porcupine release deb deploy-check mutants torture soak
 
@@ -53,8 +53,8 @@ soak: release ## run twelve scenarios on real processes for ten minutes each: SO
 	target/release/eraft-torture soak $(SOAK)
 
 lab: setup ## run the test suites ported from eRaft: 50 seeds each, 500 for Figure 8
-	cargo sim fuzz scenarios/lab/*.toml --seeds 0..50 --keep-going
-	cargo sim fuzz scenarios/lab/TestFigure8*.toml --seeds 0..500 --keep-going
+	cargo sim-release fuzz scenarios/lab/*.toml --seeds 0..50 --keep-going
+	cargo sim-release fuzz scenarios/lab/TestFigure8*.toml --seeds 0..500 --keep-going
 
 lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
 	@scripts/timed "fmt" $(MAKE) --no-print-directory fmt
@@ -115,4 +115,4 @@ deploy-check: ## validate the files in deploy/
 	@scripts/deploy-check
 
 mutants: setup ## measure how quickly each layer detects each mutant
-	cargo sim mutants
+	cargo sim-release mutants

@@ -3,7 +3,7 @@ FROM rust:1-bookworm AS build
 WORKDIR /eraft
 COPY . .
 # The simulation build does not include LevelDB, so it needs no CMake.
-RUN cargo sim list >/dev/null
+RUN cargo sim-release list >/dev/null
 
 FROM debian:bookworm-slim
 # PID 1 ignores signals that it does not handle, and only some simulator commands handle them. tini forwards them instead.

@@ -27,7 +27,7 @@ jobs:
         run: |
           # Each day since the Unix epoch has its own range of a million seeds.
           first=$(( $(date -u +%s) / 86400 * 1000000 ))
-          cargo sim fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
+          cargo sim-release fuzz scenarios/swarm/*.toml --seeds "$first..$((first + SEEDS))" --shard ${{ matrix.part }}/8 \
             --check-determinism 1 --keep-going --out out --junit out/junit-${{ matrix.part }}.xml \
             --summary out/summary-${{ matrix.part }}.json --github
       - uses: actions/upload-artifact@v4
@@ -44,7 +44,7 @@ jobs:
         with: { workspaces: ". -> target/sim" }
       - uses: actions/download-artifact@v4
         with: { path: shards }
-      - run: cargo sim merge shards/shard-* --junit fuzz.xml --summary summary.json
+      - run: cargo sim-release merge shards/shard-* --junit fuzz.xml --summary summary.json
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -62,11 +62,11 @@ fn called(script: &str, variables: &[(&str, &str)]) -> Vec<Vec<String>> {
     calls.map(|call| call.lines().map(str::to_owned).collect()).collect()
 }
 
-/// `eraft-sim …` or `cargo sim …` as our definitions read it.
+/// Parses a command line that starts with `eraft-sim`, `cargo sim` or `cargo sim-release`.
 fn parse(words: &[String]) -> Cli {
     let rest = match words {
         [tool, rest @ ..] if tool == "eraft-sim" => rest,
-        [tool, sim, rest @ ..] if tool == "cargo" && sim == "sim" => rest,
+        [tool, sim, rest @ ..] if tool == "cargo" && (sim == "sim" || sim == "sim-release") => rest,
         other => panic!("{other:?} is no command of ours"),
     };
     let all = std::iter::once("eraft-sim".to_owned()).chain(rest.iter().cloned());
