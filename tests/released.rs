@@ -1,6 +1,9 @@
-//! What programs wrote against the first release (commit f6b3fce), where the code has other words or has grown since. If one
-//! of these names or shapes is gone, this does not compile.
-#![cfg(not(madsim))]
+//! Checks that programs written against a release still compile. `api` is the generated listing of the last release. The rest
+//! of this file covers items of the first release (commit f6b3fce) that were later renamed or extended.
+
+#[path = "released/api.rs"]
+#[rustfmt::skip]
+mod api;
 
 use std::collections::HashSet;
 
@@ -16,8 +19,10 @@ use eraft::types::{ConfigNum, GroupId, ShardId};
 mod paths {
     use eraft::proto::shardkv::v1::{Arrived, Reign, Told};
     use eraft::replica::{link, timers};
+    #[cfg(not(madsim))]
+    use eraft::server;
     use eraft::shardkv::{GroupOptions, serve};
-    use eraft::{ctrler, kv, node, observe, random, server, session, view};
+    use eraft::{ctrler, kv, node, observe, random, session, view};
 }
 
 const _: fn(&Tenures, GroupId, Mutants) -> Vec<Chore> = Tenures::chores;

@@ -2,6 +2,10 @@
 //! are small and random, and include unknown outcomes.
 
 mod common;
+// The generated listing of the released API is only type-checked, so it needs no test binary of its own.
+#[path = "released/api.rs"]
+#[rustfmt::skip]
+mod released;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -1,12 +1,17 @@
-//! What programs wrote against the first release (commit f6b3fce), where the simulator has other words or has grown since. If
-//! one of these names or shapes is gone, this does not compile.
-#![cfg(madsim)]
+//! Checks that programs written against a release still compile. `api` is the generated listing of the last release. The rest
+//! of this file covers items of the first release (commit f6b3fce) that were later renamed or extended.
+
+#[path = "released/api.rs"]
+#[rustfmt::skip]
+mod api;
 
 use std::collections::BTreeMap;
 
 use eraft::mutants::Mutants;
 use eraft::shardkv::Chores;
+#[cfg(madsim)]
 use eraft::types::NodeId;
+#[cfg(madsim)]
 use eraft_sim::observer::{Face, Watcher};
 use eraft_sim::scenario::Scenario;
 use eraft_sim::schedule::Plan;
@@ -19,9 +24,11 @@ mod paths {
     use eraft_sim::model::group::Reached;
     use eraft_sim::oracles::ORACLES;
     use eraft_sim::scenario::ScriptedFault;
+    #[cfg(madsim)]
     use eraft_sim::workload;
 }
 
+#[cfg(madsim)]
 const _: fn(&Watcher) -> BTreeMap<NodeId, Face> = Watcher::faces;
 const _: fn(fuzz::Summary) -> BTreeMap<&'static str, u64> = |summary| summary.verdicts;
 const _: fn(&Group) -> Chores = Group::chores;
