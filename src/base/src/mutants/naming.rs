@@ -6,9 +6,9 @@ use std::str::FromStr;
 use super::{CATALOGUE, Mutant, MutantId};
 
 impl MutantId {
-    /// What is known of it.
+    /// Returns the mutant's entry in the catalogue.
     pub fn describe(self) -> &'static Mutant {
-        // One macro writes the enum and the catalogue in the same order; a test compares them.
+        // One macro generates both the enum and the catalogue, so they have the same order.
         &CATALOGUE[self as usize]
     }
 }
@@ -25,11 +25,11 @@ impl fmt::Debug for MutantId {
     }
 }
 
-/// No mutant has this name.
+/// The error for a name that is not in the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown mutant `{asked}`; the available mutants are {}", ids())]
 pub struct UnknownMutant {
-    /// What was asked for.
+    /// The unknown name.
     pub asked: String,
 }
 

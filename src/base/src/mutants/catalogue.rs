@@ -1,0 +1,422 @@
+//! The list of all mutants.
+//!
+//! `scripts/no-mutants` extracts the names from this file, so each entry must have its group, its name and
+//! the words `caught by` on one line.
+
+#[cfg(feature = "mutants")]
+use super::{Layer, Mutant};
+
+/// Generates [`MutantId`] and `CATALOGUE` from one list, so that they have the same entries in the same
+/// order.
+macro_rules! catalogue {
+    ($($mutant:ident = $group:literal . $name:literal, caught by $oracle:literal at [$($layer:ident),+],
+        $description:literal, seen in $seen_in:literal;)+) => {
+        /// Identifies a mutant.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum MutantId {
+            $(#[doc = $description] $mutant,)+
+        }
+
+        /// All mutants, grouped by subsystem.
+        #[cfg(feature = "mutants")]
+        pub const CATALOGUE: &[Mutant] = &[
+            $(Mutant {
+                mutant: MutantId::$mutant,
+                id: concat!($group, ".", $name),
+                group: $group,
+                description: $description,
+                oracle: $oracle,
+                layers: &[$(Layer::$layer),+],
+                seen_in: $seen_in,
+            },)+
+        ];
+    };
+}
+
+catalogue! {
+    ElectionVoteNotDurable = "election"."vote_not_durable", caught by "raft.vote_once"
+        at [Core, Model, Simulation],
+        "A node grants a vote without persisting it, so after a crash it can vote again in the same term.",
+        seen in "hashicorp/raft#661, wenweihu86/raft-java#57";
+    ElectionVoteWithoutLogCheck = "election"."vote_without_log_check", caught by "raft.leader_completeness"
+        at [Unit, Core],
+        "A node votes for a candidate whose log is less up to date than its own.",
+        seen in "ktoso/akka-raft#51";
+    ElectionVoteTwice = "election"."vote_twice", caught by "raft.vote_once"
+        at [Unit, Core, Model, Simulation],
+        "A node that has already voted in this term also votes for a second candidate.",
+        seen in "hazelcast/hazelcast#16643, etcd-io/etcd#2461, ktoso/akka-raft#56";
+    ElectionVoteRequestedBeforeDurable = "election"."vote_requested_before_durable", caught by
+        "raft.vote_once" at [Unit, Core],
+        "A candidate sends RequestVote before its term and its own vote are durable.",
+        seen in "ongardie/raft.tla#5: an unpersisted term allows two leaders in one term";
+    ElectionStaleVoteCounted = "election"."stale_vote_counted", caught by "raft.quorum"
+        at [Unit, Core, Model],
+        "A candidate counts a vote from an earlier term.",
+        seen in "andreev-io/little-raft#44, ktoso/akka-raft#46, eatonphil/raft-rs#3";
+    ElectionNoStepDown = "election"."no_step_down", caught by "raft.election_safety" at [Unit, Core, Model],
+        "A leader that sees a higher term adopts the term but does not step down.",
+        seen in "class of camunda/camunda#1068 and xnnyygn/xraft#33: two leaders in one term";
+    ElectionNoPreVote = "election"."no_pre_vote", caught by "raft.pre_vote" at [Unit, Core],
+        "A node skips PreVote, so it can depose a healthy leader when it returns from a partition.",
+        seen in "canonical/raft#65, tarantool/tarantool#6654, apache/ratis#161";
+    ElectionNoCheckQuorum = "election"."no_check_quorum", caught by "raft.check_quorum" at [Unit, Core],
+        "A leader that has lost its quorum does not step down, and accepts proposals that it cannot commit.",
+        seen in "allengeorge/libraft#6, valkey-io/valkey#3916";
+    ElectionTransferToLagging = "election"."transfer_to_lagging", caught by "raft.transfer" at [Unit, Core],
+        "A leader sends TimeoutNow before the transfer target has caught up. The target loses the election, \
+         which leaves the group without a leader.",
+        seen in "redpanda-data/redpanda#2606, hashicorp/raft#487";
+    ElectionTransferVoteWithoutLogCheck = "election"."transfer_vote_without_log_check", caught by
+        "raft.leader_completeness" at [Unit, Core],
+        "Voters skip the log check during a leadership transfer, so a delayed TimeoutNow can elect a node \
+         that lacks committed entries.",
+        seen in "class of eBay/NuRaft#185: committed entries rolled back";
+    ElectionProposalsDuringTransfer = "election"."proposals_during_transfer", caught by "raft.transfer"
+        at [Unit, Core],
+        "A leader accepts proposals during a leadership transfer, so the target may never catch up.",
+        seen in "hashicorp/raft#581";
+    ElectionStaleTimeoutNow = "election"."stale_timeout_now", caught by "raft.pre_vote" at [Unit, Core],
+        "A node acts on a TimeoutNow from an earlier term and deposes a healthy leader.",
+        seen in "class of tikv/raft-rs#234 and databendlabs/openraft#1806";
+    ElectionTransferToStateless = "election"."transfer_to_stateless", caught by "raft.transfer"
+        at [Unit, Core],
+        "A member that has lost its state machine accepts a leadership transfer, although it cannot apply \
+         entries or serve requests.",
+        seen in "this project: see scenarios/regressions/LEDGER.md";
+    ElectionTimerNotRandomised = "election"."timer_not_randomised", caught by "sim.liveness" at [Simulation],
+        "Election timeouts are not randomized, so elections repeatedly end in split votes.",
+        seen in "goraft/raft#13, class of baidu/braft#464";
+
+    FoundingEmptyDiskVotes = "founding"."empty_disk_votes", caught by "raft.leader_completeness"
+        at [Core, Simulation],
+        "A member that restarts with an empty disk rejoins and votes, although it has lost its log and its \
+         earlier votes.",
+        seen in "this project: a replaced disk lost acknowledged writes; lni/dragonboat#256";
+    FoundingByPart = "founding"."part_of_list", caught by "raft.founding" at [Model],
+        "A majority of the initial members bootstraps a group without waiting for the rest, which may hold \
+         existing data.",
+        seen in "hashicorp/raft#122";
+    FoundingStoresNotCompared = "founding"."stores_not_compared", caught by "raft.founding" at [Model],
+        "The bootstrapping node does not compare the store IDs in a reply with its own, so it accepts a \
+         reply that refers to a replaced disk.",
+        seen in "no public report known";
+    FoundingNameNotDurable = "founding"."name_not_durable", caught by "sim.liveness" at [Simulation],
+        "A data directory gets a new store ID at every start, so it no longer matches the ID in the group's \
+         membership.",
+        seen in "no public report known";
+    FoundingOtherGroupHeard = "founding"."other_group_heard", caught by "raft.quorum" at [Unit, Simulation],
+        "A node accepts messages from another group that has the same name and lists the node's address.",
+        seen in "this project; cockroachdb/cockroach#15801, cockroachdb/cockroach#13807";
+    FoundingStrangerKept = "founding"."stranger_kept", caught by "sim.script" at [Unit, Simulation],
+        "The record of a member that was accidentally started with an empty data directory never expires, so \
+         that directory can replace the real one much later.",
+        seen in "this project: a member that had once started with its disk unmounted was replaced at its \
+         next restart";
+    FoundingOwnListOnly = "founding"."own_list_only", caught by "sim.liveness" at [Unit, Simulation],
+        "A node connects to a peer only at its locally configured address, and never at the address in the \
+         group's membership.",
+        seen in "this project; hashicorp/raft#419";
+
+    ReplicationCommitOldTerm = "replication"."commit_old_term", caught by "raft.commit_current_term"
+        at [Unit, Core, Model, Simulation],
+        "A leader commits entries of earlier terms by counting replicas.",
+        seen in "Raft figure 8; logcabin/logcabin#44, async-raft/async-raft#108, canonical/raft#220";
+    ReplicationQuorumOffByOne = "replication"."quorum_off_by_one", caught by "raft.ack_durable"
+        at [Unit, Core, Model, Simulation],
+        "A leader commits an entry with one acknowledgement less than a majority.",
+        seen in "eRaft: half of an even-sized group can commit";
+    ReplicationLeaderCountsBeforePersisted = "replication"."leader_counts_before_persisted", caught by
+        "raft.ack_durable" at [Unit, Core, Model, Simulation],
+        "A leader counts its own entries towards the quorum before they are durable.",
+        seen in "etcd-io/etcd#14370";
+    ReplicationTruncateOnEveryAppend = "replication"."truncate_on_every_append", caught by "raft.ack_durable"
+        at [Unit, Core, Model, Simulation],
+        "A follower truncates its log on every AppendEntries, so a delayed duplicate removes acknowledged \
+         entries.",
+        seen in "lerna-stack/akka-entity-replication#152, vesoft-inc/nebula#5905, class of \
+         databendlabs/openraft#511";
+    ReplicationCommitBeyondMatched = "replication"."commit_beyond_matched", caught by
+        "raft.state_machine_safety" at [Unit, Core, Simulation],
+        "A follower advances its commit index past the last entry that is known to match the leader's log.",
+        seen in "scylladb/scylladb#9965, atomix/copycat#265";
+    ReplicationMedianOfEvenGroup = "replication"."median_of_even_group", caught by "raft.ack_durable"
+        at [Core, Model],
+        "The commit index is the upper median of the match indexes, so half of an even number of voters can \
+         commit an entry.",
+        seen in "class of databendlabs/openraft#1802 and async-raft/async-raft#143; eRaft";
+    ReplicationMatchFromRejection = "replication"."match_from_rejection", caught by "raft.ack_durable"
+        at [Core],
+        "A leader treats an index that a follower rejected as acknowledged.",
+        seen in "class of adjoint-io/raft#130 and adjoint-io/raft#86";
+    ReplicationNoConsistencyCheck = "replication"."no_consistency_check", caught by "raft.log_matching"
+        at [Unit, Core, Model],
+        "A follower accepts AppendEntries without checking the term of the preceding entry.",
+        seen in "ktoso/akka-raft#32, ktoso/akka-raft#59";
+    ReplicationBacktrackingStopsShort = "replication"."backtracking_stops_short", caught by "raft.liveness"
+        at [Unit, Core],
+        "After a rejected AppendEntries, the leader retries the same index forever instead of backtracking.",
+        seen in "cubefs/cubefs#2428, KanishJebaMathewM/Truxify#11252";
+    ReplicationApplyBeforePersisted = "replication"."apply_before_persisted", caught by "raft.ack_durable"
+        at [Unit, Core],
+        "A node applies a committed entry before the entry is locally durable, so its state machine can be \
+         ahead of its log.",
+        seen in "class of cockroachdb/cockroach#88699 and sile/noraft#27";
+
+    SnapshotOlderInstalled = "snapshot"."older_installed", caught by "raft.monotonic" at [Unit, Core],
+        "A follower installs a snapshot that is older than its current state.",
+        seen in "databendlabs/openraft#543, etcd-io/etcd#1837, eBay/NuRaft#407";
+    SnapshotConflictingTailKept = "snapshot"."conflicting_tail_kept", caught by "raft.log_matching"
+        at [Unit, Core],
+        "A follower keeps the log entries after a snapshot although its log conflicts with the snapshot's \
+         last entry.",
+        seen in "hashicorp/raft#704, databendlabs/openraft#559; figure 13, rule 6";
+    SnapshotSessionsMissing = "snapshot"."sessions_missing", caught by "raft.state_machine_safety"
+        at [Simulation],
+        "A follower stores a received snapshot without the client sessions, so it executes retried requests \
+         again.",
+        seen in "class of atomix/atomix#341 and atomix/atomix#1101";
+    SnapshotLogCutTooFar = "snapshot"."log_cut_too_far", caught by "sim.exit" at [Simulation],
+        "The log is compacted up to the applied index before that state is durable, so a crash loses \
+         entries.",
+        seen in "class of hashicorp/raft#85 and hashicorp/raft#86";
+    SnapshotLogResetFirst = "snapshot"."log_reset_first", caught by "sim.exit" at [Simulation],
+        "The log is reset to a snapshot before the snapshot is installed, so a crash between the two steps \
+         loses the state.",
+        seen in "class of hashicorp/raft#85: a gap between the state machine and the start of the log";
+
+    DiskTornTailAccepted = "disk"."torn_tail_accepted", caught by "kv.durability" at [Unit],
+        "Recovery does not truncate a torn record at the end of the write-ahead log, so later writes are \
+         lost at the next restart.",
+        seen in "pmcfadin/cqlite#1390, amelielabs/amelie#17";
+    DiskFullIsSuccess = "disk"."full_is_success", caught by "raft.vote_once" at [Simulation],
+        "A write that fails because the disk is full is treated as successful.",
+        seen in "JDRaftKeeper/RaftKeeper#287, class of cockroachdb/cockroach#32631";
+    DiskRenameBeforeSync = "disk"."rename_before_sync", caught by "sim.exit" at [Simulation],
+        "A node switches to a received snapshot before the snapshot's last write is durable.",
+        seen in "RedisLabs/redisraft#548, ArcadeData/arcadedb#4830";
+    DiskReplyBeforeSync = "disk"."reply_before_sync", caught by "raft.ack_durable" at [Simulation],
+        "The driver sends replies before the write that they depend on is durable.",
+        seen in "robustmq/robustmq#2039, deventlab/d-engine#447";
+    DiskChecksumIgnored = "disk"."checksum_ignored", caught by "raft.state_machine_safety"
+        at [Unit, Simulation],
+        "Checksums are not verified, so corruption on disk goes undetected.",
+        seen in "eRaft: with default options, LevelDB opens a log with a bit flip and silently drops entries";
+    DiskDamagedLogWiped = "disk"."damaged_log_wiped", caught by "raft.vote_once" at [Simulation],
+        "A replica with a corrupt log restarts with an empty log under the same ID, and can vote twice in a \
+         term.",
+        seen in "lni/dragonboat#256, cockroachdb/cockroach#756";
+    DiskStateAndIndexInTwoBatches = "disk"."state_and_index_in_two_batches", caught by
+        "raft.state_machine_safety" at [Simulation],
+        "The applied index is written in a separate batch before the keys, so a crash between the two writes \
+         loses applied entries.",
+        seen in "etcd-io/etcd#13766; eRaft does not persist its applied index";
+
+    KvNoDedup = "kv"."no_dedup", caught by "kv.exactly_once" at [Unit, Model, Simulation],
+        "A retried request is executed again although its session has a cached reply.",
+        seen in "tidwall/summitdb#5, databendlabs/openraft#2095, fluree/db#1839";
+    KvDedupWithoutSession = "kv"."dedup_without_session", caught by "kv.linearizable" at [Unit, Simulation],
+        "Replies are cached by sequence number alone, so a client can receive another client's reply.",
+        seen in "class of ydb-platform/nbs#2033";
+    KvDedupNotReplicated = "kv"."dedup_not_replicated", caught by "raft.state_machine_safety" at [Simulation],
+        "Only one node caches replies, so a retried request is executed again after a failover.",
+        seen in "class of ShahriyarR/py-distributed-kv#7: only the node that received a request caches its \
+         reply";
+    KvReplyOfAnother = "kv"."reply_of_another", caught by "kv.linearizable" at [Unit, Simulation],
+        "Replies are matched to proposals by log index alone, so a proposal whose entry was overwritten \
+         receives another entry's reply.",
+        seen in "eRaft: replies are matched by log index alone";
+    KvReplyBeforeLog = "kv"."reply_before_log", caught by "kv.linearizable" at [Simulation],
+        "The result of a compare-and-swap is computed when the command is proposed instead of when it is \
+         applied.",
+        seen in "proposed in etcd-io/etcd#4226";
+    KvEvictedExecuted = "kv"."evicted_executed", caught by "kv.sessions_bounded" at [Unit, Model],
+        "A request from an unknown or evicted session is executed in a new session instead of being \
+         rejected.",
+        seen in "atomix/copycat#140";
+    KvReadWithoutBarrier = "kv"."read_without_barrier", caught by "raft.read_index"
+        at [Core, Model, Simulation],
+        "A leader serves reads from its local state without confirming its leadership with a quorum.",
+        seen in "etcd-io/etcd#741 (found by Jepsen), deventlab/d-engine#381";
+    KvReadIndexBeforeOwnTermCommit = "kv"."read_index_before_own_term_commit", caught by "raft.read_index"
+        at [Core, Simulation],
+        "A new leader serves reads at its commit index before it has committed an entry of its own term.",
+        seen in "etcd-io/etcd#7331, RedisLabs/redisraft#22";
+    KvReadByLease = "kv"."read_by_lease", caught by "raft.read_index" at [Core],
+        "A leader skips ReadIndex if it has heard from a quorum since its last quorum check. This lease is \
+         unsafe when clocks drift.",
+        seen in "tikv/tikv#964, sofastack/sofa-jraft#34";
+
+    AsyncCancelledAnswersAnother = "async"."cancelled_answers_another", caught by "kv.linearizable"
+        at [Simulation],
+        "A client immediately reuses the ID of a cancelled request, so a late reply is delivered to the \
+         wrong request.",
+        seen in "appcues/mojito#32, ledgetech/lua-resty-http#138";
+    AsyncPersistErrorIgnored = "async"."persist_error_ignored", caught by "raft.state_machine_safety"
+        at [Simulation],
+        "A failed disk write is treated as successful.",
+        seen in "JDRaftKeeper/RaftKeeper#321, class of dotnet/dotNext#100";
+    AsyncPanicSwallowed = "async"."panic_swallowed", caught by "sim.liveness" at [Simulation],
+        "The task that receives a snapshot fails without notifying the driver, which then waits forever.",
+        seen in "pingcap/tiflash#8988, class of databendlabs/openraft#2116";
+    AsyncDropIsDelivery = "async"."drop_is_delivery", caught by "raft.ack_durable" at [Simulation],
+        "An AppendEntries message that is dropped because the peer's queue is full counts as acknowledged.",
+        seen in "class of rabbitmq/ra#202 and etcd-io/etcd#2227";
+    AsyncStaleTimeout = "async"."stale_timeout", caught by "raft.monotonic" at [Unit],
+        "A timer that was reset still fires at its original deadline, so a follower starts an election \
+         although the leader is healthy.",
+        seen in "eRaft: a stale timer turns a leader into a candidate";
+    AsyncDeadlineWithoutTimer = "async"."deadline_without_timer", caught by "sim.no_lost_wakeup"
+        at [Simulation],
+        "A client waits for a reply without a timeout, so it hangs if the reply is lost on an otherwise \
+         healthy connection.",
+        seen in "the MIT 6.824 labs warn about calls without a timeout; no public report known";
+    AsyncSilentConnectionKept = "async"."silent_connection_kept", caught by "sim.liveness"
+        at [Unit, Simulation],
+        "A client keeps using an unresponsive connection until the kernel's TCP timeout closes it, after \
+         about 15 minutes.",
+        seen in "cortexproject/cortex#2278, kubernetes/client-go#374";
+
+    MembersInOneStep = "members"."in_one_step", caught by "raft.adjacent_majorities"
+        at [Core, Model, Simulation],
+        "A membership change skips joint consensus, so the old and new voters can form disjoint majorities.",
+        seen in "wenweihu86/raft-java#27, redpanda-data/redpanda#17675";
+    MembersJointLeftEarly = "members"."joint_left_early", caught by "raft.adjacent_majorities"
+        at [Core, Model, Simulation],
+        "A leader leaves joint consensus before the joint membership is committed.",
+        seen in "camunda/camunda#62842";
+    MembersChangesOverlap = "members"."changes_overlap", caught by "raft.adjacent_majorities"
+        at [Core, Model],
+        "A membership change starts while another is in progress, which drops the outgoing voters of the \
+         first change.",
+        seen in "RedisLabs/redisraft#20";
+    MembersLearnersDecide = "members"."learners_decide", caught by "raft.ack_durable"
+        at [Core, Model, Simulation],
+        "A leader counts learners towards the commit quorum.",
+        seen in "Mininglamp-OSS/octo-im#43";
+    MembersLearnersElect = "members"."learners_elect", caught by "raft.quorum" at [Core, Model, Simulation],
+        "A candidate requests votes from learners, and counts each in place of a voter that has not replied.",
+        seen in "Mininglamp-OSS/octo-im#43";
+    MembersJointByUnion = "members"."joint_by_union", caught by "raft.ack_durable" at [Core, Model],
+        "During joint consensus, a leader commits with one majority of all old and new voters instead of a \
+         majority of each set.",
+        seen in "async-raft/async-raft#62";
+    MembersCommittedElect = "members"."committed_elect", caught by "raft.liveness"
+        at [Core, Model, Simulation],
+        "A candidate counts votes against its last committed membership instead of the latest one in its \
+         log.",
+        seen in "camunda/camunda#62837";
+    MembersClientKeepsList = "members"."client_keeps_list", caught by "sim.liveness" at [Simulation],
+        "A client never discovers members that were added after it started.",
+        seen in "etcd-io/etcd#5920";
+
+    CtrlerHashOrder = "ctrler"."rebalance_by_hash_order", caught by "ctrler.deterministic"
+        at [Unit, Core, Simulation],
+        "Shard assignment depends on hash map iteration order, which differs between processes.",
+        seen in "a common mistake in the MIT 6.824 shard controller; eRaft B32 iterates over a Go map";
+    CtrlerMovesTooMany = "ctrler"."moves_too_many", caught by "ctrler.minimal" at [Unit, Core, Simulation],
+        "Rebalancing reassigns all shards from scratch, and so moves more shards than necessary.",
+        seen in "eRaft: its test for minimal shard movement checks groups that do not exist";
+    CtrlerLeaveDropsShard = "ctrler"."leave_drops_shard", caught by "ctrler.balanced"
+        at [Unit, Core, Simulation],
+        "When a group leaves, one of its shards is left without an owner.",
+        seen in "class of eRaft B10: shards are assigned to a group that does not exist";
+    CtrlerOldQueryGetsLatest = "ctrler"."old_query_gets_latest", caught by "ctrler.deterministic"
+        at [Unit, Core, Simulation],
+        "A query for an old config returns the latest config.",
+        seen in "eRaft B2: after a restart, replicas return different configs for the same query";
+    CtrlerDuplicateJoin = "ctrler"."duplicate_join_accepted", caught by "ctrler.refused"
+        at [Unit, Core, Simulation],
+        "A group that has already joined can join again with different addresses.",
+        seen in "eRaft B18: a repeated Join creates a config but ignores the new servers";
+
+    ShardkvServeBeforeArrival = "shardkv"."serve_before_arrival", caught by "shard.position"
+        at [Unit, Core, Model, Simulation],
+        "The new owner serves a shard before its data has arrived.",
+        seen in "the tests of MIT 6.824 lab 4 check for it; no public report known";
+    ShardkvDeleteBeforeCommit = "shardkv"."delete_before_commit", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "The new owner tells the old owner to delete a shard before the migration is complete.",
+        seen in "class of scalien/scaliendb#122, apache/couchdb-documentation#192";
+    ShardkvSessionsNotMoved = "shardkv"."sessions_not_moved", caught by "kv.exactly_once"
+        at [Unit, Core, Model, Simulation],
+        "A shard migrates without its client sessions, so the new owner executes retried requests again.",
+        seen in "the tests of MIT 6.824 lab 4 check for it; no public report known";
+    ShardkvSkipConfig = "shardkv"."skip_config", caught by "shard.config_order" at [Unit, Core, Model],
+        "A group adopts a config without first adopting the earlier ones.",
+        seen in "MIT 6.824 lab 4, TestMissChange; no public report known";
+    ShardkvPullFromNewer = "shardkv"."pull_from_newer", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "The old owner answers a pull from its latest ownership period instead of the requested one. If the \
+         shard is migrating back to it, that data is still empty.",
+        seen in "a similar bug in eRaft stores data under the wrong shard";
+    ShardkvDeleteReturned = "shardkv"."delete_returned", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "Deleting the old copy of a shard also deletes the current copy, if the shard has since moved back \
+         to the group.",
+        seen in "class of nuclia/nucliadb#3022";
+    ShardkvNeverDeletes = "shardkv"."never_deletes", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "The old owner removes its record of a migrated shard but never deletes the shard's keys.",
+        seen in "eRaft B29: keys that a snapshot omitted stayed in the store and reappeared";
+    ShardkvWriteWhileBePulling = "shardkv"."write_while_be_pulling", caught by "shard.single_owner"
+        at [Unit, Core, Model, Simulation],
+        "The old owner accepts writes to a shard while the new owner is pulling it.",
+        seen in "class of mongodb/mongo#1819";
+    ShardkvPullWhileServed = "shardkv"."pull_while_served", caught by "shard.single_owner"
+        at [Unit, Core, Model, Simulation],
+        "The old owner sends a shard's data to the new owner but continues to serve the shard.",
+        seen in "apache/kvrocks#3147: the old and the new owner of a slot both serve it";
+    ShardkvUnaffectedBlocked = "shardkv"."unaffected_blocked", caught by "sim.liveness" at [Unit, Core],
+        "A group adopts no new config while any shard is migrating, so one unavailable source blocks all \
+         later migrations.",
+        seen in "eRaft, kophy/6.824#3";
+
+    RoomStaysShort = "room"."stays_short", caught by "sim.script" at [Simulation],
+        "A group that ran low on disk space continues to reject writes after space is freed.",
+        seen in "etcd-io/etcd#9992, etcd-io/etcd#16779";
+    RoomDeletesRefused = "room"."deletes_refused", caught by "sim.script" at [Simulation],
+        "A group that is low on disk space also rejects deletes, so clients cannot free any space.",
+        seen in "openzfs/zfs#5843, openvstorage/alba#573";
+
+    CompareAnotherEntry = "compare"."another_entry", caught by "sim.script" at [Simulation],
+        "The consistency check hashes only a replica's flushed state, so replicas are compared at different \
+         log indexes.",
+        seen in "no public report known";
+    CompareLeaderIsRight = "compare"."leader_is_right", caught by "raft.monotonic" at [Simulation],
+        "The consistency check trusts the leader instead of the majority, so healthy replicas discard their \
+         state if the leader is corrupt.",
+        seen in "cockroachdb/cockroach#837 warns about this risk";
+    CompareDifferentStays = "compare"."different_stays", caught by "sim.script" at [Simulation],
+        "A replica whose state hash differs from the majority's is reported, but keeps its state.",
+        seen in "no public report known";
+
+    FencingPeerIdUnchecked = "fencing"."peer_id_unchecked", caught by "fencing.foreign" at [Simulation],
+        "A node accepts messages from a group that has the same name and member IDs but a different \
+         identity.",
+        seen in "this project: a node followed the leader of a foreign group";
+    FencingByAnyone = "fencing"."by_anyone", caught by "fencing.foreign" at [Simulation],
+        "A member accepts a later epoch from any node at a peer's address, so an unrelated recovered cluster \
+         can fence it.",
+        seen in "no public report known";
+    FencingLaterEpochIgnored = "fencing"."later_epoch_ignored", caught by "fencing.superseded"
+        at [Simulation],
+        "After a forced recovery, the old members keep serving although they can reach the recovered node.",
+        seen in "this project: two clients won the same compare-and-set after a forced recovery";
+    FencingControllersIgnored = "fencing"."controllers_ignored", caught by "fencing.superseded"
+        at [Simulation],
+        "The old members of a shard group keep serving although the controllers have recorded a later epoch.",
+        seen in "no public report known";
+    FencingNotDurable = "fencing"."not_durable", caught by "fencing.superseded" at [Simulation],
+        "The fence is not persisted, so a fenced member serves requests again after a restart.",
+        seen in "no public report known";
+    FencingEpochNotRecorded = "fencing"."epoch_not_recorded", caught by "sim.liveness" at [Simulation],
+        "The controllers acknowledge the new epoch of a recovered group but do not record it.",
+        seen in "no public report known";
+    FencingOwnerUnchecked = "fencing"."owner_unchecked", caught by "fencing.handover" at [Simulation],
+        "A group pulls shards although the controllers have recorded a later epoch for it.",
+        seen in "this project: old members took the shards that moved to their recovered group";
+    FencingRequestUnchecked = "fencing"."request_unchecked", caught by "shard.no_loss" at [Simulation],
+        "Old members answer a pull that was meant for the recovered group, and return stale data.",
+        seen in "no public report known";
+}
