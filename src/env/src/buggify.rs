@@ -1,17 +1,23 @@
-//! Places in the product where the simulator may force a rare but legal behaviour, so that runs meet it often.
+//! Buggify points: places in production code where the simulator can force rare but legal behavior, so that
+//! tests exercise it often.
 //!
-//! Code calls `buggify.forces(Point::…)` where a busy, slow or unlucky node could behave the same way naturally: a full
-//! queue, a short batch, an early timer. The forced behavior must be legal, so any failure that it causes is a bug in
-//! the code that handles it. The pure modules have no buggify points, because they make no random decisions.
+//! Code calls `buggify.forces(Point::…)` where a busy, slow or unlucky node could behave the same way
+//! naturally: a full queue, a short batch, an early timer. The forced behavior must be legal, so any failure
+//! that it causes is a bug in the code that handles it. The pure modules have no buggify points, because they
+//! make no random decisions.
 //!
-//! In real builds [`Buggify`] has no size, `forces` is the constant `false`, and a release holds no name of a point. In
-//! the simulator each run switches points on by its plan, and each draws whether it fires. A few points are the other way
-//! round: `usually` asks for what real nodes always do to save time, and the simulator tries both ways.
+//! In production builds, [`Buggify`] is zero-sized, `forces` is the constant `false`, and the names of the
+//! points are compiled out. In the simulator, the plan of each run enables a subset of the points, and an
+//! enabled point fires at random.
+//!
+//! A few points guard an optimization and call `usually` instead. Production always takes the optimized path,
+//! and the simulator tests both paths.
 
-/// One list makes the points, their names and what they do.
+/// Generates [`Point`] with its names and descriptions from one list. `scripts/no-mutants` extracts the names
+/// from that list, so each name must be on the same line as its variant.
 macro_rules! points {
     ($($point:ident = $name:literal, $about:literal;)+) => {
-        /// A place where something may be forced.
+        /// A place in the code where the simulator can force rare behavior.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Point {
             $(#[doc = $about] $point,)+
@@ -19,17 +25,17 @@ macro_rules! points {
 
         #[cfg(any(madsim, feature = "mutants"))]
         impl Point {
-            /// Every point.
+            /// All points.
             pub const ALL: &[Point] = &[$(Point::$point),+];
 
-            /// Its stable name.
+            /// The point's stable name.
             pub fn id(self) -> &'static str {
                 match self {
                     $(Point::$point => $name,)+
                 }
             }
 
-            /// What is forced.
+            /// A description of the forced behavior.
             pub fn about(self) -> &'static str {
                 match self {
                     $(Point::$point => $about,)+
@@ -40,39 +46,50 @@ macro_rules! points {
 }
 
 points! {
-    ShortBatch = "driver.short_batch", "The driver turns to its disk and timers after a single event, or read.";
+    ShortBatch = "driver.short_batch",
+        "The driver ends a batch after a single event or read, and then services its disk and timers.";
     GatheredProposals = "driver.gathered_proposals",
-        "Proposals wait until the log is written, and then go together, as they always do on real nodes.";
+        "Proposals are held until the current log write completes and are then batched, as they always are \
+         in production.";
     AnswerFromLoop = "driver.answer_from_loop",
-        "The driver's loop ends a command or a read itself, without a task that waits for it, as is usual on real nodes.";
-    FullInbox = "driver.full_inbox", "A request finds the driver's inbox full.";
-    FullStream = "driver.full_stream", "A read waits as if its client had yet to take earlier answers.";
-    EarlyElection = "driver.early_election", "An election timeout is as short as a heartbeat interval.";
-    ShortWrite = "log.short_write", "Of the writes that wait for the log only the first one goes.";
+        "The driver loop replies to a command or read directly instead of through a separate task, as it \
+         usually does in production.";
+    FullInbox = "driver.full_inbox", "A request is rejected as if the driver's inbox were full.";
+    FullStream = "driver.full_stream",
+        "A read is delayed as if its client had not yet consumed earlier replies.";
+    EarlyElection = "driver.early_election", "The election timer fires after only one heartbeat interval.";
+    ShortWrite = "log.short_write", "Only the first pending log write is issued, instead of the whole batch.";
     EagerCompaction = "log.eager_compaction",
-        "The log is cut as far as the state is durable: a member that lacks an entry gets a snapshot instead.";
-    EagerFlush = "state.eager_flush", "The applied state is flushed at once.";
-    SlowFlush = "state.slow_flush", "A flush of the applied state that is due is put off.";
-    SlowApply = "state.slow_apply", "Committed entries wait for another turn before they are applied.";
-    FullPeerQueue = "transport.full_queue", "A message finds the queue to its peer full, and is lost.";
-    ShortAppend = "transport.short_append", "An append takes only the first of its entries along.";
-    ReopenedStream = "transport.reopened_stream", "A stream to a peer is opened anew although it works.";
-    TinyChunk = "snapshot.tiny_chunk", "A chunk of a snapshot holds a single pair.";
-    AbandonedSnapshot = "snapshot.abandoned", "The sender of a snapshot gives up in the middle.";
-    ShortPull = "shards.short_pull", "A group pulls a shard in chunks of a single pair.";
-    LostChunk = "shards.lost_part", "A part (chunk) of a shard that a group has pulled is lost, and pulled again later.";
-    FullPulls = "shards.full_pulls", "Every place for pulling from a group but one is taken.";
-    RepeatedConfirm = "shards.repeated_arrival", "A group has the source of a shard confirm its arrival twice.";
-    LateConfig = "shards.late_config", "A group looks for the next config later.";
+        "The log is compacted up to the durable state, so a lagging member needs a snapshot.";
+    EagerFlush = "state.eager_flush", "The applied state is flushed immediately.";
+    SlowFlush = "state.slow_flush", "A scheduled flush of the applied state is postponed.";
+    SlowApply = "state.slow_apply", "Committed entries are applied one iteration of the driver loop later.";
+    FullPeerQueue = "transport.full_queue", "A message is dropped as if the queue to its peer were full.";
+    ShortAppend = "transport.short_append", "An AppendEntries message is truncated to its first entry.";
+    ReopenedStream = "transport.reopened_stream", "A healthy stream to a peer is closed and reopened.";
+    TinyChunk = "snapshot.tiny_chunk", "A snapshot chunk contains only one key-value pair.";
+    AbandonedSnapshot = "snapshot.abandoned", "The sender aborts a snapshot transfer partway through.";
+    ShortPull = "shards.short_pull", "A group pulls a shard in chunks of one key-value pair.";
+    LostChunk = "shards.lost_part", "A pulled chunk of a shard is dropped and has to be pulled again.";
+    FullPulls = "shards.full_pulls", "A group runs only one migration task per source group at a time.";
+    RepeatedConfirm = "shards.repeated_arrival",
+        "The new owner of a shard confirms its arrival to the old owner twice.";
+    LateConfig = "shards.late_config", "A group delays polling for the next config.";
     OldMember = "shards.old_member",
-        "A group stops the shards that leave with the config, as one with a member of an earlier version does.";
-    StaleRoute = "router.stale_config", "A client goes on with the config that it knows although it needs a newer one.";
-    ForgottenGroup = "router.forgotten_group", "A client opens new connections to the group that owns a shard.";
-    HastyClient = "client.hasty", "A client does not wait for an answer that may still come, and asks again.";
-    ForgetfulClient = "client.forgetful", "A client forgets who leads.";
-    ShortCompaction = "log.short_compaction", "The log is cut in several parts, as a long one is.";
+        "A group stops serving outgoing shards as soon as it adopts a config, as it does when a member runs \
+         an older version.";
+    StaleRoute = "router.stale_config",
+        "A client keeps routing with its cached config although the config is out of date.";
+    ForgottenGroup = "router.forgotten_group",
+        "A client discards its connections to a shard's group and opens new ones.";
+    HastyClient = "client.hasty",
+        "A client times out early and retries, although the reply may still arrive.";
+    ForgetfulClient = "client.forgetful", "A client ignores its cached leader and tries another node first.";
+    ShortCompaction = "log.short_compaction",
+        "The log is compacted in several steps, as a long log would be.";
     BootstrapWithoutId = "founding.without_id",
-        "A group is bootstrapped without an ID, as by an earlier version, and has to agree on one through its log.";
+        "A group is bootstrapped without an ID, as in older versions, and has to agree on one through its \
+         log.";
 }
 
 #[cfg(madsim)]
@@ -85,19 +102,19 @@ pub use real::Buggify;
 mod real {
     use super::Point;
 
-    /// Forces nothing.
-    // Not `Copy`, because the simulator's is not and the code is the same.
+    /// The production implementation, which never forces a point.
+    // Not `Copy`, because callers must also compile with the simulator's implementation, which cannot be.
     #[derive(Clone, Debug, Default)]
     pub struct Buggify;
 
     impl Buggify {
-        /// Is `point` forced this time? Never.
+        /// Whether to force the behavior of a point. Always `false` in production.
         #[inline]
         pub const fn forces(&self, _: Point) -> bool {
             false
         }
 
-        /// Does `point`, which real nodes always do, happen this time? Always.
+        /// Whether to take the optimized path of a point. Always `true` in production.
         #[inline]
         pub const fn usually(&self, _: Point) -> bool {
             true
@@ -112,28 +129,28 @@ mod simulated {
     use super::Point;
     use crate::link::Party;
 
-    /// The simulator's side.
+    /// Decides when points fire. The simulator implements this trait.
     pub trait Switchboard: Send + Sync + 'static {
-        /// Is `point` forced at `party` this time?
+        /// Whether `point` fires at `party` on this call.
         fn forces(&self, party: Party, point: Point) -> bool;
     }
 
-    /// What one party asks; by default nothing is forced.
+    /// The handle through which one node or client checks its points. The default never forces a point.
     #[derive(Clone, Default)]
     pub struct Buggify(Option<(Arc<dyn Switchboard>, Party)>);
 
     impl Buggify {
-        /// For the code of `party`.
+        /// Creates the handle for `party`.
         pub fn new(switchboard: Arc<dyn Switchboard>, party: Party) -> Self {
             Self(Some((switchboard, party)))
         }
 
-        /// Is `point` forced this time?
+        /// Whether to force the behavior of `point` on this call.
         pub fn forces(&self, point: Point) -> bool {
             self.0.as_ref().is_some_and(|(switchboard, party)| switchboard.forces(*party, point))
         }
 
-        /// Does `point`, which real nodes always do, happen this time?
+        /// Whether to take the optimized path of `point` on this call. Production always takes it.
         pub fn usually(&self, point: Point) -> bool {
             self.forces(point)
         }
@@ -169,7 +186,7 @@ mod tests {
         assert!(!Buggify::default().forces(Point::FullInbox));
     }
 }
-// The names that these points had in earlier releases.
+// Aliases for the names that these points had in earlier releases.
 #[doc(hidden)]
 #[allow(non_upper_case_globals, reason = "they replace enum variants")]
 impl Point {
