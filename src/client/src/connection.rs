@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
 use super::ClientOptions;
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
 #[cfg(not(madsim))]
 use eraft_env::direct::{self, Opened, Session};
@@ -161,11 +161,8 @@ impl Connection {
                 left = until.since(clock.now());
             }
         }
-        let answered = if self.mutants.is(MutantId::AsyncDeadlineWithoutTimer) {
-            Some(reply.await)
-        } else {
-            clock.within(left, reply).await
-        };
+        let answered = mutate!(self.mutants, clock.within(left, reply).await,
+            AsyncDeadlineWithoutTimer => Some(reply.await));
         match answered {
             Some(Ok(reply)) => reply,
             Some(Err(_)) => Err(Lost::Sent("the connection's task ended".to_owned())),

@@ -21,7 +21,7 @@ use super::session::Session;
 use super::{ClientOptions, Outcome};
 pub(super) use attempts::{Attempt, Attempts};
 use eraft_base::addresses::ADDRESSES_MAX;
-use eraft_base::mutants::MutantId;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::Surroundings;
 use eraft_env::buggify::Point;
@@ -253,9 +253,7 @@ impl Group {
     /// Adds the members at `addresses`, which a node has sent. Other nodes may know fewer members or older ones, so no
     /// known address is dropped.
     fn learn(&self, addresses: &[String]) {
-        if self.context.options.mutants.is(MutantId::MembersClientKeepsList) {
-            return;
-        }
+        mutate!(self.context.options.mutants, (), MembersClientKeepsList => return);
         let mut others = self.others();
         for address in addresses.iter().take(ADDRESSES_MAX).filter_map(|address| one_dialable(address)) {
             if !others.addresses.contains(&address) {

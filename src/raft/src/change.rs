@@ -15,7 +15,7 @@ use super::membership::Membership;
 use super::message::{Body, Payload};
 use super::progress::Progress;
 use super::raft::{Raft, Role};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 
 impl Raft {
     /// Starts changing the membership to `to`, or rejects the request.
@@ -32,17 +32,16 @@ impl Raft {
             return out.push(Effect::Refused { id, reason });
         }
         out.push(Effect::Changing { id });
-        planted!(self.config.mutants, MembersInOneStep => return self.reconfigure(to, out));
-        self.reconfigure(self.log.membership().towards(to), out);
+        let next = mutate!(self.config.mutants, self.log.membership().towards(to), MembersInOneStep => to);
+        self.reconfigure(next, out);
     }
 
     /// Whether this node is the leader and knows that no membership change is in progress.
     pub(super) fn is_settled(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let mut is_over =
-            self.log.membership_index() <= self.commit && self.log.membership().outgoing.is_empty();
-        planted!(self.config.mutants, MembersChangesOverlap => is_over = true);
-        self.commit >= leader.opened_at && is_over
+        let is_over = self.log.membership_index() <= self.commit && self.log.membership().outgoing.is_empty();
+        self.commit >= leader.opened_at
+            && mutate!(self.config.mutants, is_over, MembersChangesOverlap => true)
     }
 
     /// Appends `membership`, which takes effect immediately, and replicates it to its members.
@@ -51,7 +50,7 @@ impl Raft {
         if let Role::Leader(leader) = &self.role
             && leader.transfer.is_some_and(|transfer| !membership.is_voter(transfer.to))
         {
-            // The target of the transfer loses its vote.
+            // The transfer target is no longer a voter, so it cannot become leader.
             self.give_up_transfer(out);
         }
         if let Role::Leader(leader) = &mut self.role {
@@ -72,8 +71,8 @@ impl Raft {
     pub(super) fn go_on_with_change(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let members = self.log.membership();
-        let mut is_committed = self.log.membership_index() <= self.commit;
-        planted!(self.config.mutants, MembersJointLeftEarly => is_committed = true);
+        let is_committed = mutate!(self.config.mutants, self.log.membership_index() <= self.commit,
+            MembersJointLeftEarly => true);
         if self.commit < leader.opened_at || !is_committed {
             return;
         }

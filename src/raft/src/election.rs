@@ -17,11 +17,13 @@ use std::collections::BTreeMap;
 use super::effect::{Effect, HardState, Timer};
 use super::membership::Membership;
 use super::message::{Body, Message, Payload};
+#[cfg(feature = "mutants")]
+use super::mutated;
 use super::progress::Progress;
 use super::quorum::{self, Outcome};
 use super::raft::{Leader, Raft, Role};
 use super::read::Reads;
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Position, Term};
 
 /// The number of election timeouts after which a leader's disk counts as stalled, provided the same write is
@@ -39,7 +41,7 @@ impl Raft {
         if !self.may_lead() || self.lacks_state() || self.disk_stands_still() {
             return;
         }
-        planted!(self.config.mutants, ElectionNoPreVote => return self.campaign(false, out));
+        mutate!(self.config.mutants, (), ElectionNoPreVote => return self.campaign(false, out));
         self.role = Role::PreCandidate { votes: BTreeMap::from([(self.config.id, true)]) };
         let message = Message { term: self.hard.term.next(), body: Body::PreVote { last: self.log.last() } };
         for to in self.voting_peers() {
@@ -55,8 +57,8 @@ impl Raft {
         let gives_way = self.disk_stands_still();
         let Role::Leader(leader) = &mut self.role else { return };
         let heard = |node| node == own_id || leader.progress.get(&node).is_some_and(|peer| peer.active);
-        let mut is_heard = quorum::is_quorum(&membership, heard);
-        planted!(self.config.mutants, ElectionNoCheckQuorum => is_heard = true);
+        let is_heard = mutate!(self.config.mutants, quorum::is_quorum(&membership, heard),
+            ElectionNoCheckQuorum => true);
         if is_heard && !gives_way {
             leader.progress.values_mut().for_each(|peer| peer.active = false);
             out.push(Effect::Arm(Timer::Election));
@@ -71,7 +73,7 @@ impl Raft {
     /// node could take over, because an election also needs disk writes and has a tighter deadline.
     fn watch_disk(&mut self, membership: &Membership) {
         let Role::Leader(leader) = &self.role else { return };
-        // The first entry that is not durable here, or the last one if all are.
+        // The first entry that is not locally durable, or the last entry if the whole log is durable.
         let next = self.log.last().index.min(self.writes.durable().next());
         let has_next =
             |node| leader.progress.get(&node).is_some_and(|peer| peer.active && peer.matched >= next);
@@ -92,13 +94,14 @@ impl Raft {
 
     /// The membership whose quorum decides an election of this node.
     fn electorate(&self) -> &Membership {
-        planted!(self.config.mutants, MembersCommittedElect => return self.log.membership_at(self.commit));
-        self.membership()
+        mutate!(self.config.mutants, self.membership(),
+            MembersCommittedElect => self.log.membership_at(self.commit))
     }
 
     fn voting_peers(&self) -> Vec<NodeId> {
-        planted!(self.config.mutants, MembersLearnersElect => return self.peers());
-        self.peers().into_iter().filter(|node| self.membership().is_voter(*node)).collect()
+        let is_voter = |node: &NodeId| self.membership().is_voter(*node);
+        mutate!(self.config.mutants, self.peers().into_iter().filter(is_voter).collect(),
+            MembersLearnersElect => self.peers())
     }
 
     /// Handles a PreVote request from `from` for `term`.
@@ -106,7 +109,7 @@ impl Raft {
         let granted = term > self.hard.term
             && !self.has_leader_besides(from)
             && last.is_up_to_date_with(self.log.last());
-        // A granted reply names the term asked for; a refusal tells the sender this node's own term.
+        // A grant carries the requested term. A rejection carries this node's current term.
         let term = if granted { term } else { self.hard.term };
         let message = Message { term, body: Body::PreVoteReply { granted } };
         out.push(Effect::Send { to: from, message, after: None });
@@ -142,11 +145,8 @@ impl Raft {
         out.push(Effect::Arm(Timer::Election));
         for to in self.voting_peers() {
             let body = Body::Vote { last: self.log.last(), transfer };
-            planted!(self.config.mutants, ElectionVoteRequestedBeforeDurable => {
-                self.send(to, body, out);
-                continue;
-            });
-            self.send_durable(to, body, out);
+            mutate!(self.config.mutants, self.send_durable(to, body, out),
+                ElectionVoteRequestedBeforeDurable => self.send(to, body, out));
         }
     }
 
@@ -161,12 +161,14 @@ impl Raft {
     }
 
     /// Handles a RequestVote in the current term (section 5.2).
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables, reason = "only a mutant reads `transfer`"))]
     pub(super) fn vote(&mut self, from: NodeId, last: Position, transfer: bool, out: &mut Vec<Effect>) {
-        let mut free = self.hard.vote.is_none_or(|vote| vote == from);
-        planted!(self.config.mutants, ElectionVoteTwice => free = true);
-        let mut up_to_date = last.is_up_to_date_with(self.log.last());
-        planted!(self.config.mutants, ElectionVoteWithoutLogCheck => up_to_date = true);
-        planted!(self.config.mutants, ElectionTransferVoteWithoutLogCheck => up_to_date |= transfer);
+        let mutants = self.config.mutants;
+        let free = mutate!(mutants, self.hard.vote.is_none_or(|vote| vote == from),
+            ElectionVoteTwice => true);
+        let up_to_date = mutate!(mutants, last.is_up_to_date_with(self.log.last()),
+            ElectionVoteWithoutLogCheck => true,
+            ElectionTransferVoteWithoutLogCheck if transfer => true);
         // A candidate or leader has already voted for itself in this term.
         let may_vote = matches!(self.role, Role::Follower | Role::PreCandidate { .. });
         let granted = free && up_to_date && may_vote;
@@ -175,10 +177,8 @@ impl Raft {
         }
         if granted && self.hard.vote != Some(from) {
             self.hard.vote = Some(from);
-            planted!(self.config.mutants, ElectionVoteNotDurable => {
-                out.push(Effect::Arm(Timer::Election));
-                return self.send(from, Body::VoteReply { granted }, out);
-            });
+            mutate!(mutants, (),
+                ElectionVoteNotDurable => return mutated::grant_without_write(self, from, out));
             // Every write includes the term and vote, and the reply below waits for this write.
             self.persist(None, None, Vec::new(), out);
         }
@@ -188,12 +188,9 @@ impl Raft {
         self.send_durable(from, Body::VoteReply { granted }, out);
     }
 
-    pub(super) fn vote_answered(&mut self, mut from: NodeId, granted: bool, out: &mut Vec<Effect>) {
-        planted!(self.config.mutants, MembersLearnersElect => if !self.membership().is_voter(from) {
-            let Role::Candidate { votes, .. } = &self.role else { return };
-            let silent = self.membership().voters.iter().find(|voter| !votes.contains_key(voter));
-            from = silent.copied().unwrap_or(from);
-        });
+    pub(super) fn vote_answered(&mut self, from: NodeId, granted: bool, out: &mut Vec<Effect>) {
+        let from = mutate!(self.config.mutants, from,
+            MembersLearnersElect => mutated::learner_as_voter(self, from));
         if let Role::Candidate { votes, .. } = &mut self.role {
             votes.insert(from, granted);
             self.vote_decided(out);

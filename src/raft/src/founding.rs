@@ -31,7 +31,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::effect::HardState;
 use super::membership::{MemberRecord, Membership};
-use eraft_base::mutants::{Mutants, planted};
+#[cfg(feature = "mutants")]
+use super::mutated;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId, Term};
 
 /// The bootstrap status reported by an uninitialized node (one that belongs to no group).
@@ -151,8 +153,8 @@ impl Founding {
     /// list and all peers agree. The caller must persist the state before any other node learns of the group.
     pub fn founds(&self) -> Option<Place> {
         let is_lowest = self.own.list.first() == Some(&self.id);
-        let mut needed = self.own.list.len();
-        planted!(self.mutants, FoundingByPart => needed = needed / 2 + 1);
+        let needed =
+            mutate!(self.mutants, self.own.list.len(), FoundingByPart => self.own.list.len() / 2 + 1);
         if !is_lowest || self.agreed.len() + 1 < needed {
             return None;
         }
@@ -190,7 +192,7 @@ impl Founding {
         self.own.list.retain(|node| !nodes.contains(node));
         self.own.met.retain(|node, _| !nodes.contains(node));
         self.obstacles.retain(|node, _| !nodes.contains(node));
-        // The others agreed to the longer list.
+        // Earlier agreements refer to the longer list, so they no longer count.
         self.agreed.clear();
         Ok(())
     }
@@ -230,7 +232,7 @@ impl Founding {
             Standing::Member { store, .. } => *store,
         };
         if self.own.met.insert(from, store) != Some(store) {
-            // The others agreed to another set of directories.
+            // Earlier agreements refer to a different set of store IDs, so they no longer count.
             self.agreed.clear();
         }
         self.agreed.remove(&from);
@@ -240,9 +242,9 @@ impl Founding {
                 self.obstacles.insert(from, Obstacle::OtherList);
             }
             Standing::Newcomer(newcomer) => {
-                let mut agrees = newcomer.met == self.own.met && self.has_met_all();
-                planted!(self.mutants, FoundingByPart => agrees = true);
-                planted!(self.mutants, FoundingStoresNotCompared => agrees = true);
+                let agrees = mutate!(self.mutants, newcomer.met == self.own.met && self.has_met_all(),
+                    FoundingByPart => true,
+                    FoundingStoresNotCompared => true);
                 if agrees {
                     self.agreed.insert(from);
                 }
@@ -254,11 +256,10 @@ impl Founding {
                 None if !membership.members().contains(&self.id) => {
                     self.obstacles.insert(from, Obstacle::NotMember);
                 }
-                other => {
-                    planted!(self.mutants, FoundingEmptyDiskVotes => if other.is_some() {
-                        return Some(Place { membership, hard: HardState::default() });
-                    });
-                    self.obstacles.insert(from, Obstacle::ReplacedDisk);
+                _ => {
+                    mutate!(self.mutants, self.obstacles.insert(from, Obstacle::ReplacedDisk),
+                        FoundingEmptyDiskVotes if membership.store_of(self.id).is_some() =>
+                            return Some(mutated::rejoin_with_empty_disk(membership)));
                 }
             },
         }
@@ -277,7 +278,7 @@ mod tests {
         Founding::new(FOUNDER, StoreId(1), list, Mutants::default())
     }
 
-    /// The answer of an empty node that has met the nodes `met` of the list `list`.
+    /// The reply of an uninitialized node whose member list is `list` and that has seen the nodes `met`.
     fn empty(node: u64, list: &[u64], met: &[u64]) -> Standing {
         Standing::Newcomer(Newcomer {
             store: StoreId(node),
@@ -286,7 +287,7 @@ mod tests {
         })
     }
 
-    /// The third node came while the second was still missing, and broke before that one came.
+    /// Node 3 starts and then fails permanently, both before node 2 starts.
     #[test]
     fn a_node_that_answered_once_and_is_gone_can_be_left_out() {
         let (mut founding, gone) = (founder_of(3), BTreeSet::from([NodeId(3)]));
@@ -318,8 +319,8 @@ mod tests {
         );
     }
 
-    /// A node with an empty disk and a wrong certificate once founded a second group, because those of the first one would not
-    /// speak to it.
+    /// Otherwise a node with an empty disk and an invalid certificate could bootstrap a second group, because
+    /// the members of the existing group reject its polls.
     #[test]
     fn a_node_that_refuses_to_answer_is_never_left_out() {
         let (mut founding, others) = (founder_of(3), BTreeSet::from([NodeId(2), NodeId(3)]));

@@ -7,9 +7,8 @@
 //! (summarized in its figure 2), or, where stated, to Ongaro's dissertation, *Consensus: Bridging Theory and
 //! Practice*.
 //!
-//! Each `planted!(…)` line is a mutant: a deliberate bug used for mutation testing and compiled out of
-//! release builds. When reading the protocol, skip these lines and treat a `let mut` just before one as a
-//! plain `let`.
+//! `mutate!(mutants, correct, Name => wrong)` marks a mutant: a deliberate bug used for mutation testing.
+//! Release builds compile only `correct`, so you can skip everything after it when reading the protocol.
 //!
 //! # Overview
 //!
@@ -99,6 +98,8 @@ pub mod founding;
 mod log;
 mod membership;
 mod message;
+#[cfg(feature = "mutants")]
+mod mutated;
 mod progress;
 pub mod quorum;
 #[allow(clippy::module_inception)] // the module is named after its type `Raft`

@@ -6,11 +6,13 @@ use super::effect::{Base, Effect, HardState, Input, Persist, Timer, WriteId};
 use super::log::Log;
 use super::membership::Membership;
 use super::message::{Body, Entry, Message, NUMBER_MAX, Payload};
+#[cfg(feature = "mutants")]
+use super::mutated;
 use super::progress::{Progress, Window};
 use super::read::Reads;
 use super::transfer::Transfer;
 use super::writes::Writes;
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{Index, NodeId, Position, StoreId, Term};
 
 /// The configuration of the Raft core. The limits are local to this node.
@@ -58,14 +60,15 @@ pub enum Role {
     Follower,
     /// Runs PreVote for the next term.
     PreCandidate {
-        /// The answers so far: whether each node would vote for this one.
+        /// The replies so far: whether each node granted its pre-vote.
         votes: BTreeMap<NodeId, bool>,
     },
     /// Requests votes in the current term.
     Candidate {
-        /// The answers so far: whether each node voted for this one. The node's own vote is entered once it is durable.
+        /// The replies so far: whether each node granted its vote. The candidate's own vote is added once it
+        /// is durable.
         votes: BTreeMap<NodeId, bool>,
-        /// The write that makes its own vote durable.
+        /// The write that persists the candidate's own vote.
         own_vote: WriteId,
     },
     /// The leader of the current term.
@@ -109,14 +112,14 @@ pub struct Raft {
     /// The last entry handed to [`Effect::Apply`].
     pub(super) applying: Index,
     pub(super) role: Role,
-    /// The leader of this term, while its heartbeats come. As long as there is one, this node votes for no other node,
-    /// except in a transfer.
+    /// The leader of this term, as long as its heartbeats keep arriving. While it is set, this node votes for
+    /// no other node, except during a leadership transfer.
     pub(super) leader: Option<NodeId>,
     pub(super) writes: Writes,
     /// The oldest in-flight write at this leader's last quorum check, and the number of election timeouts for
     /// which it had been the oldest. `None` unless a majority without this node was ahead of it.
     pub(super) oldest_write: Option<(WriteId, u32)>,
-    /// The id of the node's data directory; 0 if the shell keeps no record of directories.
+    /// The ID of the node's data directory; 0 if the shell does not track store IDs.
     pub(super) store: StoreId,
     /// Set once a peer has reported that this node was removed from the group.
     pub(super) is_removed: bool,
@@ -169,7 +172,7 @@ impl Raft {
         let (hard, commit, applying) = (self.hard, self.commit, self.applying);
         self.take(input, out);
         if self.config.mutants.is_any() {
-            return; // the testbed's oracles have to find it
+            return; // A mutant must be detected by the test oracles, not by these assertions.
         }
         let keeps_vote = hard.vote.is_none() || self.hard.vote == hard.vote;
         assert!(
@@ -214,8 +217,8 @@ impl Raft {
         match body {
             Body::PreVote { last } => return self.pre_vote(from, term, last, out),
             Body::PreVoteReply { granted: true } => return self.pre_vote_granted(from, term, out),
-            // A node that hears its leader ignores requests for votes (dissertation, section 4.2.3), unless the leader
-            // itself has asked the sender to take over.
+            // A node that is hearing from a leader ignores RequestVote (dissertation, section 4.2.3), unless
+            // the sender is the target of a leadership transfer.
             Body::Vote { transfer, .. }
                 if self.has_leader_besides(from) && !(transfer && term > self.hard.term) =>
             {
@@ -223,18 +226,15 @@ impl Raft {
             }
             _ => {}
         }
-        let mut is_stale = term < self.hard.term;
-        planted!(self.config.mutants, ElectionStaleVoteCounted => is_stale &= !matches!(body, Body::VoteReply { .. }));
-        planted!(self.config.mutants, ElectionStaleTimeoutNow => is_stale &= !matches!(body, Body::TimeoutNow));
+        let is_stale = mutate!(self.config.mutants, term < self.hard.term,
+            ElectionStaleVoteCounted if matches!(body, Body::VoteReply { .. }) => false,
+            ElectionStaleTimeoutNow if matches!(body, Body::TimeoutNow) => false);
         if is_stale {
             return self.answer_stale(from, &body, out);
         }
-        planted!(self.config.mutants, ElectionNoStepDown => if term > self.hard.term && self.is_leader() {
-            self.hard = HardState { term, vote: None };
-            self.persist(None, None, Vec::new(), out);
-        });
         if term > self.hard.term {
-            self.become_follower(term, None, out);
+            mutate!(self.config.mutants, self.become_follower(term, None, out),
+                ElectionNoStepDown if self.is_leader() => mutated::adopt_term_only(self, term, out));
         }
         match body {
             Body::Vote { last, transfer } => self.vote(from, last, transfer, out),
@@ -295,7 +295,7 @@ impl Raft {
         }
     }
 
-    /// Issues a write of term and vote together with these changes of the log, and returns its id.
+    /// Requests a write of the term, the vote and the given log changes. Returns the ID of the write.
     pub(super) fn persist(
         &mut self,
         base: Option<Base>,
@@ -320,21 +320,21 @@ impl Raft {
         out.push(Effect::Send { to, message: Message { term: self.hard.term, body }, after: None });
     }
 
-    /// Sends `body` to `to` once all writes that were asked for so far are durable.
+    /// Sends `body` to `to` once all writes requested so far are durable.
     pub(super) fn send_durable(&self, to: NodeId, body: Body, out: &mut Vec<Effect>) {
         let message = Message { term: self.hard.term, body };
         out.push(Effect::Send { to, message, after: self.writes.latest() });
     }
 
-    /// Hands entries over to be applied that are committed *and* durable here, so that the state never runs ahead of
-    /// the log.
+    /// Emits [`Effect::Apply`] for the entries that are both committed and locally durable, so that the state
+    /// machine is never ahead of the log on disk.
     pub(super) fn apply_committed(&mut self, out: &mut Vec<Effect>) {
-        let mut through = self.commit.min(self.writes.durable());
-        planted!(self.config.mutants, ReplicationApplyBeforePersisted => through = self.commit);
+        let through = mutate!(self.config.mutants, self.commit.min(self.writes.durable()),
+            ReplicationApplyBeforePersisted => self.commit);
         if through > self.applying && !self.lacks_state() {
             let entries: Vec<Entry> = self.log.range(self.applying.next(), through).cloned().collect();
             if let Role::Leader(leader) = &mut self.role {
-                // Entries of earlier leaders were never added to the sum.
+                // `uncommitted_bytes` does not include entries from earlier terms.
                 let own = entries.iter().filter(|entry| entry.index >= leader.opened_at);
                 leader.uncommitted_bytes -= own.map(Entry::bytes).sum::<usize>();
             }
@@ -437,8 +437,8 @@ impl Raft {
 
     /// Whether replies from `node` with the store ID `store` count towards quorums.
     pub fn knows(&self, node: NodeId, store: StoreId) -> bool {
-        planted!(self.config.mutants, FoundingEmptyDiskVotes => return true);
-        self.membership().is_member_at(node, store)
+        mutate!(self.config.mutants, self.membership().is_member_at(node, store),
+            FoundingEmptyDiskVotes => true)
     }
 
     /// The current leader, if known. This is the node's own ID if it is the leader.

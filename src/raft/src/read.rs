@@ -8,21 +8,23 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::effect::{Effect, Refusal, RequestId};
+#[cfg(feature = "mutants")]
+use super::mutated;
 use super::quorum;
 use super::raft::{Raft, Role};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId};
 
 /// Reads that are waiting for a quorum to confirm the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Reads {
-    /// The latest round that was sent.
+    /// The number of the latest heartbeat round.
     round: u64,
-    /// The reads of that round, with the index that each may read from.
+    /// The reads that wait for the latest round, each with its read index.
     in_round: Vec<(RequestId, Index)>,
     /// Reads for the next round.
     waiting: VecDeque<RequestId>,
-    /// The latest round that each peer has answered.
+    /// The latest round that each peer has acknowledged.
     answered: BTreeMap<NodeId, u64>,
 }
 
@@ -65,16 +67,10 @@ impl Raft {
         if leader.reads.len() >= reads_max {
             return out.push(Effect::Refused { id, reason: Refusal::Overloaded });
         }
-        planted!(self.config.mutants, KvReadWithoutBarrier =>
-            return out.push(Effect::ReadReady { id, index: self.applying }));
-        planted!(self.config.mutants, KvReadByLease => {
-            let (own_id, commit, membership) = (self.config.id, self.commit, self.log.membership());
-            let heard = |node| node == own_id || leader.progress.get(&node).is_some_and(|peer| peer.active);
-            if commit >= leader.opened_at && quorum::is_quorum(membership, heard) {
-                return out.push(Effect::ReadReady { id, index: commit });
-            }
-        });
-        leader.reads.waiting.push_back(id);
+        mutate!(self.config.mutants, leader.reads.waiting.push_back(id),
+            KvReadWithoutBarrier => return out.push(Effect::ReadReady { id, index: self.applying }),
+            KvReadByLease if mutated::has_lease(leader, self.config.id, &self.log, self.commit) =>
+                return out.push(Effect::ReadReady { id, index: self.commit }));
         self.advance_reads(out);
     }
 
@@ -85,8 +81,8 @@ impl Raft {
             let commit = self.commit;
             let membership = self.log.membership();
             let Role::Leader(leader) = &mut self.role else { return };
-            let mut opened = commit >= leader.opened_at;
-            planted!(self.config.mutants, KvReadIndexBeforeOwnTermCommit => opened = true);
+            let opened = mutate!(self.config.mutants, commit >= leader.opened_at,
+                KvReadIndexBeforeOwnTermCommit => true);
             let reads = &mut leader.reads;
             let is_over = quorum::is_quorum(membership, |node| {
                 node == own_id || reads.answered.get(&node).copied().unwrap_or_default() >= reads.round

@@ -8,7 +8,6 @@
 //! - Only entries of the leader's current term are committed by counting replicas. Earlier entries are
 //!   committed along with them (figure 8).
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -16,26 +15,28 @@ use bytes::Bytes;
 use super::effect::{Effect, Refusal, RequestId, Timer};
 use super::membership::{MemberRecord, Membership};
 use super::message::{Body, Entry, Payload};
+#[cfg(feature = "mutants")]
+use super::mutated;
 use super::progress::{Flow, Progress};
 use super::quorum;
 use super::raft::{Leader, Raft, Role};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId, Position, Term};
 
 impl Raft {
     // ---- the leader's side ----
 
     pub(super) fn propose(&mut self, commands: Vec<(RequestId, Bytes)>, out: &mut Vec<Effect>) {
-        let mut refusal = match &self.role {
-            Role::Leader(leader) => match leader.transfer {
-                Some(transfer) => Some(Refusal::Transferring(transfer.to)),
-                None => self.is_full(leader).then_some(Refusal::Overloaded),
-            },
+        let mutants = self.config.mutants;
+        let refusal = match &self.role {
+            Role::Leader(leader) => {
+                match mutate!(mutants, leader.transfer, ElectionProposalsDuringTransfer => None) {
+                    Some(transfer) => Some(Refusal::Transferring(transfer.to)),
+                    None => self.is_full(leader).then_some(Refusal::Overloaded),
+                }
+            }
             _ => Some(Refusal::NotLeader(self.leader)),
         };
-        planted!(self.config.mutants, ElectionProposalsDuringTransfer => if let Role::Leader(leader) = &self.role {
-            refusal = self.is_full(leader).then_some(Refusal::Overloaded);
-        });
         if let Some(reason) = refusal {
             out.extend(commands.into_iter().map(|(id, _)| Effect::Refused { id, reason }));
             return;
@@ -49,7 +50,7 @@ impl Raft {
         }
         self.append_own(payloads, out);
         self.send_appends(out);
-        planted!(self.config.mutants, ReplicationLeaderCountsBeforePersisted => self.maybe_commit(out));
+        mutate!(mutants, (), ReplicationLeaderCountsBeforePersisted => self.maybe_commit(out));
     }
 
     /// Appends a membership entry that records the members' store IDs. The voters are unchanged, so quorums
@@ -78,7 +79,7 @@ impl Raft {
         let identified = Membership { records, ..members.clone() };
         let Role::Leader(leader) = &mut self.role else { return };
         if let Some(progress) = replaced.and_then(|node| leader.progress.get_mut(&node)) {
-            // The acknowledgements of the old disk are void. That the member has answered lately still holds.
+            // Discard the acknowledgements of the old disk. The member still counts as recently active.
             *progress = Progress { active: progress.active, ..Progress::new(next) };
         }
         self.reconfigure(identified, out);
@@ -97,8 +98,8 @@ impl Raft {
         }
     }
 
-    /// Sends `to` the entries that it lacks, as far as the window allows. With `probe` it sends an append in any case,
-    /// if need be without entries, to learn where the member's log ends.
+    /// Sends `to` its missing entries, up to the limit of the in-flight window. If `probe` is true, always
+    /// sends an AppendEntries message, even an empty one, to find the end of the member's log.
     pub(super) fn send_append(&mut self, to: NodeId, probe: bool, out: &mut Vec<Effect>) {
         let mut probe = probe;
         loop {
@@ -161,10 +162,8 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.active = true;
-        planted!(self.config.mutants, ReplicationMatchFromRejection => {
-            progress.accepted(previous);
-            return self.maybe_commit(out);
-        });
+        mutate!(self.config.mutants, (),
+            ReplicationMatchFromRejection => return mutated::count_as_matched(self, from, previous, out));
         // The follower's entries up to `previous` have at most the term in `conflict`, so none of them
         // matches a local entry of a later term. Resume from the last local entry of that term or an earlier
         // one, which skips a whole term per round trip.
@@ -179,7 +178,8 @@ impl Raft {
             }
         };
         if progress.rejected(previous, next) {
-            planted!(self.config.mutants, ReplicationBacktrackingStopsShort => progress.next = previous.next());
+            mutate!(self.config.mutants, (),
+                ReplicationBacktrackingStopsShort => progress.next = previous.next());
             self.send_append(from, true, out);
         }
     }
@@ -197,38 +197,34 @@ impl Raft {
     /// Commits the entries that a quorum holds durably, if the last of them is of the current term.
     pub(super) fn maybe_commit(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
-        let mutants = self.config.mutants;
-        let mut own = self.writes.durable();
-        planted!(mutants, ReplicationLeaderCountsBeforePersisted => own = self.log.last().index);
-        let matched = |node| {
-            if node == self.config.id {
-                own
-            } else {
-                leader.progress.get(&node).map_or(Index(0), |progress| progress.matched)
-            }
-        };
-        let size = |voters: usize| {
-            let mut size = quorum::majority(voters);
-            planted!(mutants, ReplicationQuorumOffByOne => size -= 1);
-            planted!(mutants, ReplicationMedianOfEvenGroup => size -= usize::from(voters.is_multiple_of(2)));
-            size
-        };
-        let mut membership = Cow::Borrowed(self.membership());
-        planted!(mutants, MembersLearnersDecide => {
-            let members = membership.to_mut();
-            members.voters.append(&mut members.learners);
-        });
-        planted!(mutants, MembersJointByUnion => {
-            let members = membership.to_mut();
-            members.voters.append(&mut members.outgoing);
-        });
-        let index = quorum::kth_highest(&membership, matched, size);
-        let mut is_current = self.log.term_at(index) == Some(self.hard.term);
-        planted!(mutants, ReplicationCommitOldTerm => is_current = true);
+        let index = self.quorum_index(leader);
+        let is_current = mutate!(self.config.mutants, self.log.term_at(index) == Some(self.hard.term),
+            ReplicationCommitOldTerm => true);
         if index > self.commit && is_current {
             self.commit = index;
             self.advance_reads(out);
             self.go_on_with_change(out);
+        }
+    }
+
+    /// The highest index that is durable on a quorum.
+    fn quorum_index(&self, leader: &Leader) -> Index {
+        let members = self.membership();
+        let matched = |node| self.match_index(leader, node);
+        mutate!(self.config.mutants, quorum::committed(members, matched),
+            ReplicationQuorumOffByOne => mutated::committed_by_minority(members, matched),
+            ReplicationMedianOfEvenGroup => mutated::upper_median(members, matched),
+            MembersLearnersDecide => mutated::committed_with_learners(members, matched),
+            MembersJointByUnion => mutated::committed_by_union(members, matched))
+    }
+
+    /// The highest index of this leader's log that is known to be durable on `node`.
+    fn match_index(&self, leader: &Leader, node: NodeId) -> Index {
+        if node == self.config.id {
+            mutate!(self.config.mutants, self.writes.durable(),
+                ReplicationLeaderCountsBeforePersisted => self.log.last().index)
+        } else {
+            leader.progress.get(&node).map_or(Index(0), |progress| progress.matched)
         }
     }
 
@@ -239,7 +235,7 @@ impl Raft {
         }
     }
 
-    /// Asks the voters for their answers to a round of reads. Those of learners do not count.
+    /// Sends the heartbeats of a ReadIndex round. Learners are skipped, because their replies do not count.
     pub(super) fn ask_voters(&mut self, out: &mut Vec<Effect>) {
         self.send_heartbeats_to(|membership, node| membership.is_voter(node), out);
     }
@@ -249,8 +245,8 @@ impl Raft {
         let round = leader.reads.round();
         let membership = self.log.membership();
         for (to, progress) in leader.progress.iter().filter(|(to, _)| hears(membership, **to)) {
-            let mut commit = self.commit.min(progress.matched);
-            planted!(self.config.mutants, ReplicationCommitBeyondMatched => commit = self.commit);
+            let commit = mutate!(self.config.mutants, self.commit.min(progress.matched),
+                ReplicationCommitBeyondMatched => self.commit);
             self.send(*to, Body::Heartbeat { commit, round }, out);
         }
     }
@@ -294,39 +290,38 @@ impl Raft {
         if !is_possible(previous, &entries, self.log.base(), self.hard.term) {
             return; // A malformed message is treated as lost.
         }
-        let mut fits = self.log.matches(previous);
-        planted!(self.config.mutants, ReplicationNoConsistencyCheck => fits |= self.log.entry(previous.index).is_some());
+        let fits = mutate!(self.config.mutants, self.log.matches(previous),
+            ReplicationNoConsistencyCheck if self.log.entry(previous.index).is_some() => true);
         if !fits {
             let conflict = self.conflict_at(previous.index);
             return self.send(from, Body::AppendRejected { previous: previous.index, conflict }, out);
         }
         let matched = Index(previous.index.0 + entries.len() as u64);
         self.take_over(entries, out);
-        let mut known = commit.min(matched);
-        planted!(self.config.mutants, ReplicationCommitBeyondMatched => known = commit.min(self.log.last().index));
+        let known = mutate!(self.config.mutants, commit.min(matched),
+            ReplicationCommitBeyondMatched => commit.min(self.log.last().index));
         self.commit = self.commit.max(known);
         self.send_durable(from, Body::AppendAccepted { matched: matched.max(self.log.base().index) }, out);
         self.apply_committed(out);
     }
 
-    /// Adds `entries` to the log, which holds their predecessor, and truncates it where they conflict.
+    /// Appends `entries`, after truncating the log at the first conflict. The log must contain their
+    /// predecessor.
     fn take_over(&mut self, mut entries: Vec<Entry>, out: &mut Vec<Effect>) {
         let base = self.log.base().index;
         let is_known =
             |entry: &&Entry| entry.index <= base || self.log.term_at(entry.index) == Some(entry.term);
-        let mut known = entries.iter().take_while(is_known).count();
-        planted!(self.config.mutants, ReplicationTruncateOnEveryAppend =>
-            known = entries.iter().filter(|entry| entry.index <= base).count());
+        let known = mutate!(self.config.mutants, entries.iter().take_while(is_known).count(),
+            ReplicationTruncateOnEveryAppend => entries.iter().filter(|entry| entry.index <= base).count());
         let new = entries.split_off(known);
         let Some(first) = new.first().map(|entry| entry.index) else { return };
         let truncate = (first <= self.log.last().index).then_some(first);
         if truncate.is_some() {
-            let mut is_free = first > self.commit;
-            planted!(self.config.mutants, ReplicationTruncateOnEveryAppend => is_free = true);
             assert!(
-                is_free,
+                mutate!(self.config.mutants, first > self.commit, ReplicationTruncateOnEveryAppend => true),
                 "an entry of term {} would replace entry {first}, which is committed at {}",
-                new[0].term, self.config.id
+                new[0].term,
+                self.config.id
             );
             self.log.truncate(first);
         }
@@ -349,7 +344,8 @@ impl Raft {
             return;
         }
         let last = self.log.last();
-        planted!(self.config.mutants, ReplicationCommitBeyondMatched => self.commit = self.commit.max(commit.min(last.index)));
+        mutate!(self.config.mutants, (),
+            ReplicationCommitBeyondMatched => self.commit = self.commit.max(commit.min(last.index)));
         if commit > last.index {
             // A heartbeat's commit index never exceeds what this node has acknowledged. The node has
             // therefore lost acknowledged entries: its disk was restored from an older copy.
@@ -366,8 +362,8 @@ impl Raft {
         self.apply_committed(out);
     }
 
-    /// Follows `from`, which claims to lead the current term. Returns false if this node leads or has another leader: a
-    /// term has only one, so `from` is not a peer then.
+    /// Accepts `from` as the leader of the current term. Returns false if this node is the leader or follows
+    /// another node. A term has only one leader, so in that case `from` cannot belong to this group.
     pub(super) fn follow(&mut self, from: NodeId, out: &mut Vec<Effect>) -> bool {
         if self.is_leader() || self.has_leader_besides(from) {
             return false;
@@ -377,8 +373,9 @@ impl Raft {
     }
 }
 
-/// Whether the leader of `term` may have `entries` after `previous`: indexes without holes, and terms that never go
-/// down and do not exceed `term`. `base` is committed, so no leader has an entry of an earlier term after it.
+/// Whether a leader of `term` could have sent `entries` after `previous`. The indexes must be consecutive,
+/// and the terms must neither decrease nor exceed `term`. Because `base` is committed, no entry after it may
+/// have an earlier term.
 fn is_possible(previous: Position, entries: &[Entry], base: Position, term: Term) -> bool {
     let mut last = previous;
     let in_order = entries.iter().all(|entry| {

@@ -9,12 +9,12 @@
 use super::effect::{Base, Effect, Timer};
 use super::message::{Body, NUMBER_MAX};
 use super::raft::{Raft, Role};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{Index, NodeId, Position, Term};
 
 impl Raft {
-    /// Drops entries whose effects are in the durable state. Until the new base is written, the disk merely holds more
-    /// entries than the memory.
+    /// Discards log entries that the durable state machine already covers. Until the new base is persisted,
+    /// the disk holds more entries than the in-memory log, which is harmless.
     pub(super) fn compact(&mut self, through: Index, out: &mut Vec<Effect>) {
         let through = through.min(self.applying);
         if through > self.log.base().index {
@@ -47,14 +47,15 @@ impl Raft {
         out.push(Effect::AcceptSnapshot { from, position });
     }
 
-    /// Whether a snapshot at this position brings this node further than its own state and its committed entries do.
+    /// Whether a snapshot at this position is ahead of the state that this node can reach from its own log.
     fn is_of_use(&self, snapshot: Position) -> bool {
-        planted!(self.config.mutants, SnapshotOlderInstalled => return true);
         let base = self.log.base().index;
-        if self.lacks_state() { snapshot.index >= base } else { snapshot.index > self.commit }
+        let is_newer = if self.lacks_state() { snapshot.index >= base } else { snapshot.index > self.commit };
+        mutate!(self.config.mutants, is_newer, SnapshotOlderInstalled => true)
     }
 
-    /// Acknowledges the committed entries to the leader `to`. They are in every later leader's log, so they match.
+    /// Acknowledges the committed entries to the leader `to`. Every later leader has these entries, so they
+    /// are known to match its log.
     fn report_committed(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         let matched = self.commit.min(self.writes.durable());
         self.send_durable(to, Body::AppendAccepted { matched }, out);
@@ -68,8 +69,8 @@ impl Raft {
         let lacked_state = self.lacks_state();
         out.push(Effect::InstallSnapshot { base: base.clone() });
         let held = self.log.term_at(position.index);
-        let mut is_held = held == Some(position.term);
-        planted!(self.config.mutants, SnapshotConflictingTailKept => is_held = held.is_some());
+        let is_held = mutate!(self.config.mutants, held == Some(position.term),
+            SnapshotConflictingTailKept => held.is_some());
         let truncate = if is_held {
             self.log.compact(position.index);
             None
@@ -78,14 +79,14 @@ impl Raft {
             self.log.reset(base.clone());
             Some(first_after)
         };
-        // A node that has lost its state may know of later commits than those in the snapshot.
+        // The commit index of a node that has lost its state machine may be ahead of the snapshot.
         self.commit = if lacked_state { self.commit.max(position.index) } else { position.index };
         self.applying = position.index;
         self.persist(Some(base), truncate, Vec::new(), out);
         self.writes.state_installed(position.index);
         self.apply_committed(out);
-        // The snapshot holds committed state whichever node leads, so it is installed even if the leader has changed.
-        // Only the leader that sent it gets an answer.
+        // A snapshot contains only committed state, so it is installed even if the leader has changed. It is
+        // acknowledged only if its sender is still the leader.
         if term == self.hard.term && self.leader == Some(from) {
             out.push(Effect::Arm(Timer::Election));
             self.send_durable(from, Body::AppendAccepted { matched: position.index }, out);
@@ -98,8 +99,8 @@ impl Raft {
             && let Some(progress) = leader.progress.get_mut(&to)
         {
             progress.snapshot_ended(installed.map(|index| index.min(last)));
-            // A failure counts as a probe without an answer: the next attempt waits until the member answers a heartbeat, so
-            // no snapshot is prepared for a dead one.
+            // Treat a failed transfer as an unanswered probe. The retry then waits for a heartbeat reply, so
+            // no snapshot is prepared for a member that is down.
             if installed.is_none() {
                 progress.sent(progress.matched, 0);
             }

@@ -13,7 +13,7 @@
 use super::effect::{Effect, Refusal, RequestId, Timer};
 use super::message::Body;
 use super::raft::{Raft, Role};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::NodeId;
 
 /// A leadership transfer in progress.
@@ -26,7 +26,7 @@ pub struct Transfer {
 }
 
 impl Raft {
-    /// Begins to hand leadership over to `to`, or refuses.
+    /// Starts transferring leadership to `to`, or rejects the request.
     pub(super) fn transfer(&mut self, id: RequestId, to: NodeId, out: &mut Vec<Effect>) {
         let is_voter = self.membership().is_voter(to);
         let refusal = match &mut self.role {
@@ -38,7 +38,7 @@ impl Raft {
                 }
                 None => {
                     leader.transfer = Some(Transfer { id, to });
-                    // Gives the target a whole election timeout.
+                    // Restart the timer, so that the target has a full election timeout to take over.
                     out.push(Effect::Arm(Timer::Election));
                     self.send_append(to, false, out);
                     return self.transfer_if_ready(to, out);
@@ -49,22 +49,21 @@ impl Raft {
         out.push(Effect::Refused { id, reason: refusal });
     }
 
-    /// Tells `member` to take over, if it is the target of a transfer and its log is complete. Called after each answer
-    /// of the member, so a lost message is repeated.
+    /// Sends TimeoutNow to `member` if it is the transfer target and has caught up. This runs after every
+    /// reply from the member, so a lost TimeoutNow is resent.
     pub(super) fn transfer_if_ready(&mut self, member: NodeId, out: &mut Vec<Effect>) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &self.role else { return };
         if leader.transfer.is_none_or(|transfer| transfer.to != member) {
             return;
         }
-        let mut holds_all = leader.progress.get(&member).is_some_and(|progress| progress.matched == last);
-        planted!(self.config.mutants, ElectionTransferToLagging => holds_all = true);
-        if holds_all {
+        let holds_all = leader.progress.get(&member).is_some_and(|progress| progress.matched == last);
+        if mutate!(self.config.mutants, holds_all, ElectionTransferToLagging => true) {
             self.send(member, Body::TimeoutNow, out);
         }
     }
 
-    /// Ends a transfer whose target has not taken over in time.
+    /// Aborts the leadership transfer in progress, if any.
     pub(super) fn give_up_transfer(&mut self, out: &mut Vec<Effect>) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(transfer) = leader.transfer.take()
@@ -75,11 +74,11 @@ impl Raft {
 
     /// Handles TimeoutNow from the leader `from` by starting an election immediately.
     pub(super) fn timeout_now(&mut self, from: NodeId, out: &mut Vec<Effect>) {
-        let mut could_lead = self.may_lead() && !self.lacks_state();
-        planted!(self.config.mutants, ElectionTransferToStateless => could_lead = self.may_lead());
-        let mut obeys = self.follow(from, out);
-        planted!(self.config.mutants, ElectionStaleTimeoutNow => obeys = !self.is_leader());
-        if obeys && could_lead {
+        let mutants = self.config.mutants;
+        let could_lead = mutate!(mutants, self.may_lead() && !self.lacks_state(),
+            ElectionTransferToStateless => self.may_lead());
+        let follows = self.follow(from, out);
+        if could_lead && mutate!(mutants, follows, ElectionStaleTimeoutNow => !self.is_leader()) {
             self.leader = None;
             self.campaign(true, out);
         }

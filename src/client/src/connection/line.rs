@@ -16,7 +16,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Asked, Lost};
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 #[cfg(not(madsim))]
 use eraft_env::direct::Writer;
 use eraft_env::frames::Splitter;
@@ -131,11 +131,8 @@ struct Open {
 
 impl Open {
     fn send(&mut self, Asked { request: mut traced, waiter, until }: Asked, now: Moment) -> Result<(), ()> {
-        self.last_id += 1;
-        if self.mutants.is(MutantId::AsyncCancelledAnswersAnother) {
-            let is_free = |id: &u64| self.waiting.iter().all(|waiting| waiting.id != *id);
-            self.last_id = (1..).find(is_free).unwrap_or(self.last_id);
-        }
+        self.last_id = mutate!(self.mutants, self.last_id + 1,
+            AsyncCancelledAnswersAnother => mutated::lowest_free_id(self));
         traced.request.id = self.last_id;
         self.waiting.push_back(Waiting { id: self.last_id, waiter, until, sent: now });
         self.splitter.split(&traced).into_iter().try_for_each(|frame| self.frames.push(frame))
@@ -206,7 +203,7 @@ impl Opened {
             }
             open.looked = now;
             let is_dead = seems_dead(&mut open.waiting, open.heard, now);
-            is_dead && !open.mutants.is(MutantId::AsyncSilentConnectionKept)
+            mutate!(open.mutants, is_dead, AsyncSilentConnectionKept => false)
         })
     }
 
@@ -298,5 +295,15 @@ impl Opened {
         for Waiting { waiter, .. } in open.into_iter().flat_map(|open| open.waiting) {
             let _ = waiter.send(Err(lost.clone()));
         }
+    }
+}
+
+/// The incorrect code of this file's mutants.
+#[cfg(feature = "mutants")]
+mod mutated {
+    /// Returns the lowest ID that is not in flight, even if a cancelled request has used it.
+    pub(super) fn lowest_free_id(open: &super::Open) -> u64 {
+        let is_free = |id: &u64| open.waiting.iter().all(|waiting| waiting.id != *id);
+        (1..).find(is_free).unwrap_or(open.last_id + 1)
     }
 }

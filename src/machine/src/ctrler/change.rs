@@ -8,10 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::config::{Config, Placement, SHARDS_MAX, shard_of};
+use super::config::{Config, Placement};
+#[cfg(feature = "mutants")]
+use super::mutated;
 use super::rebalance::{Seat, assign};
 use eraft_base::addresses::{Addresses, AddressesError};
-use eraft_base::mutants::{MutantId, Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{GroupId, ShardId};
 
 /// An operator's command to change the config.
@@ -115,9 +117,8 @@ impl Change {
 
 fn join(config: &Config, new: &BTreeMap<GroupId, Addresses>, mutants: Mutants) -> Result<Config, Refusal> {
     check_named(new.keys())?;
-    let mut joined = new.keys().find(|group| config.groups.contains_key(group));
-    planted!(mutants, CtrlerDuplicateJoin => joined = None);
-    if let Some(group) = joined {
+    let joined = new.keys().find(|group| config.groups.contains_key(group));
+    if let Some(group) = mutate!(mutants, joined, CtrlerDuplicateJoin => None) {
         return Err(Refusal::AlreadyJoined(*group));
     }
     let mut groups = config.groups.clone();
@@ -133,16 +134,8 @@ fn leave(config: &Config, leaving: &BTreeSet<GroupId>, mutants: Mutants) -> Resu
     groups.retain(|group, _| !leaving.contains(group));
     let mut pins = pins(config);
     pins.retain(|_, group| !leaving.contains(group));
-    let mut next = next(config, groups, &pins, mutants);
-    planted!(mutants, CtrlerLeaveDropsShard => {
-        let was_there = |(_, before): &(&mut Placement, &Placement)| {
-            before.owner.is_some_and(|group| leaving.contains(&group))
-        };
-        if let Some((placement, _)) = next.shards.iter_mut().zip(&config.shards).find(was_there) {
-            placement.owner = None;
-        }
-    });
-    Ok(next)
+    let next = next(config, groups, &pins, mutants);
+    Ok(mutate!(mutants, next, CtrlerLeaveDropsShard => mutated::drop_one_shard(next, config, leaving)))
 }
 
 fn pin(config: &Config, shard: ShardId, group: GroupId, mutants: Mutants) -> Result<Config, Refusal> {
@@ -209,22 +202,11 @@ fn next(
 ) -> Config {
     let seat = |(shard, placement): (ShardId, &Placement)| match pins.get(&shard) {
         Some(group) => Seat::Pinned(*group),
-        None if mutants.is(MutantId::CtrlerMovesTooMany) => Seat::Free(None),
-        None => Seat::Free(placement.home()),
+        None => Seat::Free(mutate!(mutants, placement.home(), CtrlerMovesTooMany => None)),
     };
     let seats: Vec<Seat> = config.placements().map(seat).collect();
-    let mut owners = assign(&seats, &groups.keys().copied().collect());
-    planted!(mutants, CtrlerHashOrder => {
-        // The owners depend on the order in which this process finds the groups.
-        let free: Vec<usize> =
-            (0..seats.len()).filter(|shard| matches!(seats[*shard], Seat::Free(_))).collect();
-        let mut dealt: Vec<_> = free.iter().map(|shard| owners[*shard]).collect();
-        let found = |group: GroupId| shard_of(&(group.0 ^ mutants.process()).to_le_bytes(), SHARDS_MAX);
-        dealt.sort_by_key(|owner| owner.map(found));
-        for (shard, owner) in free.into_iter().zip(dealt) {
-            owners[shard] = owner;
-        }
-    });
+    let owners = assign(&seats, &groups.keys().copied().collect());
+    let owners = mutate!(mutants, owners, CtrlerHashOrder => mutated::in_hash_order(owners, &seats, mutants));
     placed(config, groups, owners, pins)
 }
 

@@ -23,7 +23,7 @@ use super::{COMPACTED_PER_ENTRY_MAX, CONFIG_BYTES_MAX, CtrlerLimits, registry};
 use crate::StateMachine;
 use crate::session::{self, Reply, SessionCommand, load_table};
 use crate::view::{Batch, View, ViewError};
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_proto::ctrler as pb;
@@ -235,8 +235,7 @@ impl StateMachine for CtrlerMachine {
                 return Ok(CtrlerAnswer::Status { sessions: load_table(view)?.sessions });
             }
             CtrlerQuery::Latest => state.latest,
-            CtrlerQuery::Num(_) if self.mutants.is(MutantId::CtrlerOldQueryGetsLatest) => state.latest,
-            CtrlerQuery::Num(num) => *num,
+            CtrlerQuery::Num(num) => mutate!(self.mutants, *num, CtrlerOldQueryGetsLatest => state.latest),
             CtrlerQuery::After(num) => ConfigNum(num.0.saturating_add(1)),
             CtrlerQuery::Next { after, group } => {
                 let after = state.latest.min(*after);

@@ -23,6 +23,8 @@ mod change;
 mod codec;
 mod config;
 mod machine;
+#[cfg(feature = "mutants")]
+mod mutated;
 mod past;
 mod rebalance;
 mod records;

@@ -10,7 +10,7 @@ use prost::Message as _;
 use super::machine::latest_config;
 use super::records::{damaged, load_progress, load_state};
 use crate::view::{Batch, View, ViewError};
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_proto::ctrler::{self as pb, Claim};
 use eraft_proto::fencing::Relation;
@@ -59,7 +59,7 @@ pub(super) fn admit(
         if !sender.may_replace(recorded, record.released || report.claim() == Claim::DataLost) {
             return Ok(Err(recorded));
         }
-        planted!(mutants, FencingEpochNotRecorded => return Ok(Ok(())));
+        mutate!(mutants, (), FencingEpochNotRecorded => return Ok(Ok(())));
     }
     // Members of one branch may have different counters for a while after they were unfenced.
     let same = record.identity.filter(|recorded| sender.relation_to(*recorded) == Relation::Same);

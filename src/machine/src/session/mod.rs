@@ -15,7 +15,7 @@ mod table;
 use prost::Message as _;
 
 use crate::view::{Batch, View, ViewError};
-use eraft_base::mutants::{MutantId, Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
@@ -127,20 +127,19 @@ fn execute_once(
     batch: &mut Batch,
     execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
 ) -> Result<Reply, ViewError> {
-    let mut client = request.client;
-    planted!(mutants, KvDedupWithoutSession => client = ClientId::default());
-    let mut found = sessions.find(&client)?;
-    planted!(mutants, KvDedupWithoutSession => found = Some(found.unwrap_or_default()));
-    planted!(mutants, KvEvictedExecuted => found = Some(found.unwrap_or_default()));
+    let client = mutate!(mutants, request.client, KvDedupWithoutSession => ClientId::default());
+    let found = mutate!(mutants, sessions.find(&client)?,
+        KvDedupWithoutSession => Some(sessions.find(&client)?.unwrap_or_default()),
+        KvEvictedExecuted => Some(sessions.find(&client)?.unwrap_or_default()));
     let Some(mut session) = found else {
         let expired = RefusedReason::RefusedSessionExpired;
         return Ok(Reply::refused(expired, "the session is not open"));
     };
     acknowledge(&mut session, request.acknowledged_below);
     let window = limits.session_window;
-    let mut number = look_up(&session, request.sequence, window);
-    planted!(mutants, KvNoDedup => if matches!(number, Number::Known(_)) { number = Number::New });
-    let reply = match number {
+    let number = look_up(&session, request.sequence, window);
+    let reply = match mutate!(mutants, number, KvNoDedup if matches!(number, Number::Known(_)) => Number::New)
+    {
         Number::Stale => Reply::refused(
             RefusedReason::RefusedStaleSequence,
             format!(
@@ -159,10 +158,8 @@ fn execute_once(
         Number::New => {
             let did = execute(request.operation, batch)?;
             let result = MutationResult { result: Some(did), index: sessions.index().0 };
-            let forgets = mutants.is(MutantId::KvDedupNotReplicated) && mutants.process() != 1;
-            if !forgets {
-                remember(&mut session, request.sequence, &result);
-            }
+            mutate!(mutants, remember(&mut session, request.sequence, &result),
+                KvDedupNotReplicated if mutants.process() != 1 => ());
             Reply::Mutation(result)
         }
     };

@@ -10,13 +10,12 @@
 //!   a group that holds something. The contents of the config are also checked.
 
 use super::machine::{ShardMachine, ShardReply};
-use super::migrate::ShardState;
 use super::record::{
     Adopted, decode_config, load_adopted, load_config, load_tenures, save_config, save_tenures,
 };
 use crate::ctrler::Config;
 use crate::view::{Batch, View, ViewError};
-use eraft_base::mutants::{MutantId, planted};
+use eraft_base::mutants::mutate;
 use eraft_base::types::ConfigNum;
 use eraft_base::types::Position;
 use eraft_proto::shardkv as pb;
@@ -37,8 +36,7 @@ impl ShardMachine {
         if config.num <= adopted.config {
             return Ok(ShardReply::Adopted(adopted.config));
         }
-        if config.num != adopted.config.next()
-            && !self.mutants.is(MutantId::ShardkvSkipConfig)
+        if mutate!(self.mutants, config.num != adopted.config.next(), ShardkvSkipConfig => false)
             && let Err(detail) = self.may_skip_to(view, &adopted, &config, ConfigNum(adopt.oldest))?
         {
             return Ok(ShardReply::Refused(detail));
@@ -50,13 +48,12 @@ impl ShardMachine {
         let mut changes = Batch::new();
         for (shard, placement) in config.placements() {
             let before = load_tenures(view, shard)?;
-            planted!(self.mutants, ShardkvUnaffectedBlocked =>
-            if before.0.values().any(|tenure| tenure.state() != ShardState::Serving) {
-                return Ok(ShardReply::Refused(format!("shard {shard} is on its way")));
-            });
+            mutate!(self.mutants, (),
+                ShardkvUnaffectedBlocked if mutated::is_migrating(&before) =>
+                    return Ok(mutated::blocked_by(shard)));
             let mut tenures = before.clone();
             if let Err(detail) = tenures.adopt(shard, self.group, config.num, placement, at.index.0) {
-                planted!(self.mutants, ShardkvSkipConfig => continue);
+                mutate!(self.mutants, (), ShardkvSkipConfig => continue);
                 return Ok(ShardReply::Refused(detail));
             }
             if adopt.until_pulled {
@@ -104,5 +101,21 @@ impl ShardMachine {
         let mut holds = false;
         self.each_shard(view, |_, tenures| holds |= tenures.holds())?;
         Ok(holds)
+    }
+}
+
+/// The incorrect code of this file's mutants.
+#[cfg(feature = "mutants")]
+mod mutated {
+    use crate::shardkv::{ShardReply, ShardState, Tenures};
+    use eraft_base::types::ShardId;
+
+    pub(super) fn is_migrating(tenures: &Tenures) -> bool {
+        tenures.0.values().any(|tenure| tenure.state() != ShardState::Serving)
+    }
+
+    /// Rejects a config only because `shard` is still migrating.
+    pub(super) fn blocked_by(shard: ShardId) -> ShardReply {
+        ShardReply::Refused(format!("shard {shard} is on its way"))
     }
 }

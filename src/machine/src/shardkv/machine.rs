@@ -12,13 +12,13 @@ use prost::Message as _;
 use super::chunk::check;
 use super::migrate::{ChunkSummary, NotServed, Stage, TenureId, Tenures};
 use super::query::{ShardAnswer, ShardQuery};
-use super::record::{Adopted, damaged, data_prefix, load_adopted, load_tenures, save_tenures, shard_prefix};
+use super::record::{Adopted, damaged, data_prefix, load_adopted, load_tenures, save_tenures};
 use crate::ctrler::shard_of;
 use crate::kv::{KvLimits, KvMachine, KvReply, LimitError, USER_PREFIX};
 use crate::session::SessionCommand;
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
 use crate::{Content, StateMachine, hash_delta};
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_proto::shardkv::{self as pb, command};
@@ -166,8 +166,8 @@ impl ShardMachine {
         let Some(tenure) = before.0.get(&born).filter(|tenure| tenure.stage == Stage::Deleting) else {
             return Ok(ShardReply::Done);
         };
-        let mut prefix = data_prefix(shard, born);
-        planted!(self.mutants, ShardkvDeleteReturned => prefix = shard_prefix(shard));
+        let prefix = mutate!(self.mutants, data_prefix(shard, born),
+            ShardkvDeleteReturned => super::record::shard_prefix(shard));
         let within = Within::new(view, &prefix);
         let limit = PageLimit { pairs_max: DELETE_PAIRS_MAX, bytes_max: DELETE_BYTES_MAX };
         let everything = KeyRange::all();
@@ -181,8 +181,8 @@ impl ShardMachine {
         for (key, _) in pairs {
             writes.delete(key);
         }
-        let mut content = tenure.content.after(hash_delta(&within, &writes)?);
-        planted!(self.mutants, ShardkvDeleteReturned => if all { content = Content::default() });
+        let content = tenure.content.after(hash_delta(&within, &writes)?);
+        let content = mutate!(self.mutants, content, ShardkvDeleteReturned if all => Content::default());
         if all && content != Content::default() {
             return Err(damaged(&prefix, "what was there is not what its record says"));
         }
@@ -190,7 +190,8 @@ impl ShardMachine {
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.user_keys = tenure.user_keys.saturating_sub(users_in(&writes));
         }
-        planted!(self.mutants, ShardkvNeverDeletes => (content, writes) = (Content::default(), Batch::new()));
+        let (content, writes) = mutate!(self.mutants, (content, writes),
+            ShardkvNeverDeletes => (Content::default(), Batch::new()));
         tenures.deleted(born, last, content);
         batch.extend_within(&prefix, writes);
         save_tenures(shard, &before, &tenures, batch);

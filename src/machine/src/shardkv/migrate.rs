@@ -43,7 +43,7 @@ use std::collections::BTreeMap;
 use crate::ctrler::{Config, Placement, Source};
 use crate::{Content, ContentDelta};
 use eraft_base::addresses::Addresses;
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 
 /// The name of a tenure: a group's time with a shard.
@@ -236,6 +236,7 @@ impl Tenures {
     }
 
     /// The tenure that serves requests, or why there is none. `writes` is true for a request that writes.
+    #[cfg_attr(not(feature = "mutants"), expect(unused_variables, reason = "only a mutant reads `writes`"))]
     pub fn served(&self, writes: bool, mutants: Mutants) -> Result<&Tenure, NotServed> {
         // A leaving tenure goes first: any later tenure is still waiting for its data.
         if let Some(leaving) = self.0.values().find(|tenure| tenure.stage == Stage::Leaving) {
@@ -244,10 +245,10 @@ impl Tenures {
         let last = self.last().ok_or(NotServed::Elsewhere)?;
         match (&last.stage, &last.next) {
             (Stage::Here, Next::Stays) => Ok(last),
-            (Stage::Here, _) if writes && mutants.is(MutantId::ShardkvWriteWhileBePulling) => Ok(last),
-            (Stage::Pulling(_), Next::Stays) if mutants.is(MutantId::ShardkvServeBeforeArrival) => Ok(last),
-            (Stage::Pulling(_), Next::Stays) => Err(NotServed::NotArrived),
-            _ => Err(NotServed::Elsewhere),
+            (Stage::Pulling(_), Next::Stays) => mutate!(mutants, Err(NotServed::NotArrived),
+                ShardkvServeBeforeArrival => Ok(last)),
+            _ => mutate!(mutants, Err(NotServed::Elsewhere),
+                ShardkvWriteWhileBePulling if writes && last.stage == Stage::Here => Ok(last)),
         }
     }
 
@@ -377,8 +378,7 @@ impl Tenures {
         }
         let content = tenure.content.after(chunk.adds);
         if let Some((whole, _)) = chunk.whole
-            && whole != content
-            && !mutants.is(MutantId::ShardkvSessionsNotMoved)
+            && mutate!(mutants, whole != content, ShardkvSessionsNotMoved => false)
         {
             return Err(format!(
                 "what arrived ({} keys, {} bytes) is not what the source had ({} keys, {} bytes)",

@@ -9,7 +9,7 @@ use crate::ctrler::{Config, shard_of};
 use crate::kv::{KvAnswer, KvQuery, USER_PREFIX};
 use crate::view::{KeyRange, PageLimit, View, ViewError, Within, collect};
 use crate::{Content, StateMachine as _};
-use eraft_base::mutants::{MutantId, planted};
+use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_proto::shardkv::{self as pb, command::Operation};
 
@@ -244,19 +244,18 @@ impl ShardMachine {
             (Stage::Here | Stage::Leaving, next) if next != Next::Group(by) => {
                 return Ok(Pulled::NotYet(format!("it is followed by {next:?}, not by {by:?}")));
             }
-            (Stage::Leaving, _) if self.mutants.is(MutantId::ShardkvPullWhileServed) => {}
-            (Stage::Leaving, _) => return Ok(Pulled::Served),
+            (Stage::Leaving, _) => mutate!(self.mutants, return Ok(Pulled::Served),
+                ShardkvPullWhileServed => ()),
             (Stage::Here, _) => {}
         }
-        let (mut data, frozen) = (tenure, tenure.frozen);
-        planted!(self.mutants, ShardkvPullFromNewer => data = tenures.last().unwrap_or(tenure));
+        let data = mutate!(self.mutants, tenure, ShardkvPullFromNewer => tenures.last().unwrap_or(tenure));
         let prefix = data_prefix(shard, data.born);
         let within = Within::new(view, &prefix);
-        let mut moved = KeyRange::all();
-        planted!(self.mutants, ShardkvSessionsNotMoved => moved = KeyRange::prefix(USER_PREFIX));
+        let moved = mutate!(self.mutants, KeyRange::all(),
+            ShardkvSessionsNotMoved => KeyRange::prefix(USER_PREFIX));
         let range = if after.is_empty() { moved } else { moved.after(after) };
         let (pairs, all) = collect(&within, range, limit)?;
-        let whole = all.then_some((data.content, frozen));
+        let whole = all.then_some((data.content, tenure.frozen));
         Ok(Pulled::Chunk(pack(shard, by, after, pairs, whole)))
     }
 

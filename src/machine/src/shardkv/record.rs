@@ -54,6 +54,7 @@ pub(super) fn data_prefix(shard: ShardId, born: ConfigNum) -> Vec<u8> {
 }
 
 /// The prefix of all data of `shard` at the group.
+#[cfg(any(test, feature = "mutants"))]
 pub(super) fn shard_prefix(shard: ShardId) -> Vec<u8> {
     [DATA_PREFIX, &shard_bytes(shard)[..]].concat()
 }

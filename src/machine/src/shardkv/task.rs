@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::migrate::{Stage, TenureId, Tenures};
 use eraft_base::addresses::Addresses;
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_proto::shardkv::{self as pb, command::Operation};
 
@@ -48,8 +48,8 @@ impl Tenures {
         for (born, tenure) in &self.0 {
             // The source knows this tenure by the config that first gave it the shard: `born`, which may not be `epoch`.
             let by = TenureId { group: me, epoch: *born };
-            let mut is_here = !matches!(tenure.stage, Stage::Pulling(_));
-            planted!(mutants, ShardkvDeleteBeforeCommit => is_here = true);
+            let is_here = mutate!(mutants, !matches!(tenure.stage, Stage::Pulling(_)),
+                ShardkvDeleteBeforeCommit => true);
             if let Some(source) = tenure.source {
                 if let Stage::Pulling(after) = &tenure.stage {
                     tasks.push(Task::Pull { by, source, after: after.clone() });

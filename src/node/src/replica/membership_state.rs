@@ -21,7 +21,7 @@ use super::fencing::{Fencing, LOG_VERSION_IDENTITIES};
 use super::identity::{Identity, Service};
 use super::strangers::{Stranger, Strangers};
 use super::whereabouts::has_moved;
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId, Term};
 use eraft_env::names::{one_dialable, written};
 use eraft_env::timers::Moment;
@@ -65,7 +65,7 @@ pub(super) struct MembershipState {
     stirred: Notify,
     /// Set once the group has said that this node is not a member any more.
     removed: AtomicBool,
-    /// Planted bugs; of size zero without the feature `mutants`.
+    /// The active mutant, if any. Zero-sized without the `mutants` feature.
     pub mutants: Mutants,
 }
 
@@ -215,7 +215,7 @@ impl MembershipState {
     /// Where to reach `node`: at the address that this node was `told`, or where the group has recorded it if it was not
     /// there.
     pub fn way_to(&self, node: NodeId, told: SocketAddr) -> SocketAddr {
-        planted!(self.mutants, FoundingOwnListOnly => return told);
+        mutate!(self.mutants, (), FoundingOwnListOnly => return told);
         if !self.elsewhere().contains(&node) {
             return told;
         }
@@ -324,8 +324,8 @@ impl MembershipState {
         // A member may know no directory of this node because it began before directories were recorded. A sender that is no
         // member and knows none is of another group, which has added a node at this address and waits for it.
         let may_be_early = hello.known_store == 0 && known.members.members().contains(&from);
-        let mut is_foreign = !may_be_early && store != StoreId(0) && is_other;
-        planted!(self.mutants, FoundingOtherGroupHeard => is_foreign = false);
+        let is_foreign = mutate!(self.mutants, !may_be_early && store != StoreId(0) && is_other,
+            FoundingOtherGroupHeard => false);
         if !is_of_group && (!is_known || is_foreign) {
             if hello.known_store != 0 {
                 self.note_claim(from);
@@ -408,9 +408,7 @@ impl MembershipState {
 
     /// The nodes that come `now` under a member's id with an empty data directory.
     fn strangers(&self, now: Moment) -> BTreeMap<NodeId, Stranger> {
-        let mut at = now;
-        planted!(self.mutants, FoundingStrangerKept => at = Moment::default());
-        self.strangers.present(at)
+        self.strangers.present(mutate!(self.mutants, now, FoundingStrangerKept => Moment::default()))
     }
 
     /// Resolves when a question has come from a node that this node has not met yet.

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 
 use super::snapshots::Snapshot;
 use super::wire::{Malformed, position};
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_machine::{Content, DRIVER_PREFIX, hash_deltas};
@@ -234,18 +234,8 @@ impl State {
         }
         let record = summary.record().encode_to_vec();
         self.flushing = layer;
-        if self.mutants.is(MutantId::DiskStateAndIndexInTwoBatches) {
-            let mut index = Batch::new();
-            index.put(APPLIED_KEY, record);
-            let (first, second) = (self.store.write(index), self.store.write(batch));
-            return (
-                summary,
-                Box::pin(async move {
-                    first.await?;
-                    second.await
-                }),
-            );
-        }
+        mutate!(self.mutants, (),
+            DiskStateAndIndexInTwoBatches => return (summary, mutated::split_write(self, record, batch)));
         batch.put(APPLIED_KEY, record);
         (summary, self.store.write(batch))
     }
@@ -378,6 +368,27 @@ impl View for StateCopy {
 
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
         merged_page(&*self.store, [&self.flushing, &self.recent], range, limit)
+    }
+}
+
+/// The incorrect code of this file's mutants.
+#[cfg(feature = "mutants")]
+mod mutated {
+    use super::{APPLIED_KEY, Batch, BoxFuture, State, StorageError};
+
+    /// Writes the `record` with the applied index before `batch`, instead of atomically with it.
+    pub(super) fn split_write(
+        state: &State,
+        record: Vec<u8>,
+        batch: Batch,
+    ) -> BoxFuture<Result<(), StorageError>> {
+        let mut index = Batch::new();
+        index.put(APPLIED_KEY, record);
+        let (first, second) = (state.store.write(index), state.store.write(batch));
+        Box::pin(async move {
+            first.await?;
+            second.await
+        })
     }
 }
 

@@ -6,7 +6,7 @@
 use super::replies::{accepted, denied, refusal};
 use super::{ClientService, Served};
 use crate::replica::{Decision, Denial, Service};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::GroupId;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::registry;
@@ -66,7 +66,7 @@ impl<M: Served> ClientService<M> {
     /// Checks that a request from another group was meant for this group, and removes what must not enter the log yet.
     pub(super) fn check_identities(&self, operation: &mut request::Operation) -> Result<(), Mismatch> {
         let request::Operation::Report(report) = operation else {
-            planted!(self.handle.mutants(), FencingRequestUnchecked => return Ok(()));
+            mutate!(self.handle.mutants(), (), FencingRequestUnchecked => return Ok(()));
             return self.check_addressee(operation);
         };
         // Controllers without an ID may still have members of an earlier version, which would not record the sender.
@@ -137,7 +137,7 @@ impl<M: Served> ClientService<M> {
     /// Asks the controllers whether they still record this group, before it freezes a shard for a pull. The identity
     /// that the pull expects is not enough: the sender may have looked it up before a forced recovery.
     pub(super) async fn check_source(&self, id: u64, deadline: Moment) -> Result<(), pb::Reply> {
-        planted!(self.handle.mutants(), FencingRequestUnchecked => return Ok(()));
+        mutate!(self.handle.mutants(), (), FencingRequestUnchecked => return Ok(()));
         let Service::Shard(group) = self.identity.service else { return Ok(()) };
         self.check_recorded(id, group, self.handle.identities().of_group(), deadline).await
     }

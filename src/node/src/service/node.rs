@@ -21,7 +21,7 @@ use crate::service::Authenticator;
 #[cfg(not(madsim))]
 use crate::service::health::grpc::HealthService;
 use crate::service::{ClientService, Controls, RateLimiter, Served};
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_client::Client;
 use eraft_env::observe::Observer;
@@ -314,9 +314,8 @@ pub(super) async fn check_identity(
         differs("service", &quoted(&found.service), &quoted(&own.service))
     } else if found.node_id != own.node_id {
         differs("node", &NodeId(found.node_id), &identity.id)
-    } else if mutants.is(MutantId::FoundingNameNotDurable) {
-        Ok(StoreId(own.store))
     } else {
+        mutate!(mutants, (), FoundingNameNotDurable => return Ok(StoreId(own.store)));
         let stores = volume.list().await?;
         // The log is made before the state, so no crash leaves the state alone. The state may be as empty as that of a new
         // node: it reaches the disk later than the log.

@@ -16,7 +16,7 @@ use super::error::{MISSING, corrupt, from_io};
 use super::files::{cut, length_if_there, names_in, sync_file};
 use super::manifest::{self, Manifest};
 use super::wal::{self, Verdict};
-use eraft_base::mutants::{MutantId, Mutants};
+use eraft_base::mutants::{Mutants, mutate};
 
 /// The size of the sequence number and count at the beginning of every record of a log.
 const BATCH_HEADER_BYTES: usize = 12;
@@ -109,9 +109,10 @@ pub(super) fn check_file(
         }
     });
     result?;
+    let verdict = mutate!(mutants, verdict,
+        DiskChecksumIgnored if matches!(verdict, Verdict::Corrupt { .. }) => Verdict::Whole,
+        DiskTornTailAccepted if matches!(verdict, Verdict::Torn { .. }) => Verdict::Whole);
     match verdict {
-        Verdict::Corrupt { .. } if mutants.is(MutantId::DiskChecksumIgnored) => Ok(()),
-        Verdict::Torn { .. } if mutants.is(MutantId::DiskTornTailAccepted) => Ok(()),
         Verdict::Whole => Ok(()),
         Verdict::Corrupt { offset, flaw, next } => {
             Err(corrupt(path, offset, format!("{flaw}, and a valid record follows at byte {next}")))

@@ -15,7 +15,7 @@ pub(super) mod standby;
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
 use eraft_proto::fencing::Relation;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Hello, Identities};
@@ -85,8 +85,9 @@ impl Fencing {
     /// Rejects a peer of another group or of another epoch. `is_recorded` says that one of the two nodes has recorded the
     /// other's store ID, which is the only evidence while one of them has no group ID yet.
     pub fn check_peer(&self, hello: &Hello, is_recorded: bool, mutants: Mutants) -> Result<(), Rejection> {
-        planted!(mutants, FoundingOtherGroupHeard => return Ok(()));
-        planted!(mutants, FencingPeerIdUnchecked => return Ok(()));
+        mutate!(mutants, (),
+            FoundingOtherGroupHeard => return Ok(()),
+            FencingPeerIdUnchecked => return Ok(()));
         self.check_version(hello)?;
         let (own, theirs) = (self.identities().group, hello.identities.unwrap_or_default().group);
         let is_same_branch =

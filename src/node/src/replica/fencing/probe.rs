@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::super::copies::ask_status;
 use super::super::membership_state::MembershipState;
 use super::super::options::{Options, ms};
-use eraft_base::mutants::{Mutants, planted};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::{Surroundings, spawn};
 use eraft_proto::admin::Status;
@@ -48,9 +48,9 @@ fn superseded_by(
     (node, own): (NodeId, GroupIdentity),
     mutants: Mutants,
 ) -> Option<GroupIdentity> {
-    planted!(mutants, FencingLaterEpochIgnored => return None);
-    let mut is_recorded = recorded != StoreId(0) && status.store == recorded.0;
-    planted!(mutants, FencingByAnyone => is_recorded = true);
+    mutate!(mutants, (), FencingLaterEpochIgnored => return None);
+    let is_recorded = mutate!(mutants, recorded != StoreId(0) && status.store == recorded.0,
+        FencingByAnyone => true);
     // Recovery removes all other members. A peer that still lists this node is not a survivor that has left it behind.
     let is_member_there = status.members.iter().any(|member| member.id == node.0);
     let theirs = status.fenced_by.or(status.identities?.group.filter(|_| !is_member_there))?;

@@ -15,7 +15,7 @@ use super::super::service::Context;
 use super::super::state::Summary;
 use super::bytes_of;
 use super::staging::Staging;
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::Frames;
@@ -88,9 +88,9 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
     }
     .await;
     let staged = staged.map(|store| Staged { term, base: summary.base, name, store });
-    planted!(context.mutants, AsyncPanicSwallowed => if staged.is_err() {
-        return Err("the snapshot transfer ended without a result".to_owned());
-    });
+    mutate!(context.mutants, (),
+        AsyncPanicSwallowed if staged.is_err() =>
+            return Err("the snapshot transfer ended without a result".to_owned()));
     let (installed, answer) = oneshot::channel();
     let received = Event::SnapshotReceived { from, staged, installed };
     inbox.send(received).await.map_err(|_| stopping)?;

@@ -17,8 +17,8 @@ use prost::Message as _;
 
 use super::super::state::{APPLIED_KEY, Summary};
 use super::checksum;
-use eraft_base::mutants::{MutantId, Mutants};
-use eraft_env::spawn;
+use eraft_base::mutants::{Mutants, mutate};
+#[cfg(feature = "mutants")]
 use eraft_machine::session::SESSION_PREFIX;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, ViewError};
 use eraft_machine::{Content, DRIVER_PREFIX};
@@ -143,10 +143,8 @@ impl Staging {
             }
             self.content = self.content.with(&pair.key, &pair.value);
             self.after = pair.key.clone();
-            if self.mutants.is(MutantId::SnapshotSessionsMissing) && pair.key.starts_with(SESSION_PREFIX) {
-                continue;
-            }
-            batch.put(pair.key, pair.value);
+            mutate!(self.mutants, batch.put(pair.key, pair.value),
+                SnapshotSessionsMissing if pair.key.starts_with(SESSION_PREFIX) => ());
         }
         let Content { hash, keys: pairs, bytes } = self.content;
         if self.is_small() || self.noted_bytes.is_none_or(|noted| bytes >= noted + NOTE_EVERY_BYTES) {
@@ -168,11 +166,8 @@ impl Staging {
         }
         // If the sum is wrong, no later attempt may continue this store.
         let writing = self.store.write(batch);
-        if complete && self.mutants.is(MutantId::DiskRenameBeforeSync) {
-            spawn(writing);
-            return Ok(self.store);
-        }
-        writing.await.map_err(|error| error.to_string())?;
+        mutate!(self.mutants, writing.await.map_err(|error| error.to_string())?,
+            DiskRenameBeforeSync if complete => drop(eraft_env::spawn(writing)));
         if complete {
             Ok(self.store)
         } else {

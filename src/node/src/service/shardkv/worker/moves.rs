@@ -18,7 +18,7 @@ use super::registration::explain;
 use super::sources::{Source, Turn};
 use super::{Failed, Worker};
 use eraft_base::addresses::Addresses;
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{GroupId, ShardId};
 use eraft_client::{Handover, Outcome, Refused};
 use eraft_env::buggify::Point;
@@ -219,8 +219,8 @@ impl Worker {
         let asked = self.ctrlers.registry(sender, &[self.group, source.group]).await;
         let (registry, _) =
             asked.map_err(|reason| format!("the controllers cannot verify the move: {reason}"))?;
-        let mut checked = registry.of(self.group).check(sender.of_group());
-        planted!(self.handle.mutants(), FencingOwnerUnchecked => checked = Ok(()));
+        let checked = mutate!(self.handle.mutants(), registry.of(self.group).check(sender.of_group()),
+            FencingOwnerUnchecked => Ok(()));
         if let Err(recorded) = checked {
             return Err(Failed {
                 reason: explain(self.group, sender.of_group(), recorded),

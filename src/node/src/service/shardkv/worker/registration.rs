@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::Worker;
 use super::concerns::{Concerns, Topic};
-use eraft_base::mutants::planted;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId};
 use eraft_proto::ctrler::{Claim, Registration};
 use eraft_proto::fencing::Relation;
@@ -55,7 +55,7 @@ impl Worker {
     }
 
     fn fence_if_superseded(&self, registration: &Registration) {
-        planted!(self.handle.mutants(), FencingControllersIgnored => return);
+        mutate!(self.handle.mutants(), (), FencingControllersIgnored => return);
         let (own, recorded) =
             (self.handle.identities().of_group(), registration.identity.unwrap_or_default());
         if recorded.id == own.id && recorded.relation_to(own) == Relation::Later {
