@@ -1,10 +1,15 @@
 //! Determines which faults and script steps can be applied to real processes. Unsupported ones are listed
 //! before the run and in its summary.
 
+pub(crate) mod injection;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_sim::scenario::{FaultKind, Step, Trigger};
 use eraft_sim::schedule::{Configuration, FaultEvent, Plan};
+
+use crate::net::How;
+use injection::Injection;
 
 /// How faithfully a fault can be injected into real processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,38 +22,29 @@ pub enum Delivery {
     Not(&'static str),
 }
 
-/// What is missing where nothing can be loaded into a node's process.
+/// The reason given when the shim cannot be built.
 const NO_SHIM: &str = "needs a C compiler, which was not found";
-
-/// What operators do wrong is left to simulated nodes.
-const NO_MISTAKES: &str = "real nodes always start with the correct node list and data directory";
 
 /// Whether a fault must be injected or triggered inside the process, by the shim.
 pub fn needs_shim(fault: &FaultEvent) -> bool {
-    let by_kind = match fault.kind() {
-        FaultKind::NodeCrash | FaultKind::NodeCrashAll | FaultKind::DiskTorn => true,
-        FaultKind::DiskReplaced | FaultKind::DiskBitrot => false,
-        kind => kind.id().starts_with("disk.") || kind.id().starts_with("clock."),
-    };
-    by_kind || fault.after.is_some_and(needs_shim_to_see)
+    injection::of(&fault.action).needs_shim() || fault.after.is_some_and(needs_shim_to_see)
 }
 
-/// Whether only the shim sees this moment.
+/// Whether only the shim can detect this trigger.
 fn needs_shim_to_see(trigger: Trigger) -> bool {
     matches!(trigger, Trigger::Sync | Trigger::Flush)
 }
 
-/// Returns how a fault is injected, with or without the shim. `World::begin` must handle every kind for which
-/// this returns `Whole`.
+/// Returns how faithfully a fault is injected, with or without the shim.
 pub fn of(fault: &FaultEvent, has_shim: bool) -> Delivery {
     use Delivery::{Not, Otherwise, Whole};
-    match fault.kind() {
-        FaultKind::NetReorder | FaultKind::NetDuplicate => Not("TCP delivers every byte once and in order"),
-        FaultKind::OpsOtherList | FaultKind::OpsNoMount | FaultKind::OpsOtherGroup => Not(NO_MISTAKES),
-        FaultKind::OpsRecover | FaultKind::OpsOtherCluster => Not(NO_MISTAKES),
+    match injection::of(&fault.action) {
+        Injection::Unsupported(why) => Not(why),
         _ if !has_shim && fault.after.is_some_and(needs_shim_to_see) => Not(NO_SHIM),
-        FaultKind::NetLoss => Otherwise("TCP retransmits lost packets, so loss appears as delay"),
-        FaultKind::NodeCrash | FaultKind::NodeCrashAll if !has_shim => {
+        Injection::Links(How::Lossy(_)) => {
+            Otherwise("TCP retransmits lost packets, so loss appears as delay")
+        }
+        Injection::PowerLoss { is_torn: false } if !has_shim => {
             Otherwise("a process kill; tracking fsync requires a C compiler")
         }
         _ if needs_shim(fault) && !has_shim => Not(NO_SHIM),
@@ -197,6 +193,7 @@ pub(crate) fn is_possible(step: &Step) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::injection::NO_MISTAKES;
     use super::*;
     use eraft_sim::scenario::Scenario;
 

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use eraft::env::link::Party;
 use eraft::env::random::Draw;
 use eraft_sim::scenario::places::nodes;
-use eraft_sim::scenario::{Action, FaultKind, RotStore};
+use eraft_sim::scenario::{Action, RotStore};
 
 use super::{World, lock};
-use crate::shim::{Count, Order, lose_power, stores_bits};
+use crate::delivery::injection::{self, Condition, Injection};
+use crate::shim::{Order, lose_power};
 
 /// A file that is smaller than this does not rot: what was written last has to stay.
 const ROTTING_BYTES_MIN: u64 = 1_000;
@@ -85,17 +86,9 @@ impl World {
         Ok(jumped)
     }
 
-    /// How often faults of this kind have had an effect on the nodes of `hit`.
-    pub(super) fn met(&self, kind: FaultKind, hit: &[Party]) -> u64 {
-        let count = match kind {
-            FaultKind::DiskFull => Count::Refused,
-            FaultKind::DiskIoError => Count::Failed,
-            FaultKind::DiskSlow => Count::Slowed,
-            FaultKind::DiskStall => Count::Held,
-            FaultKind::ClockSkew => Count::Misread,
-            FaultKind::ClockSetBack => Count::Misdated,
-            _ => return 0,
-        };
+    /// Returns how many effects of `action` the shim has counted on the nodes of `hit`.
+    pub(super) fn shim_effects(&self, action: &Action, hit: &[Party]) -> u64 {
+        let Injection::Shim(_, count) = injection::of(action) else { return 0 };
         nodes(hit).filter_map(|id| self.cluster.control(id)).map(|control| control.count(count)).sum()
     }
 
@@ -119,38 +112,6 @@ impl World {
             control.run_at(state.speed).and_then(|()| control.set_back(state.back_ms)).map_err(words)?;
         }
         Ok(())
-    }
-}
-
-/// What is wrong with the disk and the clocks of a node.
-#[derive(Debug, PartialEq)]
-struct Condition {
-    full: i64,
-    failing: i64,
-    slowness: i64,
-    is_stalled: bool,
-    speed: f64,
-    back_ms: u64,
-}
-
-impl Condition {
-    fn of<'a>(actions: impl Iterator<Item = &'a Action>) -> Self {
-        let mut condition =
-            Self { full: 0, failing: 0, slowness: 1, is_stalled: false, speed: 1.0, back_ms: 0 };
-        for action in actions {
-            match *action {
-                Action::DiskFull { stores } => condition.full |= stores_bits(stores),
-                Action::DiskIoError { stores } => condition.failing |= stores_bits(stores),
-                Action::DiskSlow { factor } => {
-                    condition.slowness = condition.slowness.max(i64::try_from(factor).unwrap_or(i64::MAX));
-                }
-                Action::DiskStall => condition.is_stalled = true,
-                Action::ClockSkew { speed } => condition.speed *= speed,
-                Action::ClockSetBack { jump_ms } => condition.back_ms += jump_ms,
-                _ => {}
-            }
-        }
-        condition
     }
 }
 

@@ -10,27 +10,29 @@ use eraft::env::link::Party;
 use eraft::env::random::Draw;
 use eraft::types::NodeId;
 use eraft_sim::outcome::Hit;
-use eraft_sim::scenario::{Action, FaultKind, places};
+use eraft_sim::scenario::{Action, places};
 use eraft_sim::schedule::FaultEvent;
 use eraft_sim::words;
 use tokio::time::sleep;
 
 use super::{World, lock};
+use crate::delivery::injection::{self, Injection};
 use crate::delivery::{self, Delivery};
-use crate::net::{Effect, Fault, How};
+use crate::net::{Effect, Fault};
 
-/// A fault that lasts.
+/// An entry in the table of active faults.
 pub(super) struct Active {
     pub(super) action: Action,
     pub(super) hit: Vec<Party>,
-    /// What it does to links.
+    /// The fault's effects on links.
     links: Vec<Arc<Fault>>,
-    /// How often this kind had had an effect when it began.
-    met_before: u64,
+    /// The shim's count of effects when the fault started.
+    effects_before: u64,
 }
 
 impl World {
-    /// Runs one fault of the plan, from its time to its end. An error is one of this tool.
+    /// Waits until a fault of the plan is due, starts it, and ends it after its duration. An error means that this tool
+    /// failed, not the cluster.
     pub(super) async fn fault(self: Arc<Self>, fault: FaultEvent) -> Result<(), String> {
         if let Delivery::Not(_) = delivery::of(&fault, self.cluster.setup().shim.is_some()) {
             return Ok(());
@@ -43,7 +45,7 @@ impl World {
             sleep(Duration::from_millis(fault.delay_after_ms)).await;
         }
         let mut draw = self.draws.draw(&fault.id, 0, 0);
-        if fault.kind().is_operation() {
+        if injection::of(&fault.action) == Injection::ChangePlacement {
             return self.change_placement(&fault, &mut draw).await;
         }
         let hit = self.resolve(&fault.target, there, &mut draw).await;
@@ -76,95 +78,64 @@ impl World {
         draw: &mut Draw,
     ) -> Result<(), String> {
         let (kind, owner) = (fault.kind(), fault.id.as_str());
-        let met_before = self.met(kind, hit);
-        let bad =
-            |how| Effect::Bad { parties: hit.iter().copied().collect(), direction: fault.direction, how };
-        let mut effects = Vec::new();
-        let happened = match fault.action {
-            Action::NetPartition { shape, clients } => {
-                effects.extend(self.cuts(shape, clients, hit, draw).into_iter().map(Effect::Cut));
-                None
+        let effects_before = self.shim_effects(&fault.action, hit);
+        let activate = |effects: Vec<Effect>| {
+            let links = effects.into_iter().map(|effect| self.net.links.begin(owner, effect)).collect();
+            let active = Active { action: fault.action.clone(), hit: hit.to_vec(), links, effects_before };
+            lock(&self.active).insert(owner.to_owned(), active);
+            self.set_disks()
+        };
+        let affected = match injection::of(&fault.action) {
+            Injection::Links(how) => {
+                let parties = hit.iter().copied().collect();
+                return activate(vec![Effect::Bad { parties, direction: fault.direction, how }]);
             }
-            Action::NetDelay { delay_ms } => {
-                effects.push(bad(How::Late(delay_ms)));
-                None
+            Injection::Partition { shape, clients } => {
+                return activate(self.cuts(shape, clients, hit, draw).into_iter().map(Effect::Cut).collect());
             }
-            Action::NetSlow { bytes_per_second } => {
-                effects.push(bad(How::Slow(bytes_per_second)));
-                None
+            // `set_disks` applies the conditions of all active faults.
+            Injection::Shim(..) => return activate(Vec::new()),
+            Injection::PauseNodes => {
+                self.count(kind, places::nodes(hit).filter(|id| self.cluster.pause(*id)).count() > 0);
+                return activate(Vec::new());
             }
-            Action::NetLoss { rate } => {
-                effects.push(bad(How::Lossy(rate)));
-                None
+            Injection::PauseClients => {
+                self.count(kind, hit.iter().filter(|client| self.pause_client(**client, true)).count() > 0);
+                return activate(Vec::new());
             }
-            Action::NetReset => Some(self.net.reset(hit)),
-            Action::NetForgotten => Some(self.net.forget(hit)),
-            Action::NodeKill => {
-                Some(places::nodes(hit).filter(|id| self.cluster.kill(*id, Some(owner))).count())
-            }
-            Action::NodeCrash | Action::NodeCrashAll => Some(self.lose_power(hit, owner, None)?),
-            Action::DiskTorn => Some(self.lose_power(hit, owner, Some(draw))?),
-            Action::DiskReplaced => Some(self.replace_disks(hit, owner)?),
-            Action::DiskBitrot { store } => Some(self.rot(hit, store, draw)?),
-            Action::NodeRestart => Some(self.restart(places::nodes(hit).collect()).await?),
-            Action::NodePause => Some(places::nodes(hit).filter(|id| self.cluster.pause(*id)).count()),
-            Action::ClientCrash => {
-                Some(hit.iter().filter(|client| self.stop_client(**client, owner)).count())
-            }
-            Action::ClientPause => {
-                Some(hit.iter().filter(|client| self.pause_client(**client, true)).count())
-            }
-            Action::ClockJump { jump_ms } => Some(self.jump(hit, jump_ms)?),
-            Action::OpsTransfer => return self.transfer_leadership(hit).await,
-            Action::OpsMembers => return self.change_members(draw).await,
-            // `set_disks` applies these faults, through `Condition`.
-            Action::DiskSlow { .. }
-            | Action::DiskStall
-            | Action::DiskFull { .. }
-            | Action::DiskIoError { .. }
-            | Action::ClockSkew { .. }
-            | Action::ClockSetBack { .. } => None,
-            // `delivery::of` leaves the first five out, and `fault` has made the others.
-            Action::NetReorder { .. }
-            | Action::NetDuplicate { .. }
-            | Action::OpsOtherList
-            | Action::OpsNoMount
-            | Action::OpsOtherGroup
-            | Action::OpsRecover
-            | Action::OpsOtherCluster
-            | Action::OpsJoin
-            | Action::OpsLeave
-            | Action::OpsMove
-            | Action::OpsUnpin
-            | Action::OpsRollback => {
+            Injection::ResetConnections => self.net.reset(hit),
+            Injection::BlackholeConnections => self.net.forget(hit),
+            Injection::Kill => places::nodes(hit).filter(|id| self.cluster.kill(*id, Some(owner))).count(),
+            Injection::Restart => self.restart(places::nodes(hit).collect()).await?,
+            Injection::PowerLoss { is_torn } => self.lose_power(hit, owner, is_torn.then_some(draw))?,
+            Injection::FlipBit(store) => self.rot(hit, store, draw)?,
+            Injection::ReplaceDisks => self.replace_disks(hit, owner)?,
+            Injection::JumpClocks(jump_ms) => self.jump(hit, jump_ms)?,
+            Injection::CrashClients => hit.iter().filter(|client| self.stop_client(**client, owner)).count(),
+            Injection::TransferLeadership => return self.transfer_leadership(hit).await,
+            Injection::ChangeMembers => return self.change_members(draw).await,
+            // `fault` handles these before it resolves the target.
+            Injection::Unsupported(_) | Injection::ChangePlacement => {
                 return Err(format!("{kind} is planned, but cannot be injected into real processes"));
             }
         };
-        if let Some(happened) = happened {
-            self.count(kind, happened > 0);
-        }
-        if happened.is_none() || matches!(kind, FaultKind::NodePause | FaultKind::ClientPause) {
-            let links = effects.into_iter().map(|effect| self.net.links.begin(&fault.id, effect)).collect();
-            let active = Active { action: fault.action.clone(), hit: hit.to_vec(), links, met_before };
-            lock(&self.active).insert(fault.id.clone(), active);
-            self.set_disks()?;
-        }
+        self.count(kind, affected > 0);
         Ok(())
     }
 
-    /// Ends a fault that lasts, and counts it if it had an effect.
+    /// Ends an active fault, and counts it if it had an effect.
     fn end(&self, id: &str) {
         let Some(active) = lock(&self.active).remove(id) else { return };
-        let kind = active.action.kind();
         self.net.links.end(id);
-        match kind {
-            FaultKind::NodePause => places::nodes(&active.hit).for_each(|id| self.cluster.resume(id)),
-            FaultKind::ClientPause => {
+        match injection::of(&active.action) {
+            Injection::PauseNodes => places::nodes(&active.hit).for_each(|id| self.cluster.resume(id)),
+            Injection::PauseClients => {
                 active.hit.iter().for_each(|client| _ = self.pause_client(*client, false))
             }
             _ => {
-                let met = self.met(kind, &active.hit) > active.met_before;
-                self.count(kind, met || active.links.iter().any(|link| link.met() > 0));
+                let has_effect = self.shim_effects(&active.action, &active.hit) > active.effects_before
+                    || active.links.iter().any(|link| link.met() > 0);
+                self.count(active.action.kind(), has_effect);
             }
         }
         if let Err(error) = self.set_disks() {
@@ -186,10 +157,10 @@ impl World {
         lock(&self.clients).values().for_each(|client| _ = client.progress.paused.send_replace(false));
     }
 
-    /// Stops nodes gracefully and starts them again; those that are down already are started too.
+    /// Shuts nodes down gracefully and starts them again. Nodes that are already down are started too.
     async fn restart(&self, ids: Vec<NodeId>) -> Result<usize, String> {
         let cluster = self.cluster.clone();
-        // In a task of its own, because a node that was asked to stop has to be started although the faults end.
+        // A separate task ensures that a stopped node is restarted even if the fault phase ends meanwhile.
         let restarting = tokio::spawn(async move {
             let mut started = 0;
             for id in ids {
@@ -212,7 +183,7 @@ impl World {
         true
     }
 
-    /// Starts the clients that `owner` has ended, or all that were ended.
+    /// Restarts the clients that the fault `owner` crashed or, with `None`, all crashed clients.
     pub(super) async fn start_clients(self: &Arc<Self>, owner: Option<&str>) {
         let is_chosen = |by: &Option<String>| by.is_some() && (owner.is_none() || by.as_deref() == owner);
         let ended: Vec<_> = lock(&self.clients)
