@@ -2,8 +2,9 @@
 
 use crate::outcome::{Hit, Violation};
 use crate::plural::{count, count_of};
+use crate::scenario::fault::seconds;
 use crate::scenario::places::{self, OPERATORS};
-use crate::scenario::{Action, Command, Direction, Network, RotStore, Shape, Stores, Target, Trigger};
+use crate::scenario::{Command, Network, Target, Trigger};
 use crate::schedule::{FaultEvent, Operation, Plan};
 
 /// The maximum number of operations listed per client. Longer lists are shown as a count.
@@ -69,7 +70,7 @@ fn of_rest(hit: &Hit) -> Option<String> {
     Some(format!("From {} onward, {} stays {how}.", seconds(hit.at_ms), hit.parties.join(" and ")))
 }
 
-/// The work of clients and operators in one phase.
+/// Describes the operations of all clients and operators in one phase.
 fn of_all(when: &str, operations: &[Vec<Operation>], commands: &[Vec<Command>]) -> Vec<String> {
     let clients = (1..).zip(operations).map(|(number, list)| of_one(when, number, "operation", list));
     let operators = (OPERATORS + 1..).zip(commands);
@@ -89,7 +90,7 @@ fn of_one<T: Clone + Into<String>>(when: &str, number: u64, noun: &str, list: &[
         (true, false) => format!("operator {name}"),
     };
     if list.len() > OPERATIONS_LISTED_MAX {
-        // The number is a bound: a run may end before all of them are done.
+        // The count is an upper bound, because a run can end before all operations have run.
         return Some(format!("{when}{who} runs up to {}.", count(list.len() as u64, noun)));
     }
     let words: Vec<String> = list.iter().cloned().map(Into::into).collect();
@@ -113,7 +114,7 @@ pub fn of_fault(fault: &FaultEvent, hit: Option<&Hit>) -> String {
         None if fault.kind().is_operation() => fault.kind().id().to_owned(),
         _ => whom(&fault.target, hit),
     };
-    let mut sentence = format!("{when}, {}", what(&fault.action, &whom, fault.direction));
+    let mut sentence = format!("{when}, {}", fault.action.describe(&whom, fault.direction));
     if let Some(duration_ms) = fault.duration_ms {
         sentence += &format!(", for {}", seconds(duration_ms));
     } else if fault.kind().may_last() {
@@ -139,88 +140,6 @@ fn whom(target: &Target, hit: Option<&Hit>) -> String {
     }
 }
 
-fn what(action: &Action, whom: &str, direction: Direction) -> String {
-    let ways = match direction {
-        Direction::Both => "from and to",
-        Direction::To => "to",
-        Direction::From => "from",
-    };
-    let percent = |rate: f64| format!("{:.0}%", rate * 100.0);
-    match action {
-        Action::NetLoss { rate } => format!("{} of the messages {ways} {whom} are lost", percent(*rate)),
-        Action::NetDelay { delay_ms } => {
-            format!("messages {ways} {whom} are delayed by about {delay_ms} ms")
-        }
-        Action::NetReorder { rate, .. } => {
-            format!("{} of the messages {ways} {whom} are reordered", percent(*rate))
-        }
-        Action::NetDuplicate { rate } => {
-            format!("{} of the messages {ways} {whom} are duplicated", percent(*rate))
-        }
-        Action::NetPartition { shape, clients } => {
-            let is_client = whom.starts_with('c') || whom == "a client";
-            let others = match (is_client, clients) {
-                (true, _) => "the nodes",
-                (false, true) => "the other nodes and the clients",
-                (false, false) => "the other nodes",
-            };
-            match shape {
-                Shape::Symmetric => format!("{whom} is partitioned from {others}"),
-                Shape::Inbound => format!("{whom} can send to {others} but not receive from them"),
-                Shape::Outbound => {
-                    format!("{whom} can receive from {others} but not send to them")
-                }
-                Shape::Bridge => format!("the group splits into two halves, bridged by {whom}"),
-                Shape::Ring => "a ring partition leaves each node with a different majority".to_owned(),
-            }
-        }
-        Action::NetSlow { bytes_per_second } => {
-            format!("links {ways} {whom} are throttled to {bytes_per_second} bytes per second")
-        }
-        Action::NetReset => format!("the open connections of {whom} are reset"),
-        Action::NetForgotten => format!("a firewall silently drops the open connections of {whom}"),
-        Action::NodeKill => format!("the process of {whom} is killed"),
-        Action::NodeRestart => format!("{whom} is restarted"),
-        Action::NodeCrash | Action::NodeCrashAll => format!("{whom} loses power"),
-        Action::NodePause => format!("{whom} is paused"),
-        Action::DiskTorn => format!("{whom} loses power in the middle of a write"),
-        Action::DiskSlow { factor } => format!("the disk of {whom} is {factor} times slower"),
-        Action::DiskStall => format!("the disk of {whom} stalls"),
-        Action::DiskFull { stores } => match stores {
-            Stores::Both => format!("the disk of {whom} is full"),
-            Stores::Log => format!("there is no space left for the log of {whom}"),
-            Stores::State => format!("there is no space left for the state of {whom}"),
-        },
-        Action::DiskIoError { stores } => match stores {
-            Stores::Both => format!("the next write of {whom} fails"),
-            Stores::Log => format!("the next write to the log of {whom} fails"),
-            Stores::State => format!("the next write to the state of {whom} fails"),
-        },
-        Action::ClockSkew { speed } => format!("the clock of {whom} runs {speed} times as fast"),
-        Action::ClockJump { jump_ms } => format!("the clock of {whom} jumps {} forward", seconds(*jump_ms)),
-        Action::ClockSetBack { jump_ms } => {
-            format!("the wall clock of {whom} is set back by {}", seconds(*jump_ms))
-        }
-        Action::ClientCrash => format!("the process of {whom} crashes"),
-        Action::ClientPause => format!("{whom} is paused"),
-        Action::DiskBitrot { store: RotStore::Log } => format!("a bit flips in the log of {whom}"),
-        Action::DiskBitrot { store: RotStore::State } => format!("a bit flips in the state of {whom}"),
-        Action::DiskReplaced => format!("{whom} loses power and restarts with an empty disk"),
-        Action::OpsTransfer => format!("an operator requests a leadership transfer to {whom}"),
-        Action::OpsMembers => "an operator changes the group's membership".to_owned(),
-        Action::OpsOtherList => format!("{whom} is restarted with a wrong node list"),
-        Action::OpsNoMount => {
-            format!("{whom} is restarted on an empty directory, as if its disk were not mounted")
-        }
-        Action::OpsOtherGroup => format!("{whom} is reassigned to another group with the same name"),
-        Action::OpsRecover => format!("the group of {whom} is recovered from one member"),
-        Action::OpsOtherCluster => format!("the address of {whom} is reused by another cluster"),
-        Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
-            format!("an operator runs: {whom}")
-        }
-    }
-}
-
 fn trigger_words(trigger: Trigger) -> &'static str {
     match trigger {
         Trigger::Vote => "a vote",
@@ -236,14 +155,10 @@ fn trigger_words(trigger: Trigger) -> &'static str {
     }
 }
 
-fn seconds(ms: u64) -> String {
-    format!("{}.{:03} s", ms / 1_000, ms % 1_000)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
+    use crate::scenario::{Action, Direction, Scenario, Shape, Stores};
 
     #[test]
     fn there_are_no_faults_only_if_a_picture_shows_none() {

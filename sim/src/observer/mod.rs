@@ -34,7 +34,6 @@ use crate::trace::Recorder;
 use group::Group;
 pub use ledger::Fate;
 use ledger::Ledger;
-pub(crate) use scene::lasts;
 pub use seen::Seen;
 pub use view::NodeView;
 #[doc(hidden)]

@@ -15,29 +15,6 @@ use crate::scene::{STATE_NUMBERS, Scene, command};
 const ROLE: usize = 2;
 const COMMIT: usize = 7;
 
-/// Whether the fault lasts, so that it has to be ended. The time that a process is down after a fault that does not last is
-/// shown separately.
-pub(crate) fn lasts(kind: FaultKind) -> bool {
-    !kind.is_operation()
-        && !matches!(
-            kind,
-            FaultKind::NetReset
-                | FaultKind::NetForgotten
-                | FaultKind::NodeKill
-                | FaultKind::NodeRestart
-                | FaultKind::NodeCrash
-                | FaultKind::NodeCrashAll
-                | FaultKind::DiskTorn
-                | FaultKind::DiskReplaced
-                | FaultKind::ClockJump
-                | FaultKind::ClientCrash
-                | FaultKind::OpsTransfer
-                | FaultKind::OpsMembers
-                | FaultKind::OpsOtherList
-                | FaultKind::OpsRecover
-        )
-}
-
 /// An event of node `lane`.
 pub(super) fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
     match event {
@@ -239,7 +216,7 @@ pub(super) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &st
                 return;
             }
             scene.begin(at, &lanes, fault, name, &format!("{fault}: {}", lanes.join(", ")));
-            if FaultKind::by_id(fault).is_some_and(|kind| !lasts(kind)) {
+            if FaultKind::by_id(fault).is_some_and(|kind| !kind.stays_active()) {
                 scene.finish(at, name, "");
             }
         }

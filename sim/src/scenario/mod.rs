@@ -15,7 +15,7 @@
 
 mod buggify;
 mod call;
-mod fault;
+pub(crate) mod fault;
 mod faults;
 mod hint;
 mod names;
@@ -34,10 +34,10 @@ mod who;
 
 pub use buggify::Buggify;
 pub use call::Call;
-pub use fault::{Action, Direction, FaultKind, RotStore, Shape, Stores, Trigger};
+pub use fault::{Action, Direction, FaultKind, Numbers, Profile, RotStore, Shape, Stores, Trigger};
 /// An older name for [`TimedFault`].
 pub use faults::TimedFault as ScriptedFault;
-pub use faults::{Numbers, Profile, RandomFault, RandomFaults, TimedFault};
+pub use faults::{RandomFault, RandomFaults, TimedFault};
 #[cfg_attr(
     not(madsim),
     allow(unused_imports, reason = "used only by the commands of the simulation build")
@@ -211,11 +211,12 @@ impl ClusterSettings {
 
 /// Which nodes work again after the faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "snake_case")]
 pub enum Heal {
     /// A random majority; the others stay down, partitioned or slow permanently.
     Majority,
-    /// All.
+    /// All nodes.
     All,
 }
 
@@ -430,8 +431,8 @@ fn read_checks(
         Ok(names)
     };
     let wanted = named("oracles")?.unwrap_or_else(|| {
-        let of_faults = oracles::ids()
-            .filter(|id| faults.iter().any(|kind| oracles::of_fault(*kind, cluster).contains(id)));
+        let of_faults =
+            oracles::ids().filter(|id| faults.iter().any(|kind| kind.oracles(cluster).contains(id)));
         oracles::of(cluster).filter(|id| has_steps || *id != oracles::SCRIPT).chain(of_faults).collect()
     });
     let skipped = named("skip")?.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The oracles: the properties that a run is checked against, each with a stable id.
 
-use super::{Cluster, FaultKind};
+use super::Cluster;
 
 /// A property that a run is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,16 +217,6 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         id if id.starts_with("shard.") => has_configs && has_keys,
         _ => true,
     })
-}
-
-/// The additional oracles of a scenario in which the fault `kind` occurs.
-pub(super) fn of_fault(kind: FaultKind, cluster: &Cluster) -> &'static [&'static str] {
-    match kind {
-        FaultKind::OpsOtherCluster => &[FENCING_FOREIGN],
-        FaultKind::OpsRecover if cluster.groups > 0 => &[FENCING_SUPERSEDED, FENCING_HANDOVER],
-        FaultKind::OpsRecover => &[FENCING_SUPERSEDED],
-        _ => &[],
-    }
 }
 
 /// Every id.

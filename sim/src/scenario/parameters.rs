@@ -1,35 +1,131 @@
-//! The numeric parameters of faults, with their descriptions, bounds and defaults.
+//! The types that define a scenario key with its description, allowed values and default, and the keys that all faults
+//! share.
 
 use std::ops::RangeInclusive;
 
+use super::hint::nearest_or_all;
 use super::reader::{ScenarioError, Section};
 use super::setting::{Number, Setting};
 
 /// The longest time in a scenario.
-const TIME_MS_MAX: u64 = 36_000_000;
-/// The most bytes that a slow link carries in a second: more than any link.
-const BYTES_PER_SECOND_MAX: u64 = 1 << 40;
-/// A disk is at most so many times as slow.
-const FACTOR_MAX: u64 = 1_000_000;
+pub(super) const TIME_MS_MAX: u64 = 36_000_000;
 
-/// A number of a fault.
+/// A key whose value is a number, a range or a list of choices.
 pub(super) struct Parameter<T> {
     pub(super) key: &'static str,
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the schema generator reads it"))]
     pub(super) about: &'static str,
     pub(super) bounds: RangeInclusive<T>,
     pub(super) default: Setting<T>,
 }
 
+/// A key whose value is one name or a list of names.
+pub(super) struct Choice<T: 'static> {
+    pub(super) key: &'static str,
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the schema generator reads it"))]
+    pub(super) about: &'static str,
+    pub(super) words: &'static [(&'static str, T)],
+    /// The default in `[[faults]]`. With `None`, and always in `[random_faults]`, the default is a random value.
+    pub(super) default: Option<T>,
+}
+
+/// A boolean key. The default is false in `[[faults]]` and random in `[random_faults]`.
+pub(super) struct Flag {
+    pub(super) key: &'static str,
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the schema generator reads it"))]
+    pub(super) about: &'static str,
+}
+
+/// The definition of a fault parameter whose sampled value is a `T`.
+pub(super) trait FaultParameter<T> {
+    /// The set of values that a plan samples from.
+    type Values;
+
+    fn key(&self) -> &'static str;
+
+    /// Reads the key from `section`. Returns `None` if it is absent.
+    fn values(&self, section: &Section<'_>) -> Result<Option<Self::Values>, ScenarioError>;
+
+    /// Returns the default in `[random_faults]` if `is_random` is set, and otherwise the default in `[[faults]]`.
+    fn default_values(&self, is_random: bool) -> Self::Values;
+}
+
 impl<T: Number> Parameter<T> {
-    /// What the section says; `None` if it says nothing.
-    pub(super) fn said(&self, section: &Section<'_>) -> Result<Option<Setting<T>>, ScenarioError> {
+    /// Reads the key from `section`, or returns the default if it is absent.
+    pub(super) fn read(self, section: &Section<'_>) -> Result<Setting<T>, ScenarioError> {
+        Ok(self.values(section)?.unwrap_or(self.default))
+    }
+}
+
+impl<T: Number> FaultParameter<T> for Parameter<T> {
+    type Values = Setting<T>;
+
+    fn key(&self) -> &'static str {
+        self.key
+    }
+
+    fn values(&self, section: &Section<'_>) -> Result<Option<Setting<T>>, ScenarioError> {
         section.setting(self.key, self.bounds.clone())
     }
 
-    /// What the section says, or the default.
-    pub(super) fn read(self, section: &Section<'_>) -> Result<Setting<T>, ScenarioError> {
-        Ok(self.said(section)?.unwrap_or(self.default))
+    fn default_values(&self, _is_random: bool) -> Setting<T> {
+        self.default.clone()
     }
+}
+
+impl<T: Copy> FaultParameter<T> for Choice<T> {
+    type Values = Vec<T>;
+
+    fn key(&self) -> &'static str {
+        self.key
+    }
+
+    fn values(&self, section: &Section<'_>) -> Result<Option<Vec<T>>, ScenarioError> {
+        read_words(section, self.key, self.words)
+    }
+
+    fn default_values(&self, is_random: bool) -> Vec<T> {
+        match self.default {
+            Some(default) if !is_random => vec![default],
+            _ => self.words.iter().map(|(_, value)| *value).collect(),
+        }
+    }
+}
+
+impl FaultParameter<bool> for Flag {
+    type Values = Vec<bool>;
+
+    fn key(&self) -> &'static str {
+        self.key
+    }
+
+    fn values(&self, section: &Section<'_>) -> Result<Option<Vec<bool>>, ScenarioError> {
+        Ok(section.flag(self.key)?.map(|value| vec![value]))
+    }
+
+    fn default_values(&self, is_random: bool) -> Vec<bool> {
+        if is_random { vec![false, true] } else { vec![false] }
+    }
+}
+
+/// Reads one or more names and looks them up in `known`. Returns `None` if `key` is absent.
+pub(super) fn read_words<T: Copy>(
+    section: &Section<'_>,
+    key: &str,
+    known: &[(&'static str, T)],
+) -> Result<Option<Vec<T>>, ScenarioError> {
+    let Some(words) = section.texts(key)? else { return Ok(None) };
+    if words.is_empty() {
+        return Err(section.error(key, "the list is empty"));
+    }
+    let value = |word: &str| {
+        let found = known.iter().find(|(known, _)| *known == word).map(|(_, value)| *value);
+        found.ok_or_else(|| {
+            let names: Vec<&str> = known.iter().map(|(word, _)| *word).collect();
+            section.error(key, format!("unknown value `{word}`{}", nearest_or_all(word, &names)))
+        })
+    };
+    words.into_iter().map(value).collect::<Result<_, _>>().map(Some)
 }
 
 pub(super) const AT_MS: Parameter<u64> = Parameter {
@@ -56,47 +152,4 @@ pub(super) const DURATION_MS: Parameter<u64> = Parameter {
     about: "How long the fault lasts. For some faults, omitting this makes them last until the fault phase ends.",
     bounds: 1..=TIME_MS_MAX,
     default: Setting::Range(50, 2_000),
-};
-pub(super) const RATE: Parameter<f64> = Parameter {
-    key: "rate",
-    about: "The fraction of messages affected.",
-    bounds: 0.0..=1.0,
-    default: Setting::Range(0.01, 0.3),
-};
-pub(super) const DELAY_MS: Parameter<u64> = Parameter {
-    key: "delay_ms",
-    about: "The approximate extra delay of a message, in milliseconds.",
-    bounds: 0..=TIME_MS_MAX,
-    default: Setting::Range(5, 200),
-};
-pub(super) const BYTES_PER_SECOND: Parameter<u64> = Parameter {
-    key: "bytes_per_second",
-    about: "The bandwidth of a throttled link.",
-    bounds: 1..=BYTES_PER_SECOND_MAX,
-    default: Setting::Range(1_000, 100_000),
-};
-pub(super) const FACTOR: Parameter<u64> = Parameter {
-    key: "factor",
-    about: "The factor by which write latency increases.",
-    bounds: 1..=FACTOR_MAX,
-    default: Setting::Range(5, 100),
-};
-pub(super) const SPEED: Parameter<f64> = Parameter {
-    key: "speed",
-    about: "The clock's speed relative to real time.",
-    bounds: 0.5..=2.0,
-    default: Setting::Range(0.8, 1.2),
-};
-/// Deadlines expire immediately if a clock jumps ahead, so the default is a few seconds.
-pub(super) const JUMP_MS: Parameter<u64> = Parameter {
-    key: "jump_ms",
-    about: "The size of the clock step, in milliseconds.",
-    bounds: 1..=TIME_MS_MAX,
-    default: Setting::Range(20, 3_000),
-};
-/// Nothing waits for the wall clock, so it may be off by an hour, as after a change of daylight saving time.
-pub(super) const SET_BACK_MS: Parameter<u64> = Parameter {
-    about: "How far the wall clock is set back, in milliseconds.",
-    default: Setting::Range(20, 3_600_000),
-    ..JUMP_MS
 };

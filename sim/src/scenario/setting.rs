@@ -103,8 +103,8 @@ pub(super) fn check_bounds<T: Number>(number: T, bounds: &RangeInclusive<T>) -> 
     Err(format!("{number} is not within {} to {}", bounds.start(), bounds.end()))
 }
 
-/// Declares a section: the resolved struct, the struct of its settings, how it is read, how it is drawn, and what
-/// editors know of it. Each option names its type, default and bounds once.
+/// Declares a section of a scenario. Each option states its type, default and bounds once. The macro generates the
+/// struct of sampled values and the struct of settings, with its parser, sampler and schema.
 macro_rules! section {
     (
         $(#[$doc:meta])*
@@ -137,25 +137,23 @@ macro_rules! section {
 
         #[doc = concat!("What the section `", $path, "` of a scenario says.")]
         #[derive(Clone, Debug, PartialEq)]
-        pub struct $settings {
-            $( $(#[doc = $field_doc])* pub $field: $crate::scenario::setting::Setting<$type>, )*
-        }
+        #[cfg_attr(
+            test,
+            derive(schemars::JsonSchema),
+            schemars(inline, deny_unknown_fields, transform = $crate::scenario::schema::transforms::optional_keys)
+        )]
+        pub struct $settings { $(
+            $(#[doc = $field_doc])*
+            #[cfg_attr(test, schemars(transform = $crate::scenario::schema::transforms::bounded::<$type>(
+                $low..=$high,
+                Some($crate::scenario::setting::Setting::Fixed($default)),
+            )))]
+            pub $field: $crate::scenario::setting::Setting<$type>,
+        )* }
 
         impl $settings {
             /// The keys of this section.
             pub const KEYS: &'static [&'static str] = &[$( stringify!($field) ),*];
-
-            /// The schema of each key's value.
-            pub(in crate::scenario) fn schemas() -> Vec<(&'static str, serde_json::Value)> {
-                vec![$( (
-                    stringify!($field),
-                    $crate::scenario::schema::number::<$type>(
-                        concat!($($field_doc),*),
-                        &($low..=$high),
-                        Some(&$crate::scenario::setting::Setting::Fixed($default)),
-                    ),
-                ), )*]
-            }
 
             pub(in crate::scenario) fn read(
                 section: &$crate::scenario::reader::Section<'_>,

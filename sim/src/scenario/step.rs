@@ -28,30 +28,21 @@ const LEADER_WITHIN_MS: u64 = 5_000;
 /// The time for an agreement, if the step does not set it.
 const AGREE_WITHIN_MS: u64 = 10_000;
 
-/// What stands behind a key of a step.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Takes {
-    /// One whole number.
-    Whole,
-    /// One whole number or a range of them.
-    Range,
-    /// One number.
-    Number,
-    Flag,
-    Text,
-    /// One text or several.
-    Texts,
-    /// A whole number, or texts: what `commands` takes depends on the step.
-    WholeOrTexts,
-    OneOf(&'static [&'static str]),
-    Steps,
-}
-
-/// Declares the keys, each with the field that it is read into (if that has another name), what it takes and means.
+/// Declares the keys of steps. Each has the name of its field in [`Step`] if that differs, the type that describes its
+/// value in the schema, and a description.
 macro_rules! keys {
-    ($( $key:ident $(($field:ident))?: $takes:expr, $about:literal; )*) => {
-        /// The keys of steps, each with what it takes and says.
-        pub(super) const KEYS: &[(&str, Takes, &str)] = &[$( (stringify!($key), $takes, $about), )*];
+    ($( $key:ident $(($field:ident))?: $type:ty, $about:literal; )*) => {
+        /// The keys of all steps, except `do`.
+        pub(super) const KEYS: &[&str] = &[$( stringify!($key), )*];
+
+        /// Returns each key with its schema.
+        #[cfg(test)]
+        pub(super) fn key_schemas(generator: &mut schemars::SchemaGenerator) -> Vec<(&'static str, schemars::Schema)> {
+            use super::schema::tables::Steps;
+            use super::schema::transforms::described;
+            use super::schema::values::{CountOrRange, CountOrTexts, DefaultFalse, Probability, Texts};
+            vec![$( (stringify!($key), described($about, generator.subschema_for::<$type>())), )*]
+        }
 
         macro_rules! about {
             $( ($key) => { $about }; $( ($field) => { $about }; )? )*
@@ -60,49 +51,49 @@ macro_rules! keys {
 }
 
 keys! {
-    ahead: Takes::Range, "The expected index distance from the last command of the previous `propose` to the first of \
+    ahead: CountOrRange, "The expected index distance from the last command of the previous `propose` to the first of \
                           this one.";
-    as (name): Takes::Text, "A lowercase name by which later steps refer to it.";
-    at: Takes::Text, "The node that gets the commands.";
-    at_first: Takes::Flag, "The first attempt at each command has to succeed.";
-    at_least: Takes::Whole, "The minimum count.";
-    at_most: Takes::Whole, "The maximum count.";
-    at_once: Takes::Flag, "Run concurrently instead of sequentially.";
-    by: Takes::OneOf(&["crash", "cut"]), "How the leader is removed.";
-    by_shard (spread): Takes::Flag, "Key n is in shard n.";
-    bytes: Takes::Whole, "The size of a command's value; in assertions, the maximum number of bytes.";
-    chance: Takes::Number, "The probability that a leader is removed. Defaults to 1.";
-    client: Takes::Text, "The client that an earlier step named; without it one that reaches all nodes.";
-    commands: Takes::WholeOrTexts, "The number of commands or, for `operate`, the operator commands: \"join g100; \
-                                    move 3 g100\".";
-    configs: Takes::Whole, "The expected number of configs created since the last such step.";
-    count: Takes::Whole, "The number of keys and values. They are numbered from 0, at `{n}` or as a suffix. Defaults \
-                          to 1.";
-    down_ms: Takes::Whole, "How long the nodes stay down. Defaults to 0.";
-    exactly: Takes::Whole, "So many.";
-    for_ms: Takes::Whole, "The duration in milliseconds.";
-    group: Takes::Text, "The group: g100, g101 …";
-    groups: Takes::Texts, "The groups: g100, g101 …";
-    in_background: Takes::Flag, "The next step does not wait for it.";
-    in_order: Takes::Flag, "Each command is at the next index, where nobody has applied anything.";
-    in_turn: Takes::Flag, "The next one each time that the step is reached.";
-    iterations: Takes::Whole, "The number of repetitions.";
-    key: Takes::Text, "The key in the store.";
-    moved: Takes::Whole, "The expected number of shards moved since the last such step.";
-    ms: Takes::Whole, "How long, in milliseconds.";
-    nodes: Takes::Texts, "n1 …, all, random, a group, or a name that an earlier step gave.";
-    not: Takes::Text, "The node to exclude.";
-    of: Takes::Texts, "For `pick`, the nodes to choose from. For operations, use only keys of this group's shards.";
-    on: Takes::Whole, "The number of nodes that must apply each command. Defaults to all.";
-    proposers: Takes::Whole, "The number of concurrent proposers. Defaults to 3.";
-    refused: Takes::Flag, "All of the commands must be rejected.";
-    shard (shards): Takes::Range, "The shard, or a range of them.";
-    steps: Takes::Steps, "The steps to repeat.";
-    times: Takes::Whole, "The number of repetitions.";
-    unchanged: Takes::Flag, "The term must not have changed since the last such step.";
-    value: Takes::Text, "The value to write or, for `get`, the expected value.";
-    via: Takes::Texts, "The nodes that the client reaches.";
-    within_ms: Takes::Whole, "The deadline for the assertion, in milliseconds.";
+    as (name): String, "A lowercase name by which later steps refer to it.";
+    at: String, "The node that gets the commands.";
+    at_first: DefaultFalse, "The first attempt at each command has to succeed.";
+    at_least: u64, "The minimum count.";
+    at_most: u64, "The maximum count.";
+    at_once: DefaultFalse, "Run concurrently instead of sequentially.";
+    by: Loss, "How the leader is removed.";
+    by_shard (spread): DefaultFalse, "Key n is in shard n.";
+    bytes: u64, "The size of a command's value; in assertions, the maximum number of bytes.";
+    chance: Probability, "The probability that a leader is removed. Defaults to 1.";
+    client: String, "The client that an earlier step named; without it one that reaches all nodes.";
+    commands: CountOrTexts, "The number of commands or, for `operate`, the operator commands: \"join g100; \
+                             move 3 g100\".";
+    configs: u64, "The expected number of configs created since the last such step.";
+    count: u64, "The number of keys and values. They are numbered from 0, at `{n}` or as a suffix. Defaults \
+                 to 1.";
+    down_ms: u64, "How long the nodes stay down. Defaults to 0.";
+    exactly: u64, "So many.";
+    for_ms: u64, "The duration in milliseconds.";
+    group: String, "The group: g100, g101 …";
+    groups: Texts, "The groups: g100, g101 …";
+    in_background: DefaultFalse, "The next step does not wait for it.";
+    in_order: DefaultFalse, "Each command is at the next index, where nobody has applied anything.";
+    in_turn: DefaultFalse, "The next one each time that the step is reached.";
+    iterations: u64, "The number of repetitions.";
+    key: String, "The key in the store.";
+    moved: u64, "The expected number of shards moved since the last such step.";
+    ms: u64, "How long, in milliseconds.";
+    nodes: Texts, "n1 …, all, random, a group, or a name that an earlier step gave.";
+    not: String, "The node to exclude.";
+    of: Texts, "For `pick`, the nodes to choose from. For operations, use only keys of this group's shards.";
+    on: u64, "The number of nodes that must apply each command. Defaults to all.";
+    proposers: u64, "The number of concurrent proposers. Defaults to 3.";
+    refused: DefaultFalse, "All of the commands must be rejected.";
+    shard (shards): CountOrRange, "The shard, or a range of them.";
+    steps: Steps, "The steps to repeat.";
+    times: u64, "The number of repetitions.";
+    unchanged: DefaultFalse, "The term must not have changed since the last such step.";
+    value: String, "The value to write or, for `get`, the expected value.";
+    via: Texts, "The nodes that the client reaches.";
+    within_ms: u64, "The deadline for the assertion, in milliseconds.";
 }
 
 /// The keys that a field is read from; the first one is for its reader.
@@ -124,7 +115,8 @@ macro_rules! keys_of {
 /// A word that may stand behind `do`.
 pub(super) struct Word {
     pub(super) word: &'static str,
-    /// What is done or claimed.
+    /// The description in the schema.
+    #[cfg(test)]
     pub(super) about: &'static str,
     /// The keys of each field.
     fields: &'static [&'static [&'static str]],
@@ -164,6 +156,7 @@ macro_rules! steps {
         #[allow(unused_variables)] // a step without fields reads nothing
         pub(super) const WORDS: &[Word] = &[$( Word {
             word: $word,
+            #[cfg(test)]
             about: concat!($($about),+),
             fields: &[$($( keys_of!($field), )+)?],
             read: |reader| Ok(Step::$step {
@@ -420,10 +413,11 @@ fn is_one(number: &u64) -> bool {
 
 /// How [`Step::FigureEight`] removes a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "snake_case")]
 pub enum Loss {
-    /// It crashes.
+    /// The leader crashes.
     Crash,
-    /// It is partitioned.
+    /// The leader is partitioned.
     Cut,
 }

@@ -85,15 +85,15 @@ fn read_step(section: Section<'_>, scope: &mut Scope) -> Result<Step, ScenarioEr
         let message = "missing: what is to be done? As in { do = \"crash\", nodes = \"n1\" }";
         return Err(section.error("do", message));
     };
-    let all: Vec<&str> = KEYS.iter().map(|(key, ..)| *key).chain(["do"]).collect();
+    let all: Vec<&str> = KEYS.iter().copied().chain(["do"]).collect();
     let section = &section.refuse_unknown(&all)?;
     let (name, keys) = (word.word, word.keys());
     if PLACEMENT_WORDS.contains(&name) && scope.cluster.ctrlers == 0 {
         return Err(section.error("do", format!("`{name}` needs controllers: `cluster.ctrlers` is 0")));
     }
-    if let Some((key, ..)) = KEYS.iter().find(|(key, ..)| section.has(key) && !keys.contains(key)) {
-        let known = if keys.is_empty() { "nothing".to_owned() } else { keys.join(", ") };
-        return Err(section.error(key, format!("says nothing about `{name}`; it has: {known}")));
+    if let Some(key) = KEYS.iter().find(|key| section.has(key) && !keys.contains(key)) {
+        let known = if keys.is_empty() { "do".to_owned() } else { keys.join(", ") };
+        return Err(section.error(key, format!("is not a key of `{name}`; its keys are: {known}")));
     }
     if ALONE_WORDS.contains(&name) && scope.cluster.ctrlers != 0 {
         let message = format!("`{name}` is about a group that stands alone: `cluster.ctrlers` has to be 0");

@@ -133,7 +133,7 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             "steps = [\n    { do = \"mark\" },\n    { do = \"wait\", ms = 5, on = 3 },\n]\n".to_owned(),
-            "s.toml:3:33: steps[1].on: says nothing about `wait`; it has: ms",
+            "s.toml:3:33: steps[1].on: is not a key of `wait`; its keys are: ms",
         ),
         (
             "steps = [{ do = \"repeat\", times = 2, steps = [{ do = \"wait\" }] }]\n".to_owned(),
@@ -255,7 +255,7 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
         ),
         (
             fault("at_ms = 5\naction = \"node.kill\"\ntarget = \"n1\"\nrate = 0.5\n"),
-            "s.toml:5:8: faults[0].rate: says nothing about node.kill; it has: target, duration_ms",
+            "s.toml:5:8: faults[0].rate: is not a key of node.kill; its keys are: target, duration_ms",
         ),
         (
             fault("at_ms = 5\naction = \"client.pause\"\ntarget = [\"c3\", \"c99\"]\nduration_ms = 5\n"),

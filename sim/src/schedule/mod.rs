@@ -8,9 +8,9 @@ mod memory;
 mod operations;
 mod operators;
 
+pub use crate::scenario::fault::Placed;
 pub use memory::Memory;
 pub use operations::{Operation, OperationKind};
-pub use operators::Placed;
 
 use std::collections::BTreeMap;
 

@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use eraft::env::random::{Draw, Draws};
 use eraft::types::GroupId;
 
-use super::{Configuration, FaultEvent};
-use crate::scenario::places::{self, Place};
-use crate::scenario::{Action, Command, CommandKind, Operators, Target};
+use super::{Configuration, FaultEvent, Placed};
+use crate::scenario::{Command, CommandKind, Operators, places};
 
 /// One in this many commands names a group or shard that does not exist.
 const STRAY_ONE_OF: u64 = 20;
@@ -80,54 +79,18 @@ fn shard(shards: u64, draw: &mut Draw) -> u64 {
     if is_stray { shards } else { number }
 }
 
-/// What a change of the placement is chosen from.
-pub struct Placed {
-    /// The owner of each shard, and whether it is pinned there.
-    pub shards: Vec<(Option<GroupId>, bool)>,
-    /// The groups that are joined.
-    pub joined: Vec<GroupId>,
-    /// The configs to which one may go back.
-    pub earlier: Vec<u64>,
-}
-
 impl FaultEvent {
-    /// The command that an operator's change stands for at this moment, or `None` if none makes sense. There are so many
-    /// `groups`, joined or not.
+    /// Chooses the controller command of a placement change, or returns `None` if no command is valid in the placement
+    /// `now`. `groups` is the number of groups in the cluster, whether they have joined or not.
     pub fn command(&self, now: &Placed, groups: u64, draw: &mut Draw) -> Option<CommandKind> {
-        let one = |draw: &mut Draw, among: Vec<GroupId>| match &self.target {
-            Target::Of(_, Place::Group(named)) => among.contains(named).then_some(*named),
-            _ => draw.pick(&among).copied(),
-        };
-        match self.action {
-            Action::OpsJoin => {
-                let others = (0..groups).map(places::group).filter(|group| !now.joined.contains(group));
-                one(draw, others.collect()).map(|group| CommandKind::Join([group].into()))
-            }
-            // The last group never leaves: without a group no shard can be served.
-            Action::OpsLeave if now.joined.len() > 1 => {
-                one(draw, now.joined.clone()).map(|group| CommandKind::Leave([group].into()))
-            }
-            Action::OpsMove => {
-                let shard = draw.below(now.shards.len() as u64);
-                let (owner, _) = *now.shards.get(usize::try_from(shard).ok()?)?;
-                let others = now.joined.iter().copied().filter(|group| Some(*group) != owner);
-                one(draw, others.collect()).map(|group| CommandKind::Move(shard, group))
-            }
-            Action::OpsUnpin => {
-                let pinned = (0..).zip(&now.shards).filter(|(_, (_, is_pinned))| *is_pinned);
-                let pinned: Vec<u64> = pinned.map(|(shard, _)| shard).collect();
-                draw.pick(&pinned).map(|shard| CommandKind::Unpin(*shard))
-            }
-            Action::OpsRollback => draw.pick(&now.earlier).map(|config| CommandKind::Rollback(*config)),
-            _ => None,
-        }
+        self.kind().command(&self.target, now, groups, draw)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Direction;
+    use crate::scenario::{Action, Direction, Target};
 
     #[test]
     fn a_change_makes_sense_in_the_latest_config() {

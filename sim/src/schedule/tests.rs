@@ -72,8 +72,7 @@ fn a_subset_leaves_the_chosen_kinds_as_they_are() {
             .collect();
         assert_eq!(kept, some.faults.iter().collect::<Vec<_>>());
     }
-    let needs_more =
-        |kind: &FaultKind| kind.is_operation() || kind.is_opt_in() || *kind == FaultKind::OpsMembers;
+    let needs_more = |kind: &FaultKind| kind.is_opt_in() || kind.check_cluster(&Cluster::default()).is_err();
     let of_one_group = FaultKind::ALL.iter().filter(|kind| !needs_more(kind)).count();
     assert_eq!(seen.len(), of_one_group, "the others need a sharded store, or spare nodes");
 }

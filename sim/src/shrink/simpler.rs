@@ -5,10 +5,10 @@ use super::passes::hit_of;
 use super::work::without_pauses;
 use crate::outcome::Outcome;
 use crate::runner::RunError;
-use crate::scenario::{Action, Direction, Shape, Stores, Target};
+use crate::scenario::{Direction, Target};
 use crate::schedule::{FaultEvent, Plan};
 
-/// Moments are rounded to these, in milliseconds, coarse first.
+/// Times are rounded down to multiples of these values, coarsest first.
 const GRIDS_MS: [u64; 3] = [1_000, 100, 10];
 /// Fractions of a fault's duration that are tried, in eighths.
 const EIGHTHS: [u64; 3] = [1, 2, 4];
@@ -36,7 +36,7 @@ fn with_fault(plan: &Plan, place: usize, fault: FaultEvent) -> Plan {
     plan
 }
 
-/// Simpler forms of `fault`, the simplest first. Each is strictly simpler, so that shrinking ends.
+/// Returns simpler forms of `fault`, the simplest first. Each is strictly simpler, so that shrinking terminates.
 fn simpler(fault: &FaultEvent, outcome: &Outcome) -> Vec<FaultEvent> {
     let mut forms = Vec::new();
     let mut add = |change: &dyn Fn(&mut FaultEvent)| {
@@ -69,28 +69,8 @@ fn simpler(fault: &FaultEvent, outcome: &Outcome) -> Vec<FaultEvent> {
     if fault.delay_after_ms > 0 {
         add(&|form| form.delay_after_ms = 0);
     }
-    match &fault.action {
-        Action::NetPartition { shape, clients } => {
-            if *clients {
-                add(&|form| form.action = Action::NetPartition { shape: *shape, clients: false });
-            }
-            if *shape != Shape::Symmetric {
-                add(&|form| {
-                    form.action = Action::NetPartition { shape: Shape::Symmetric, clients: *clients }
-                });
-            }
-        }
-        Action::NetLoss { rate } if *rate < 1.0 => add(&|form| form.action = Action::NetLoss { rate: 1.0 }),
-        Action::NetDuplicate { rate } if *rate < 1.0 => {
-            add(&|form| form.action = Action::NetDuplicate { rate: 1.0 });
-        }
-        Action::DiskFull { stores } if *stores != Stores::Both => {
-            add(&|form| form.action = Action::DiskFull { stores: Stores::Both });
-        }
-        Action::DiskIoError { stores } if *stores != Stores::Both => {
-            add(&|form| form.action = Action::DiskIoError { stores: Stores::Both });
-        }
-        _ => {}
+    for action in fault.action.simpler() {
+        add(&|form| form.action = action.clone());
     }
     add(&|form| form.direction = Direction::Both);
     if let Some(duration_ms) = fault.duration_ms {

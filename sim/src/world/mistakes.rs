@@ -23,7 +23,6 @@ use super::{End, World, lock};
 use crate::net::SimNet;
 use crate::observer::Watcher;
 use crate::outcome::Violation;
-use crate::scenario::FaultKind;
 use crate::scenario::places::{self, Place};
 
 /// The share of restarts with a list of nodes that lacks a member.
@@ -67,14 +66,8 @@ impl World {
         )
     }
 
-    /// Restarts the running members among `hit` with the mistake that `kind` stands for. Returns the nodes that were restarted.
-    pub(super) fn mislead(&self, kind: FaultKind, hit: &[Party]) -> Vec<NodeId> {
-        let mistake = match kind {
-            FaultKind::OpsNoMount => Mistake::NoMount,
-            FaultKind::OpsOtherGroup => Mistake::OtherGroup,
-            FaultKind::OpsOtherCluster => Mistake::OtherCluster { is_recovered: false },
-            _ => Mistake::OtherList,
-        };
+    /// Restarts the running members among `hit` with `mistake`. Returns the nodes that were restarted.
+    pub(super) fn mislead(&self, mistake: Mistake, hit: &[Party]) -> Vec<NodeId> {
         places::nodes(hit).filter(|id| self.start_wrongly(*id, mistake)).collect()
     }
 

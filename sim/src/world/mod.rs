@@ -6,6 +6,7 @@
 mod clients;
 mod faults;
 mod hints;
+mod injection;
 mod judge;
 mod members;
 mod mistakes;

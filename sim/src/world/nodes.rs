@@ -31,9 +31,7 @@ use super::recovery::RECOVERED_NAME;
 use super::{World, lock};
 use crate::disk::{DiskCounters, DiskSim};
 use crate::outcome::Violation;
-use crate::scenario::Action;
 use crate::scenario::places::{self, Place};
-use crate::schedule::FaultEvent;
 
 /// The times of a group's worker: how often it asks for configs linearizably, how long it waits for another group, and
 /// how long it pauses after a failure. They are shorter than in a real cluster, as all times of a run are.
@@ -287,10 +285,8 @@ impl World {
         id: NodeId,
         reached: fn(Handle<M>) -> Reached,
     ) -> Option<oneshot::Sender<Handle<M>>> {
-        let operates = |fault: &FaultEvent| {
-            matches!(fault.action, Action::OpsTransfer | Action::OpsMembers) || fault.kind().is_opt_in()
-        };
-        let operates = self.plan.faults.iter().any(operates);
+        let operates =
+            self.plan.faults.iter().any(|fault| super::injection::of(&fault.action).needs_replicas);
         if self.plan.steps.is_empty() && !operates {
             return None;
         }

@@ -2,13 +2,20 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use super::*;
-use crate::scenario::Scenario;
+use serde_json::Value;
 
-/// Words of the schema that say nothing about validity.
+use super::tables::generate;
+use super::values::{CHOICES, PATTERN};
+use crate::scenario::step::{KEYS, WORDS};
+use crate::scenario::{FaultKind, ROOT_KEYS, Scenario, TABLES, faults};
+
+/// The generated schema, which `schema_file_is_up_to_date` compares with the checked-in file.
+static SCHEMA: LazyLock<Value> = LazyLock::new(generate);
+
+/// Keywords that do not affect validation.
 const ANNOTATIONS: [&str; 6] = ["$schema", "title", "description", "default", "definitions", "x-taplo"];
 
-/// What is wrong with `value`, by the words that this schema uses; any other word of JSON Schema fails the test.
+/// Validates `value`. Only the keywords that this schema uses are implemented, and any other keyword fails the test.
 fn errors(root: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> {
     let Some(rules) = schema.as_object() else {
         return if schema == &Value::Bool(false) { vec![format!("{at}: refused")] } else { Vec::new() };
@@ -58,7 +65,7 @@ fn errors(root: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> 
                     rule(is_known, &format!("unknown key {key}"));
                 }
             }
-            // These are looked at below, since they add errors of their own.
+            // These keywords are handled below, because they report the errors of subschemas.
             "$ref" | "items" | "properties" | "patternProperties" | "if" | "then" | "else" => {}
             other => panic!("the schema uses {other}, which this test does not know"),
         }
@@ -87,7 +94,6 @@ fn errors(root: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> 
 }
 
 fn errors_of(text: &str) -> Vec<String> {
-    static SCHEMA: LazyLock<Value> = LazyLock::new(schema);
     let schema = &*SCHEMA;
     let value: toml::Table = toml::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"));
     errors(schema, schema, &serde_json::to_value(value).unwrap(), "")
@@ -105,7 +111,7 @@ fn all_files() -> Vec<PathBuf> {
     [files(&here.join("../scenarios")), files(&here.join("tests/data"))].concat()
 }
 
-/// Every table in `value`, with its place in words that do not count the elements of lists.
+/// Visits every table in `value` with its key path, which omits list indexes.
 fn tables(value: &mut toml::Value, place: &str, visit: &mut dyn FnMut(&str, &mut toml::Table)) {
     match value {
         toml::Value::Table(table) => {
@@ -114,6 +120,41 @@ fn tables(value: &mut toml::Value, place: &str, visit: &mut dyn FnMut(&str, &mut
         }
         toml::Value::Array(list) => list.iter_mut().for_each(|value| tables(value, place, visit)),
         _ => {}
+    }
+}
+
+/// With `WRITE_DOCS=1`, the test regenerates the file instead of checking it.
+#[test]
+fn schema_file_is_up_to_date() {
+    if std::env::var_os("WRITE_DOCS").is_some() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenario.schema.json");
+        std::fs::write(path, format!("{:#}\n", *SCHEMA)).unwrap();
+    } else {
+        assert!(
+            super::schema() == *SCHEMA,
+            "sim/scenario.schema.json is out of date; run `WRITE_DOCS=1 cargo test -p eraft-sim --lib schema_file`"
+        );
+    }
+}
+
+#[test]
+fn schema_tables_have_the_keys_of_the_parser() {
+    let assert_keys = |table: &Value, expected: &[&[&str]]| {
+        let keys: BTreeSet<&str> =
+            table["properties"].as_object().unwrap().keys().map(String::as_str).collect();
+        assert_eq!(keys, expected.concat().into_iter().collect());
+    };
+    assert_keys(&SCHEMA, &[ROOT_KEYS]);
+    let root = &SCHEMA["properties"];
+    for (name, _) in TABLES {
+        let keys: Vec<_> = TABLES.iter().filter(|(other, _)| other == name).map(|(_, keys)| *keys).collect();
+        assert_keys(&root[name], &keys);
+    }
+    assert_keys(&root["faults"]["items"], &[faults::TIMED_KEYS, &FaultKind::all_parameters()]);
+    let random = &root["random_faults"];
+    assert_keys(random, &[faults::RANDOM_KEYS, &FaultKind::ALL.map(FaultKind::id)]);
+    for kind in FaultKind::ALL {
+        assert_keys(&random["properties"][kind.id()], &[faults::KIND_KEYS, kind.parameters()]);
     }
 }
 
@@ -153,9 +194,9 @@ fn an_unknown_key_is_a_mistake_in_every_table_as_it_is_for_the_reader() {
 
 #[test]
 fn a_fault_and_a_step_have_the_keys_that_the_reader_lets_them_have() {
-    // What the reader finds wrong besides is not about the key.
+    // Other parser errors do not concern the key.
     let is_refused = |text: &str| {
-        Scenario::parse("s.toml", text).is_err_and(|error| error.message.starts_with("says nothing about"))
+        Scenario::parse("s.toml", text).is_err_and(|error| error.message.starts_with("is not a key of"))
     };
     let cluster = "[cluster]\nctrlers = 3\ngroups = 2\n";
     let mut refused = 0;
@@ -164,12 +205,12 @@ fn a_fault_and_a_step_have_the_keys_that_the_reader_lets_them_have() {
         assert_eq!(by_schema, is_refused(&text), "{text}");
         refused += usize::from(by_schema);
     };
-    for key in faults::PARAMETER_KEYS {
+    for key in FaultKind::all_parameters() {
         for kind in FaultKind::ALL {
             compare(format!("{cluster}[[faults]]\naction = \"{kind}\"\nat_ms = 1\n{key} = 1\n"), key);
         }
     }
-    for (key, ..) in KEYS {
+    for key in KEYS {
         for word in WORDS {
             compare(format!("steps = [{{ do = \"{}\", {key} = 1 }}]\n{cluster}", word.word), key);
         }
@@ -206,8 +247,8 @@ fn every_key_says_what_it_means() {
             look(&schema["items"], &place);
         }
     }
-    look(&schema(), "");
-    look(&schema()["definitions"]["steps"]["items"], "steps");
+    look(&SCHEMA, "");
+    look(&SCHEMA["definitions"]["steps"]["items"], "steps");
 }
 
 #[test]

@@ -1,0 +1,457 @@
+//! The definition of every fault, in the order in which reports list them.
+//!
+//! An entry starts with a number, the fault's ID and the name of its variant in [`FaultKind`] and [`Action`]. The number
+//! seeds the fault's random choices, so a new fault takes the next unused number wherever it is listed.
+//!
+//! - `about` is the description in `cargo sim list` and in editors.
+//! - `parameters` (optional) declares the fields of the action as `name: type in slot = definition`. The slot is the
+//!   field of [`Numbers`] that carries the sampled value; any field of the right type that the fault does not already
+//!   use will do. The definition gives the scenario key, description, allowed values and default.
+//! - `ends` states how the fault ends, which also determines whether it has a `duration_ms`.
+//! - `rules` gives the fault's targets, its requirements on the cluster and its oracles.
+//! - `describe` returns the clause for timelines and shrunk runs. It receives the target and, optionally, the direction
+//!   as a preposition. The parameters are in scope.
+//! - `simpler` (optional) lists the actions that the shrinker tries instead. Each must be strictly simpler than the
+//!   original or equal to it, so that shrinking terminates. The parameters are in scope.
+
+use super::entry::Duration::{Optional, Required};
+use super::entry::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
+use super::entry::{Ends, Hits, Rules, catalogue, percent, profile_field, seconds};
+use super::profile::{Numbers, Profile};
+use super::values::{Direction, RotStore, Shape, Stores};
+use crate::scenario::Target::{All, Client, Follower, Leader, Minority, Random};
+use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED};
+use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
+use crate::scenario::reader::{ScenarioError, Section};
+use crate::scenario::{CommandKind, Setting, places};
+
+// Rules that several faults start from.
+
+const NODES: Rules = Rules {
+    hits: Hits::Nodes,
+    has_direction: false,
+    default_target: |_| None,
+    random_targets: &[Leader, Follower, Random, Minority],
+    requires: &[],
+    is_opt_in: false,
+    oracles: |_| &[],
+    command: None,
+};
+const CLIENTS: Rules = Rules { hits: Hits::Clients, random_targets: &[Client], ..NODES };
+const CONNECTIONS: Rules = Rules { hits: Hits::Parties, random_targets: &[Leader, Random, Client], ..NODES };
+const MESSAGES: Rules =
+    Rules { has_direction: true, random_targets: &[All, Leader, Random, Client], ..CONNECTIONS };
+const PLACEMENT: Rules =
+    Rules { default_target: |_| Some(Random), random_targets: &[Random], requires: &[ShardGroups], ..NODES };
+
+// Parameters that several faults share.
+
+pub(in crate::scenario) const DIRECTION: Choice<Direction> = Choice {
+    key: "direction",
+    about: "Which messages: to the target, from it, or both.",
+    words: &Direction::WORDS,
+    default: Some(Direction::Both),
+};
+const RATE: Parameter<f64> = Parameter {
+    key: "rate",
+    about: "The fraction of messages affected.",
+    bounds: 0.0..=1.0,
+    default: Setting::Range(0.01, 0.3),
+};
+const DELAY_MS: Parameter<u64> = Parameter {
+    key: "delay_ms",
+    about: "The approximate extra delay of a message, in milliseconds.",
+    bounds: 0..=TIME_MS_MAX,
+    default: Setting::Range(5, 200),
+};
+const STORES: Choice<Stores> = Choice {
+    key: "store",
+    about: "Which of the node's stores it affects.",
+    words: &Stores::WORDS,
+    default: Some(Stores::Both),
+};
+
+catalogue! {
+    0: "net.loss" NetLoss {
+        about: "drop messages on the target's links",
+        parameters: { rate: f64 in rate = RATE; },
+        ends: Ends::ByUndo(Required),
+        rules: MESSAGES,
+        describe: |target, direction| format!("{} of the messages {direction} {target} are lost", percent(rate)),
+        simpler: [Action::NetLoss { rate: 1.0 }],
+    }
+    1: "net.delay" NetDelay {
+        about: "delay messages on the target's links",
+        parameters: { delay_ms: u64 in delay_ms = DELAY_MS; },
+        ends: Ends::ByUndo(Required),
+        rules: MESSAGES,
+        describe: |target, direction| format!("messages {direction} {target} are delayed by about {delay_ms} ms"),
+    }
+    2: "net.reorder" NetReorder {
+        about: "reorder messages on the target's links",
+        parameters: {
+            rate: f64 in rate = RATE;
+            delay_ms: u64 in delay_ms = DELAY_MS;
+        },
+        ends: Ends::ByUndo(Required),
+        rules: MESSAGES,
+        describe: |target, direction| {
+            format!("{} of the messages {direction} {target} are reordered", percent(rate))
+        },
+    }
+    3: "net.duplicate" NetDuplicate {
+        about: "duplicate messages on the target's links",
+        parameters: { rate: f64 in rate = RATE; },
+        ends: Ends::ByUndo(Required),
+        // Client requests are never duplicated.
+        rules: Rules { random_targets: &[All, Leader, Random], ..MESSAGES },
+        describe: |target, direction| {
+            format!("{} of the messages {direction} {target} are duplicated", percent(rate))
+        },
+        simpler: [Action::NetDuplicate { rate: 1.0 }],
+    }
+    4: "net.partition" NetPartition {
+        about: "partition the network, in one direction or both",
+        parameters: {
+            shape: Shape in shape = Choice {
+                key: "shape",
+                about: "The partition's shape. inbound: the target cannot receive; outbound: it cannot send; \
+                        bridge: two halves, and the target sees both; ring: every node sees a majority, no two \
+                        the same.",
+                words: &Shape::WORDS,
+                default: Some(Shape::Symmetric),
+            };
+            clients: bool in clients = Flag {
+                key: "clients",
+                about: "Also partition the target from the clients.",
+            };
+        },
+        ends: Ends::ByUndo(Required),
+        rules: Rules {
+            default_target: |profile| (profile.shapes == [Shape::Ring]).then_some(All),
+            random_targets: &[Leader, Minority, Random, Client],
+            ..CONNECTIONS
+        },
+        describe: |target| {
+            let is_client = target.starts_with('c') || target == "a client";
+            let others = match (is_client, clients) {
+                (true, _) => "the nodes",
+                (false, true) => "the other nodes and the clients",
+                (false, false) => "the other nodes",
+            };
+            match shape {
+                Shape::Symmetric => format!("{target} is partitioned from {others}"),
+                Shape::Inbound => format!("{target} can send to {others} but not receive from them"),
+                Shape::Outbound => format!("{target} can receive from {others} but not send to them"),
+                Shape::Bridge => format!("the group splits into two halves, bridged by {target}"),
+                Shape::Ring => "a ring partition leaves each node with a different majority".to_owned(),
+            }
+        },
+        simpler: [
+            Action::NetPartition { shape, clients: false },
+            Action::NetPartition { shape: Shape::Symmetric, clients },
+        ],
+    }
+    5: "net.slow" NetSlow {
+        about: "limit the bandwidth of the target's links",
+        parameters: {
+            bytes_per_second: u64 in bytes_per_second = Parameter {
+                key: "bytes_per_second",
+                about: "The bandwidth of a throttled link.",
+                bounds: 1..=1 << 40,
+                default: Setting::Range(1_000, 100_000),
+            };
+        },
+        ends: Ends::ByUndo(Required),
+        rules: Rules { has_direction: true, ..CONNECTIONS },
+        describe: |target, direction| {
+            format!("links {direction} {target} are throttled to {bytes_per_second} bytes per second")
+        },
+    }
+    6: "net.reset" NetReset {
+        about: "reset the target's open connections",
+        ends: Ends::Immediately,
+        rules: CONNECTIONS,
+        describe: |target| format!("the open connections of {target} are reset"),
+    }
+    29: "net.forgotten" NetForgotten {
+        about: "blackhole the target's open connections without notifying either end, as a firewall does",
+        ends: Ends::Immediately,
+        rules: CONNECTIONS,
+        describe: |target| format!("a firewall silently drops the open connections of {target}"),
+    }
+    7: "node.kill" NodeKill {
+        about: "kill the process; completed writes survive",
+        ends: Ends::ByRestart(Optional),
+        rules: NODES,
+        describe: |target| format!("the process of {target} is killed"),
+    }
+    8: "node.restart" NodeRestart {
+        about: "restart a node that is down",
+        ends: Ends::Immediately,
+        rules: Rules { default_target: |_| Some(All), random_targets: &[Random, All], ..NODES },
+        describe: |target| format!("{target} is restarted"),
+    }
+    9: "node.crash" NodeCrash {
+        about: "power loss: the in-flight write is lost, and peers get no connection reset",
+        ends: Ends::ByRestart(Optional),
+        rules: NODES,
+        describe: |target| format!("{target} loses power"),
+    }
+    10: "node.crash_all" NodeCrashAll {
+        about: "simultaneous power loss on all nodes",
+        ends: Ends::ByRestart(Optional),
+        rules: Rules { default_target: |_| Some(All), random_targets: &[All], ..NODES },
+        describe: |target| format!("{target} loses power"),
+    }
+    11: "node.pause" NodePause {
+        about: "pause the process, then resume it",
+        ends: Ends::ByUndo(Required),
+        rules: NODES,
+        describe: |target| format!("{target} is paused"),
+    }
+    12: "disk.torn" DiskTorn {
+        about: "torn write: power loss leaves only part of a write on disk",
+        ends: Ends::ByRestart(Optional),
+        rules: NODES,
+        describe: |target| format!("{target} loses power in the middle of a write"),
+    }
+    13: "disk.slow" DiskSlow {
+        about: "increase the latency of every disk write",
+        parameters: {
+            factor: u64 in factor = Parameter {
+                key: "factor",
+                about: "The factor by which write latency increases.",
+                bounds: 1..=1_000_000,
+                default: Setting::Range(5, 100),
+            };
+        },
+        ends: Ends::ByUndo(Required),
+        rules: NODES,
+        describe: |target| format!("the disk of {target} is {factor} times slower"),
+    }
+    14: "disk.stall" DiskStall {
+        about: "stall the disk so that no write completes",
+        ends: Ends::ByUndo(Required),
+        rules: NODES,
+        describe: |target| format!("the disk of {target} stalls"),
+    }
+    15: "disk.full" DiskFull {
+        about: "fail writes because the disk is full",
+        parameters: { #[serde(default)] stores: Stores in stores = STORES; },
+        ends: Ends::ByUndo(Required),
+        rules: Rules { random_targets: &[Leader, Follower], ..NODES },
+        describe: |target| match stores {
+            Stores::Both => format!("the disk of {target} is full"),
+            Stores::Log => format!("there is no space left for the log of {target}"),
+            Stores::State => format!("there is no space left for the state of {target}"),
+        },
+        simpler: [Action::DiskFull { stores: Stores::Both }],
+    }
+    16: "disk.io_error" DiskIoError {
+        about: "fail one write with an I/O error",
+        parameters: { #[serde(default)] stores: Stores in stores = STORES; },
+        ends: Ends::ByUndo(Required),
+        rules: Rules { random_targets: &[Leader, Follower], ..NODES },
+        describe: |target| match stores {
+            Stores::Both => format!("the next write of {target} fails"),
+            Stores::Log => format!("the next write to the log of {target} fails"),
+            Stores::State => format!("the next write to the state of {target} fails"),
+        },
+        simpler: [Action::DiskIoError { stores: Stores::Both }],
+    }
+    17: "clock.skew" ClockSkew {
+        about: "make the node's clock run fast or slow",
+        parameters: {
+            speed: f64 in speed = Parameter {
+                key: "speed",
+                about: "The clock's speed relative to real time.",
+                bounds: 0.5..=2.0,
+                default: Setting::Range(0.8, 1.2),
+            };
+        },
+        ends: Ends::ByUndo(Optional),
+        rules: Rules { random_targets: &[Leader, Follower, Minority, All], ..NODES },
+        describe: |target| format!("the clock of {target} runs {speed} times as fast"),
+    }
+    18: "clock.jump" ClockJump {
+        about: "step the node's clock forward",
+        parameters: {
+            jump_ms: u64 in jump_ms = Parameter {
+                key: "jump_ms",
+                about: "The size of the clock step, in milliseconds.",
+                bounds: 1..=TIME_MS_MAX,
+                // Deadlines expire immediately if a clock jumps ahead, so the default is a few seconds.
+                default: Setting::Range(20, 3_000),
+            };
+        },
+        ends: Ends::Immediately,
+        rules: NODES,
+        describe: |target| format!("the clock of {target} jumps {} forward", seconds(jump_ms)),
+    }
+    31: "clock.set_back" ClockSetBack {
+        about: "step the node's wall clock back; its timers are unaffected",
+        parameters: {
+            jump_ms: u64 in jump_ms = Parameter {
+                key: "jump_ms",
+                about: "How far the wall clock is set back, in milliseconds.",
+                bounds: 1..=TIME_MS_MAX,
+                // No timer uses the wall clock, so it may be off by an hour, as after a daylight saving change.
+                default: Setting::Range(20, 3_600_000),
+            };
+        },
+        ends: Ends::ByUndo(Optional),
+        rules: NODES,
+        describe: |target| format!("the wall clock of {target} is set back by {}", seconds(jump_ms)),
+    }
+    19: "client.crash" ClientCrash {
+        about: "crash the client; the outcome of its in-flight request is unknown",
+        ends: Ends::ByRestart(Required),
+        rules: CLIENTS,
+        describe: |target| format!("the process of {target} crashes"),
+    }
+    20: "client.pause" ClientPause {
+        about: "pause the client, then resume it",
+        ends: Ends::ByUndo(Required),
+        rules: CLIENTS,
+        describe: |target| format!("{target} is paused"),
+    }
+    21: "disk.bitrot" DiskBitrot {
+        about: "flip a bit in the log or the state, on at most a minority of the disks",
+        parameters: {
+            store: RotStore in rot = Choice {
+                key: "store",
+                about: "The store in which a bit flips.",
+                words: &RotStore::WORDS,
+                default: None,
+            };
+        },
+        ends: Ends::WithFaultPhase,
+        rules: NODES,
+        describe: |target| match store {
+            RotStore::Log => format!("a bit flips in the log of {target}"),
+            RotStore::State => format!("a bit flips in the state of {target}"),
+        },
+    }
+    22: "disk.replaced" DiskReplaced {
+        about: "power loss, then restart with an empty disk, on at most a minority of the nodes",
+        ends: Ends::ByRestart(Optional),
+        rules: NODES,
+        describe: |target| format!("{target} loses power and restarts with an empty disk"),
+    }
+    23: "ops.transfer" OpsTransfer {
+        about: "transfer leadership to the target; counted only if the transfer succeeds",
+        ends: Ends::Immediately,
+        rules: Rules { random_targets: &[Follower, Random], ..NODES },
+        describe: |target| format!("an operator requests a leadership transfer to {target}"),
+    }
+    30: "ops.members" OpsMembers {
+        about: "change membership: add a spare node, remove a member, or do both in one step",
+        ends: Ends::Immediately,
+        rules: Rules { requires: &[SpareNodes], ..NODES },
+        describe: |_| "an operator changes the group's membership".to_owned(),
+    }
+    24: "ops.join" OpsJoin {
+        about: "add a group to the sharded store",
+        ends: Ends::Immediately,
+        rules: Rules {
+            command: Some(|chooser| {
+                let joined = &chooser.placement.joined;
+                let others = (0..chooser.groups).map(places::group).filter(|group| !joined.contains(group));
+                chooser.group(others.collect()).map(|group| CommandKind::Join([group].into()))
+            }),
+            ..PLACEMENT
+        },
+        describe: |command| format!("an operator runs: {command}"),
+    }
+    25: "ops.leave" OpsLeave {
+        about: "remove a group from the sharded store",
+        ends: Ends::Immediately,
+        rules: Rules {
+            command: Some(|chooser| match chooser.placement.joined.as_slice() {
+                // The last group never leaves, because no shard could be served afterwards.
+                [] | [_] => None,
+                joined => chooser.group(joined.to_vec()).map(|group| CommandKind::Leave([group].into())),
+            }),
+            ..PLACEMENT
+        },
+        describe: |command| format!("an operator runs: {command}"),
+    }
+    26: "ops.move" OpsMove {
+        about: "move a shard to another group and pin it there",
+        ends: Ends::Immediately,
+        rules: Rules {
+            command: Some(|chooser| {
+                let placement = chooser.placement;
+                let shard = chooser.draw.below(placement.shards.len() as u64);
+                let (owner, _) = *placement.shards.get(usize::try_from(shard).ok()?)?;
+                let others = placement.joined.iter().copied().filter(|group| Some(*group) != owner);
+                chooser.group(others.collect()).map(|group| CommandKind::Move(shard, group))
+            }),
+            ..PLACEMENT
+        },
+        describe: |command| format!("an operator runs: {command}"),
+    }
+    27: "ops.unpin" OpsUnpin {
+        about: "unpin a shard",
+        ends: Ends::Immediately,
+        rules: Rules {
+            command: Some(|chooser| {
+                let pinned = (0..).zip(&chooser.placement.shards).filter(|(_, (_, is_pinned))| *is_pinned);
+                let pinned: Vec<u64> = pinned.map(|(shard, _)| shard).collect();
+                chooser.draw.pick(&pinned).map(|shard| CommandKind::Unpin(*shard))
+            }),
+            ..PLACEMENT
+        },
+        describe: |command| format!("an operator runs: {command}"),
+    }
+    28: "ops.rollback" OpsRollback {
+        about: "roll the shard placement back to an earlier config",
+        ends: Ends::Immediately,
+        rules: Rules {
+            command: Some(|chooser| {
+                chooser.draw.pick(&chooser.placement.earlier).map(|config| CommandKind::Rollback(*config))
+            }),
+            ..PLACEMENT
+        },
+        describe: |command| format!("an operator runs: {command}"),
+    }
+    32: "ops.other_list" OpsOtherList {
+        about: "restart the node with a wrong node list: an extra node, a wrong address or a different order",
+        ends: Ends::Immediately,
+        rules: NODES,
+        describe: |target| format!("{target} is restarted with a wrong node list"),
+    }
+    33: "ops.no_mount" OpsNoMount {
+        about: "restart the node on an empty directory, as if its disk were not mounted, and later on its own data",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { requires: &[FixedMembership], ..NODES },
+        describe: |target| format!("{target} is restarted on an empty directory, as if its disk were not mounted"),
+    }
+    34: "ops.other_group" OpsOtherGroup {
+        about: "reassign the node's machine to another group with the same name while its own group still lists it",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { requires: &[StandaloneGroup], ..NODES },
+        describe: |target| format!("{target} is reassigned to another group with the same name"),
+    }
+    35: "ops.recover" OpsRecover {
+        about: "the target's group is recovered from one member, and its old members return later; once in a run at most",
+        ends: Ends::ByRestart(Required),
+        rules: Rules {
+            requires: &[FixedMembership],
+            is_opt_in: true,
+            oracles: |cluster| match cluster.groups {
+                0 => &[FENCING_SUPERSEDED],
+                _ => &[FENCING_SUPERSEDED, FENCING_HANDOVER],
+            },
+            ..NODES
+        },
+        describe: |target| format!("the group of {target} is recovered from one member"),
+    }
+    36: "ops.other_cluster" OpsOtherCluster {
+        about: "the node's address is reused by another cluster with the same name, which adds a member or is recovered",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { requires: &[FixedMembership], is_opt_in: true, oracles: |_| &[FENCING_FOREIGN], ..NODES },
+        describe: |target| format!("the address of {target} is reused by another cluster"),
+    }
+}
