@@ -563,3 +563,10 @@ fn empty_and_oversized_change_refusal_texts_are_stable() {
         .and_then(|rest| rest.strip_suffix(" bytes; at most 1048576 are allowed"));
     assert!(bytes.is_some_and(|bytes| bytes.parse::<usize>().is_ok()), "{refusal}");
 }
+
+/// Refusals are stored in session records, so their text is part of the replicated state.
+#[test]
+fn shard_count_refusal_text_is_stable() {
+    let refusal = Controllers::new().change(Of::Create(pb::Create { shards: 0 }));
+    assert_eq!(refusal, Err("0 shards: the number must be 1 to 4096".into()));
+}

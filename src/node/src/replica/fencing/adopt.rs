@@ -61,3 +61,12 @@ impl<M: StateMachine> Handle<M> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// The prefix is stored in the Raft log, and all members recognize the entry by it.
+    #[test]
+    fn identity_entry_prefix_is_stable() {
+        assert_eq!(super::PREFIX, b"\0eraft: identities ");
+    }
+}
