@@ -18,12 +18,31 @@
 //! }
 //! ```
 //!
+//! Use an [error code](errors::ErrorCode) to tell failures apart:
+//!
+//! ```
+//! # use eraft::client::{Client, ClientOptions};
+//! # use eraft::machine::kv::KvMachine;
+//! # use eraft::process;
+//! use eraft::errors::ErrorCode;
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let nodes = process::serve_in_memory(KvMachine::default(), 1).await?;
+//! # let client = Client::new(ClientOptions::new(nodes), process::surroundings("client")?, None);
+//! let outcome = client.put(vec![b'k'; 100_000].into(), "value".into()).await;
+//! assert_eq!(outcome.code(), Some(ErrorCode::KeyTooLarge));
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! The modules are layered: each uses only those listed above it. The layers up to and including [`machine`]
 //! are pure, with no access to clocks, randomness or disks.
 //!
 //! | Module | Contents |
 //! |---|---|
 //! | [`types`], [`addresses`], [`proto`], [`mutants`] | IDs, address lists, protobuf messages, test mutants |
+//! | [`errors`] | Machine-readable error codes |
 //! | [`raft`] | The Raft protocol, as a function from inputs to effects |
 //! | [`machine`] | State machines: key-value store, shards, controller, [custom state machines] |
 //! | [`mod@env`] | A node's environment: clock, peer connections, randomness, observers |
@@ -54,7 +73,7 @@ mod old_names; // earlier paths that still work, such as `eraft::observe` for `e
 #[doc(hidden)] // shared with the simulator and the torture tool
 pub use eraft_base::untrusted;
 #[doc(inline)]
-pub use eraft_base::{addresses, mutants, types};
+pub use eraft_base::{addresses, errors, mutants, types};
 #[doc(inline)]
 pub use eraft_client::{self as client, history};
 #[doc(inline)]

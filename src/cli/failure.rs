@@ -11,6 +11,7 @@ use rustix::process::geteuid;
 use super::Cli;
 use super::output::command_line;
 use crate::client::{Outcome, Refused};
+use crate::errors::for_display;
 use crate::process::stderr::last_words;
 use crate::replica::ReplicaError;
 use crate::service::node::NodeError;
@@ -33,12 +34,6 @@ pub(super) enum Code {
     /// An internal error.
     Internal = 70,
 }
-
-/// The gRPC error for a reply from a plain HTTP server, and the clearer text that replaces it.
-const NO_NODE: (&str, &str) = (
-    "grpc-status header missing, mapped from HTTP status code 404",
-    "a web server answers there and no node; is it the node's --admin port?",
-);
 
 /// The minimum Jaro-Winkler similarity (0 to 1) for suggesting a name. Clap uses the same threshold.
 const LIKENESS_MIN: f64 = 0.7;
@@ -66,8 +61,7 @@ impl Failure {
     /// Prints the message and returns the exit code.
     pub(super) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            let message = self.message.replace(NO_NODE.0, NO_NODE.1);
-            last_words(&crate::untrusted::message(&(message + &self.variables())));
+            last_words(&crate::untrusted::message(&format!("{}{}", self.message, self.variables())));
         }
         ExitCode::from(self.code as u8)
     }
@@ -177,16 +171,20 @@ pub(super) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<
     match outcome {
         Outcome::Ok(value) => Ok(value),
         Outcome::Refused(Refused { unavailable: false, detail }) => {
-            Err(Failure::new(Code::Refused, format!("{what}: refused: {detail}")))
+            Err(Failure::new(Code::Refused, format!("{what}: refused: {}", for_display(&detail))))
         }
         Outcome::Refused(Refused { unavailable: true, detail }) => Err(Failure::new(
             Code::Unavailable,
-            format!("{what}: not executed: {detail}; try `eraft status`, or a longer --timeout"),
+            format!(
+                "{what}: not executed: {}; try `eraft status`, or a longer --timeout",
+                for_display(&detail)
+            ),
         )),
         Outcome::Unknown(detail) => Err(Failure::new(
             Code::Unknown,
             format!(
-                "{what}: outcome unknown: {detail}; it may have been executed, {look} before trying again"
+                "{what}: outcome unknown: {}; it may have been executed, {look} before trying again",
+                for_display(&detail)
             ),
         )),
     }
@@ -282,6 +280,13 @@ mod tests {
             let end = format!(": {cure}; this node acknowledges nothing any more");
             assert!(failure.message.ends_with(&end), "{failure:?}");
         }
+    }
+
+    #[test]
+    fn outcome_rewords_a_pinned_refusal() {
+        let refused = Refused { unavailable: false, detail: "the key is of another shard".to_owned() };
+        let failure = outcome::<()>("get", Outcome::Refused(refused), "").unwrap_err();
+        assert_eq!(failure.message, "get: refused: the key does not belong to the requested shard");
     }
 
     /// LevelDB opens its tables when they are read.

@@ -147,7 +147,7 @@ pub(super) fn failure(status: &tonic::Status) -> Failure {
         (tonic::Code::Unimplemented, "") => {
             Failure::new(code, "the node's version does not support this command; upgrade the node")
         }
-        (_, message) => Failure::new(code, message),
+        (_, message) => Failure::new(code, crate::errors::for_display(message)),
     }
 }
 

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use super::failure::{Code, Failure};
 use crate::proto::admin::Status;
 use crate::proto::raft::GroupIdentity;
-use crate::replica::FENCED;
 use crate::types::NodeId;
 
 /// The answer of a node to a request for its status.
@@ -69,8 +68,7 @@ impl Pinned {
 impl Pin {
     /// Whether the node of `status` may be asked to act for the group. A node without a group is no danger.
     pub(super) fn accepts(&self, status: &Status) -> bool {
-        status.role != FENCED
-            && (is_waiting(status) || self.0.as_ref().is_none_or(|pinned| pinned.has(status)))
+        !status.is_fenced() && (is_waiting(status) || self.0.as_ref().is_none_or(|pinned| pinned.has(status)))
     }
 
     /// The identity that each request names, so that the node checks it as well.
@@ -82,7 +80,7 @@ impl Pin {
     /// operator gave, choose the group; the command is refused if they are from two groups of one service.
     pub(super) fn filter(&mut self, answers: Vec<Answer>) -> Result<Vec<Answer>, Failure> {
         let mut members =
-            answers.iter().flatten().filter(|status| !is_waiting(status) && status.role != FENCED);
+            answers.iter().flatten().filter(|status| !is_waiting(status) && !status.is_fenced());
         if self.0.is_none()
             && let Some(first) = members.next()
         {
@@ -103,8 +101,7 @@ impl Pin {
 
     fn check(&mut self, status: Status) -> Answer {
         if !self.accepts(&status) {
-            let why =
-                if status.role == FENCED { status.notice } else { format!("it is {}", describe(&status)) };
+            let why = if status.is_fenced() { status.notice } else { format!("it is {}", describe(&status)) };
             return Err(tonic::Status::unavailable(why));
         }
         if let Some(pinned) = self.0.as_mut().filter(|_| !is_waiting(&status)) {
@@ -177,7 +174,7 @@ mod tests {
         let refused =
             Pin::default().filter(vec![Ok(old.clone()), Ok(recovered.clone())]).expect_err("two epochs");
         assert!(refused.message.contains("two groups"), "{refused:?}");
-        let fenced = Status { role: FENCED.into(), ..old };
+        let fenced = Status { role: "fenced".into(), ..old };
         assert_eq!(kept(&mut Pin::default(), &[fenced, recovered]), [false, true]);
     }
 }

@@ -175,7 +175,7 @@ fn a_node_that_was_away_when_it_was_removed_learns_it_and_disturbs_nobody() {
     wait_until(|| {
         let away = node(&group, 3);
         let notice = away["notice"].as_str().unwrap_or_default();
-        if notice.contains("n3 is no member of the group any more") { Ok(()) } else { Err(away) }
+        if notice.contains("n3 has been removed from the group") { Ok(()) } else { Err(away) }
     });
     assert_eq!(node(&group, 1)["term"], term, "it has caused an election");
 }

@@ -103,7 +103,7 @@ fn one_node_becomes_three_then_five_then_three_others_under_load() {
 
         // A removed node says so in its log, and does not disturb the group.
         let removed = Instant::now();
-        while !run.cluster.stderr(1).contains("no member of the group any more") {
+        while !run.cluster.stderr(1).contains("has been removed from the group") {
             assert!(removed.elapsed() < PATIENCE, "n1 does not know: {}", run.cluster.stderr(1));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

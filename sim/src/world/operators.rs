@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use eraft::client::{Client, ClientOptions, Found, Outcome, Which};
+use eraft::client::{Client, ClientOptions, ErrorCode, Found, Outcome, Which};
 use eraft::proto::ctrler::change::Change as Of;
 use eraft::proto::ctrler::{Change, Create, Group, GroupIds, Groups, Move};
 use eraft::types::{ConfigNum, GroupId, NodeId};
@@ -155,7 +155,9 @@ impl World {
         let answer = match changed {
             Outcome::Ok(num) => Answer::Made(num),
             // Only a refusal by the machine is a judgement of the command. An error of the session has other reasons.
-            Outcome::Refused(refused) if !refused.unavailable && !refused.detail.contains("session") => {
+            Outcome::Refused(refused)
+                if !refused.unavailable && refused.code() != ErrorCode::SessionExpired =>
+            {
                 Answer::Refused(refused.detail)
             }
             Outcome::Refused(refused) => Answer::Unknown(refused.detail),

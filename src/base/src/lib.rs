@@ -1,6 +1,7 @@
-//! Types that all crates of eraft share: IDs, address lists, and the mutants for mutation testing.
+//! Types that all crates of eraft share: IDs, address lists, error codes, and the mutants for mutation testing.
 
 pub mod addresses;
+pub mod errors;
 pub mod mutants;
 pub mod types;
 #[doc(hidden)] // shared with the simulator and the torture tool

@@ -2,6 +2,7 @@
 //! so the advice is added here.
 
 use crate::client::{Outcome, Refused};
+use crate::errors::{ErrorCode, for_display};
 
 /// Adds advice to the outcome if it is a refusal that needs some.
 pub(super) fn advised<T>(outcome: Outcome<T>) -> Outcome<T> {
@@ -13,19 +14,21 @@ pub(super) fn advised<T>(outcome: Outcome<T>) -> Outcome<T> {
     }
 }
 
-/// Returns the text of a refusal with advice.
+/// Returns the text of a refusal as it is shown to people, followed by any advice for its error code.
 pub(super) fn with_advice(detail: String) -> String {
-    let advice = if detail.ends_with(" is not joined") {
-        "list the joined groups with `eraft query`; use `eraft join` to add a group, or to re-add one that \
-         left (its addresses may differ)"
-    } else if detail.starts_with("shard ") && detail.contains(" does not exist") {
-        "use a shard in that range"
-    } else if detail.ends_with(" is not pinned") {
-        "list the pinned shards with `eraft query`; `eraft move` pins a shard"
-    } else {
-        return detail;
+    let shown = for_display(&detail);
+    let advice = match ErrorCode::from_message(&detail) {
+        Some(ErrorCode::GroupNotJoined) => {
+            "list the joined groups with `eraft query`; use `eraft join` to add a group, or to re-add one that \
+             left (its addresses may differ)"
+        }
+        Some(ErrorCode::ShardNotFound) => "use a shard in that range",
+        Some(ErrorCode::ShardNotPinned) => {
+            "list the pinned shards with `eraft query`; `eraft move` pins a shard"
+        }
+        _ => return shown.into_owned(),
     };
-    format!("{detail}; {advice}")
+    format!("{shown}; {advice}")
 }
 
 #[cfg(test)]
@@ -45,7 +48,7 @@ mod tests {
             let advised = with_advice(said.clone());
             assert!(advised.starts_with(&said) && advised.contains(advice), "{advised}");
         }
-        let clear = Refusal::NothingChanges.to_string();
+        let clear = Refusal::GroupTwice(GroupId(9)).to_string();
         assert_eq!(with_advice(clear.clone()), clear);
     }
 

@@ -13,7 +13,6 @@ use crate::env::names::one_dialable;
 use crate::proto::admin::Status;
 use crate::proto::fencing::Relation;
 use crate::raft::MemberRecord;
-use crate::replica::FENCED;
 use crate::service::recovery::Recovery;
 use crate::types::NodeId;
 
@@ -79,12 +78,12 @@ fn describe(node: &Recovery, (id, record): (NodeId, &MemberRecord), status: &Sta
     if !is_related || status.node_id != id.0 || status.role == "waiting" {
         return None;
     }
-    let state = match status.role.as_str() {
-        FENCED => ", and was fenced by an earlier recovery".to_owned(),
-        _ if status.cluster_id != node.cluster_id => {
-            format!(", and was already recovered as cluster {:?}", status.cluster_id)
-        }
-        _ => String::new(),
+    let state = if status.is_fenced() {
+        ", and was fenced by an earlier recovery".to_owned()
+    } else if status.cluster_id != node.cluster_id {
+        format!(", and was already recovered as cluster {:?}", status.cluster_id)
+    } else {
+        String::new()
     };
     Some(format!("{id} at {} still answers{state}", record.address))
 }

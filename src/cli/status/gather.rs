@@ -131,7 +131,10 @@ async fn ask_all(group: &Members, reach: &Reach, around: &Surroundings) -> Vec<N
     let commit = commit.unwrap_or_default();
     let node = |Asked { id, address, answer, refuses, clock_ahead_ms }| {
         let mut node = Node::new(group.service, id, address, answer, commit);
-        (node.refuses, node.clock_ahead_ms) = (refuses, clock_ahead_ms);
+        node.clock_ahead_ms = clock_ahead_ms;
+        if refuses {
+            node.mark_refusing();
+        }
         node
     };
     answers.into_iter().map(node).collect()

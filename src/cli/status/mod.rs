@@ -72,7 +72,8 @@ pub(super) async fn answer(
     };
     let answer = around.clock.timeout(within, asking).await;
     let late = || format!("no response within {}", humantime::format_duration(within));
-    answer.unwrap_or_else(|| Err(tonic::Status::deadline_exceeded(late())))
+    let answer = answer.unwrap_or_else(|| Err(tonic::Status::deadline_exceeded(late())));
+    answer.map_err(|status| tonic::Status::new(status.code(), crate::errors::for_display(status.message())))
 }
 
 /// Returns the node that leads in the highest term.

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::super::placement::ranges;
 use crate::env::names::written;
+use crate::errors::ErrorCode;
 use crate::proto::admin::{ShardStatus, Status};
 use crate::proto::raft::GroupIdentity;
 use crate::replica::Service;
@@ -34,6 +35,9 @@ pub(in crate::cli) struct Node {
     online: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The code of `error`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<ErrorCode>,
     /// It is there, and does not answer this command: because of a certificate, or because it is another node.
     #[serde(skip)]
     pub refuses: bool,
@@ -130,11 +134,22 @@ impl Node {
             group,
             address,
             online,
+            code: error
+                .as_deref()
+                .map(|error| ErrorCode::from_message(error).unwrap_or(ErrorCode::Unavailable)),
             error,
             refuses: false,
             clock_ahead_ms: None,
             answer,
             status,
+        }
+    }
+
+    /// Records that the node is reachable, but rejects this command or is not the expected node.
+    pub(super) fn mark_refusing(&mut self) {
+        self.refuses = true;
+        if self.code == Some(ErrorCode::Unavailable) {
+            self.code = Some(ErrorCode::Rejected);
         }
     }
 
@@ -293,6 +308,22 @@ impl From<ShardStatus> for Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn node_json_has_a_code_beside_its_error() {
+        let node = |answer| Node::new(Service::Kv, NodeId(1), ([127, 0, 0, 1], 1).into(), answer, 0);
+        let code = |node: &Node| serde_json::to_value(node).unwrap().get("code").cloned();
+        assert_eq!(code(&node(Ok(Status::default()))), None);
+        for (error, unreachable, refusing) in [
+            ("no response", "unavailable", "rejected"),
+            ("this node requires TLS; pass --tls-ca", "tls_required", "tls_required"),
+        ] {
+            let mut node = node(Err(error.to_owned()));
+            assert_eq!(code(&node), Some(unreachable.into()));
+            node.mark_refusing();
+            assert_eq!(code(&node), Some(refusing.into()));
+        }
+    }
 
     #[test]
     fn shards_that_do_not_serve_are_named_with_their_state() {

@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
 use super::ClientOptions;
+use eraft_base::errors::for_display;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
 #[cfg(not(madsim))]
@@ -175,7 +176,7 @@ impl Connection {
 fn refused(status: &Status) -> Lost {
     match status.code() {
         Code::Unauthenticated | Code::PermissionDenied => Lost::Barred(status.message().to_owned()),
-        _ => Lost::NotSent(status.message().to_owned()),
+        _ => Lost::NotSent(for_display(status.message()).into_owned()),
     }
 }
 

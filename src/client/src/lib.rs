@@ -25,6 +25,8 @@
 mod application;
 mod connection;
 mod ctrler;
+#[cfg(all(test, not(madsim)))]
+mod error_code_tests;
 mod group;
 pub mod history;
 mod members;
@@ -46,6 +48,7 @@ use bytes::Bytes;
 use crate::history::{Operation, OperationResult, Outcome as Recorded, Recorder};
 pub use ctrler::{ConfigCache, Found, Which};
 pub use eraft_base::addresses::Addresses;
+pub use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::Surroundings;
@@ -122,6 +125,15 @@ pub enum Outcome<T> {
 }
 
 impl<T> Outcome<T> {
+    /// Returns the error code, or `None` if the operation took effect.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Outcome::Ok(_) => None,
+            Outcome::Refused(refused) => Some(refused.code()),
+            Outcome::Unknown(_) => Some(ErrorCode::OutcomeUnknown),
+        }
+    }
+
     /// Maps the result of an operation that took effect.
     pub(crate) fn and_then<U>(self, next: impl FnOnce(T) -> Outcome<U>) -> Outcome<U> {
         match self {
@@ -147,8 +159,32 @@ impl<T> Outcome<T> {
 pub struct Refused {
     /// Whether the same request may succeed later.
     pub unavailable: bool,
-    /// A human-readable description of the reason.
+    /// A human-readable description of the reason. Programs should use [`Refused::code`] instead.
     pub detail: String,
+}
+
+impl Refused {
+    /// Returns the machine-readable reason. If the client retried, this is the reason for its last attempt.
+    ///
+    /// ```
+    /// use eraft_client::{Client, ErrorCode, Outcome};
+    ///
+    /// async fn save(client: &Client, report: Vec<u8>) {
+    ///     match client.put("report".into(), report.into()).await {
+    ///         Outcome::Ok(()) => println!("saved"),
+    ///         Outcome::Refused(refused) => match refused.code() {
+    ///             ErrorCode::ValueTooLarge => println!("split the report into smaller values"),
+    ///             ErrorCode::QuotaExceeded | ErrorCode::DiskSpaceLow => println!("delete old reports"),
+    ///             code => println!("not saved ({code}): {}", refused.detail),
+    ///         },
+    ///         Outcome::Unknown(detail) => println!("the report may have been saved: {detail}"),
+    ///     }
+    /// }
+    /// ```
+    pub fn code(&self) -> ErrorCode {
+        let general = if self.unavailable { ErrorCode::Unavailable } else { ErrorCode::Rejected };
+        ErrorCode::from_message(&self.detail).unwrap_or(general)
+    }
 }
 
 /// A client of one group or of a sharded store. Share it in an [`Arc`]: operations run concurrently and independently.

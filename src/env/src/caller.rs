@@ -220,6 +220,18 @@ mod tests {
     }
 
     #[test]
+    fn caller_rejections_have_codes() {
+        use eraft_base::errors::ErrorCode;
+        let code = |checked: Result<(), String>| ErrorCode::from_message(&checked.unwrap_err());
+        let peer = caller(&[Role::Peer], &["n2"]);
+        assert_eq!(code(peer.check("put", &[Role::Client])), Some(ErrorCode::PermissionDenied));
+        assert_eq!(code(peer.check_node("n1")), Some(ErrorCode::PermissionDenied));
+        let (name, id) = (String::new(), String::new());
+        let plaintext = Party { name, id, roles: Vec::new(), nodes: None, has_tls: false, refusals: None };
+        assert_eq!(code(Caller::new(plaintext).check("put", &[Role::Client])), Some(ErrorCode::TlsRequired));
+    }
+
+    #[test]
     fn another_programs_server_decides_whom_it_lets_in() {
         let caller = Caller::of(&tonic::Extensions::new());
         assert_eq!(caller.check("put", &[Role::Client]), Ok(()));

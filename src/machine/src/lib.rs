@@ -19,6 +19,8 @@
 
 pub mod application;
 pub mod ctrler;
+#[cfg(test)]
+mod error_code_tests;
 pub mod kv;
 pub mod session;
 pub mod shardkv;

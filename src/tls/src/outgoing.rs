@@ -246,4 +246,31 @@ mod tests {
         let error = explain(io::ErrorKind::UnexpectedEof.into(), "n2", &Files::default());
         assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     }
+
+    #[test]
+    fn explained_handshake_errors_have_the_code_tls_failed() {
+        use eraft_base::errors::ErrorCode;
+        let certificates = [
+            CertificateError::UnknownIssuer,
+            CertificateError::Expired,
+            CertificateError::NotValidYet,
+            CertificateError::NotValidForName,
+            CertificateError::Revoked,
+        ];
+        let alerts = [
+            AlertDescription::CertificateRequired,
+            AlertDescription::UnknownCA,
+            AlertDescription::CertificateExpired,
+            AlertDescription::UnsupportedCertificate,
+            AlertDescription::NoApplicationProtocol,
+            AlertDescription::AccessDenied,
+        ];
+        let errors = (certificates.into_iter().map(rustls::Error::InvalidCertificate))
+            .chain(alerts.map(rustls::Error::AlertReceived))
+            .chain([InvalidMessage::InvalidContentType.into(), rustls::Error::DecryptError]);
+        for error in errors {
+            let message = explain(io::Error::other(error), "n2", &Files::default()).to_string();
+            assert_eq!(ErrorCode::from_message(&message), Some(ErrorCode::TlsFailed), "{message}");
+        }
+    }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eraft::client::Outcome;
+use eraft::client::{ErrorCode, Outcome};
 use eraft::history::{Operation, OperationResult};
 use eraft::types::{Index, NodeId};
 use madsim::time::{Instant, sleep};
@@ -16,8 +16,6 @@ use crate::scenario::{Step, places};
 const FILLER: &str = "filler";
 /// The size of the values that it writes: small compared with any quota that a scenario would set.
 const FILLER_BYTES: usize = 200;
-/// Part of the error message for a write that is rejected for lack of space.
-const FULL: &str = "takes only deletes";
 /// The time for one write, which no fault disturbs for long.
 const WRITE_MS: u64 = 10_000;
 /// A bit turns in this key, which no other client reads.
@@ -82,6 +80,12 @@ impl Script {
 
     /// Writes a new key. Returns the reason if the group rejects it for lack of space.
     async fn put_filler(&mut self) -> Result<Option<String>, String> {
+        let is_full = |detail: &str| {
+            matches!(
+                ErrorCode::from_message(detail),
+                Some(ErrorCode::QuotaExceeded | ErrorCode::DiskSpaceLow)
+            )
+        };
         let key = format!("filler {}", self.fillers.len());
         let put = Operation::Put { key: key.clone().into(), value: vec![b'x'; FILLER_BYTES].into() };
         match self.outcome(FILLER, &format!("put of {key}"), put, WRITE_MS).await? {
@@ -89,9 +93,9 @@ impl Script {
                 self.fillers.push(key);
                 Ok(None)
             }
-            Outcome::Refused(refused) if refused.detail.contains(FULL) => Ok(Some(refused.detail)),
+            Outcome::Refused(refused) if is_full(&refused.detail) => Ok(Some(refused.detail)),
             // The outcome is unknown because the first attempt went to a leader that has crashed.
-            Outcome::Unknown(detail) if detail.contains(FULL) => Ok(Some(detail)),
+            Outcome::Unknown(detail) if is_full(&detail) => Ok(Some(detail)),
             other => {
                 Err(format!("the put of {key} was neither taken nor refused for lack of room: {other:?}"))
             }
@@ -154,8 +158,7 @@ impl Script {
         let (mut are_summed_up, mut given_up) = (true, BTreeSet::new());
         for node in self.running() {
             let Some(status) = self.world.status(node).await else { continue };
-            let has_given_up =
-                status.notice.contains(&format!("at entry {index}: this node's state differed"));
+            let has_given_up = status.compared.is_some_and(|sum| sum.index == index.0 && sum.given_up);
             let is_read =
                 status.compared.is_some_and(|sum| sum.index == index.0 && !sum.under_way && !sum.awaited);
             are_summed_up &= has_given_up || is_read;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
-use super::super::{Outcome, Refused};
+use super::super::{ErrorCode, Outcome, Refused};
 use super::{Context, Group, Referral, Request};
 use eraft_base::types::{ConfigNum, NodeId};
 use eraft_env::buggify::Point;
@@ -16,7 +16,6 @@ use eraft_env::frames::MESSAGE_BYTES_MAX;
 use eraft_env::names::written;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Traced;
-use eraft_machine::shardkv::OTHER_SHARD;
 use eraft_proto::kv::{self as pb, RefusedReason, reply};
 
 /// When the simulator forces a client to be hasty, it waits only for this fraction of the time for an answer.
@@ -165,7 +164,11 @@ impl<'a> Attempts<'a> {
             }
             RefusedReason::RefusedElsewhere => Attempt::Elsewhere(ConfigNum(refused.config)),
             RefusedReason::RefusedNotArrived => Attempt::NotArrived,
-            RefusedReason::RefusedMalformed if refused.detail == OTHER_SHARD => Attempt::OtherShard,
+            RefusedReason::RefusedMalformed
+                if ErrorCode::from_message(&refused.detail) == Some(ErrorCode::WrongShard) =>
+            {
+                Attempt::OtherShard
+            }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
             RefusedReason::RefusedFull | RefusedReason::RefusedSessionsFull => {
                 self.note(refused.detail.clone());

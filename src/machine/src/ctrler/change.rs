@@ -13,6 +13,7 @@ use super::config::{Config, Placement};
 use super::mutated;
 use super::rebalance::{Seat, assign};
 use eraft_base::addresses::{Addresses, AddressesError};
+use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{GroupId, ShardId};
 
@@ -95,6 +96,23 @@ pub enum Refusal {
     /// The config would stay the same.
     #[error("it would change nothing")]
     NothingChanges,
+}
+
+impl Refusal {
+    /// Returns the machine-readable reason.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::NoGroups | Self::GroupZero | Self::GroupTwice(_) => ErrorCode::InvalidChange,
+            Self::UnknownGroup(_) => ErrorCode::GroupNotJoined,
+            Self::AlreadyJoined(_) => ErrorCode::GroupAlreadyJoined,
+            Self::Addresses { .. } => ErrorCode::InvalidAddress,
+            Self::AddressTaken { .. } => ErrorCode::AddressInUse,
+            Self::UnknownShard { .. } => ErrorCode::ShardNotFound,
+            Self::AlreadyPinned(..) => ErrorCode::ShardAlreadyPinned,
+            Self::NotPinned(_) => ErrorCode::ShardNotPinned,
+            Self::NothingChanges => ErrorCode::NoChange,
+        }
+    }
 }
 
 impl Change {

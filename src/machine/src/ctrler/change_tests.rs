@@ -355,5 +355,6 @@ fn refusal_texts_are_stable() {
         (Refusal::NothingChanges, "it would change nothing"),
     ] {
         assert_eq!(refusal.to_string(), text);
+        assert_eq!(eraft_base::errors::ErrorCode::from_message(text), Some(refusal.code()), "{text}");
     }
 }

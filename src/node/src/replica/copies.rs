@@ -28,8 +28,9 @@ use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{Status, StatusRequest};
 use eraft_proto::raft as pb;
 
-/// The end of the error that a node gets if another process stands for it. The node recognises it by these words.
-pub(super) const COPIED: &str = "on the same data directory, or on a copy of it";
+/// The end of the error that a node gets if another process already runs as the same member. Peers derive the error code
+/// from this text, so it must not change.
+const COPIED: &str = "on the same data directory, or on a copy of it";
 
 /// Says that another process stands for `node` at `address`.
 fn taken(node: NodeId, address: &str) -> String {
@@ -236,5 +237,14 @@ mod tests {
     #[test]
     fn copied_error_text_is_stable() {
         assert_eq!(super::COPIED, "on the same data directory, or on a copy of it");
+    }
+
+    #[test]
+    fn copied_error_has_the_code_duplicate_member() {
+        use eraft_base::errors::ErrorCode;
+        assert_eq!(
+            ErrorCode::from_message(&super::taken(super::NodeId(2), "db2:1")),
+            Some(ErrorCode::DuplicateMember)
+        );
     }
 }

@@ -69,8 +69,9 @@ pub(super) struct MembershipState {
     pub mutants: Mutants,
 }
 
-/// The end of the error that a removed node gets when it connects. The node recognises it by these words.
-pub(super) const REMOVED: &str = "is no member of the group any more";
+/// The end of the error that a removed node gets when it connects. Peers derive the error code from this text, so it
+/// must not change.
+const REMOVED: &str = "is no member of the group any more";
 
 /// The state of a node's search for its group.
 enum Place {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::replica::Service;
+use eraft_base::errors::ErrorCode;
 
 /// The nodes of a new group have all come with empty directories, and the others remember that.
 #[test]
@@ -95,7 +96,7 @@ fn a_member_of_another_group_is_not_told_that_it_was_removed() {
     let membership_state = second_of(&[2], &[1]);
     let is_told = |known_store| {
         let refused = membership_state.admit(&first(11, known_store)).expect_err("n1 has left");
-        refused.ends_with(REMOVED)
+        ErrorCode::from_message(&refused) == Some(ErrorCode::MemberRemoved)
     };
     assert!(is_told(12) && is_told(0), "it knows n2, or began before directories were recorded");
     assert!(!is_told(22), "its group knows another n2");

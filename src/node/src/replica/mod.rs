@@ -6,6 +6,7 @@
 mod condition;
 mod copies;
 mod driver;
+mod error_codes;
 mod fencing;
 mod identity;
 #[cfg(not(madsim))]
@@ -43,9 +44,6 @@ pub use eraft_env::{Surroundings, frames, link, names, timers};
 pub use eraft_proto::FORMAT_VERSION;
 pub use eraft_raft::wire;
 pub(crate) use fencing::file as group_file;
-#[cfg(not(madsim))]
-#[doc(hidden)]
-pub use fencing::standby::FENCED;
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
 pub use options::{Options, Tuning};

@@ -24,11 +24,12 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::condition::Condition;
-use super::copies::{COPIED, check_is_no_copy};
+use super::copies::check_is_no_copy;
 use super::fencing::probe;
 use super::identity::Identity;
-use super::membership_state::{MembershipState, REMOVED};
+use super::membership_state::MembershipState;
 use super::options::{Options, ms};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::NodeId;
 use eraft_env::buggify::Point;
 #[cfg(not(madsim))]
@@ -245,10 +246,11 @@ impl Outbound {
             match self.stream(first).await {
                 Ok(()) => return,
                 Err(error) => {
-                    if error.ends_with(REMOVED) {
+                    let code = ErrorCode::from_message(&error);
+                    if code == Some(ErrorCode::MemberRemoved) {
                         self.signs.removed.store(true, Ordering::Relaxed);
                     }
-                    if error.ends_with(COPIED) {
+                    if code == Some(ErrorCode::DuplicateMember) {
                         let limit = ms(TURNED_AWAY_SILENCES * self.options.peer_silence_ms);
                         self.membership_state.turned_away.note(&error, self.surroundings.clock.now(), limit);
                     }

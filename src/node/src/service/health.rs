@@ -12,7 +12,6 @@ pub(super) mod grpc;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::replica::FENCED;
 use eraft_proto::admin::Status;
 
 /// A node that does not respond within this time fails the liveness check.
@@ -65,7 +64,7 @@ pub(crate) fn checks(question: Question, said: &Said, is_draining: bool) -> Vec<
         (
             "member",
             of_status(|status| match status.role.as_str() {
-                FENCED => Err(status.notice.clone()),
+                _ if status.is_fenced() => Err(status.notice.clone()),
                 "waiting" => Err(format!("the node has not joined a group yet: {}", status.notice)),
                 _ if status.members.iter().any(|member| member.id == status.node_id && member.closed) => {
                     Err("clients cannot connect, because the node's certificate chain is not valid"

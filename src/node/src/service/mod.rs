@@ -20,6 +20,8 @@ mod audit;
 mod backup;
 mod controls;
 mod ctrler;
+#[cfg(all(test, not(madsim)))]
+mod error_code_tests;
 mod fencing;
 #[cfg(not(madsim))]
 pub(crate) mod health;

@@ -538,4 +538,4 @@ fn answer_read<M: Served>(responder: Responder, decision: Decision<M::Answer>, s
 
 #[cfg(all(test, not(madsim)))]
 #[path = "requests_tests.rs"]
-mod tests;
+pub(super) mod tests;

@@ -17,17 +17,22 @@ use eraft_machine::kv::{KvLimits, KvMachine, KvQuery};
 use eraft_raft::Config;
 use eraft_storage::memory::MemoryVolume;
 
-const CLIENT: Option<pb::ClientId> = Some(pb::ClientId { high: 1, low: 2 });
+pub(crate) const CLIENT: Option<pb::ClientId> = Some(pb::ClientId { high: 1, low: 2 });
 
 /// Serves a group of one, which keeps its data in memory.
 async fn serve() -> ClientService<KvMachine> {
+    serve_with(Options::default()).await
+}
+
+/// As [`serve`], with the limits in `options`.
+pub(crate) async fn serve_with(options: Options) -> ClientService<KvMachine> {
     let id = NodeId(1);
     let nodes = [(id, "127.0.0.1:1".parse().expect("an address"))].into();
     let identity = Identity { cluster_id: "test".into(), service: Service::Kv, id, nodes };
     let (clock, draws) = (Clock::default(), Draws::new(1, "requests"));
     let surroundings = Surroundings { link: Link, clock, draws, buggify: Buggify };
     let machine = KvMachine::new(KvLimits::default(), Mutants::default()).expect("valid limits");
-    let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..Options::default() };
+    let options = Options { heartbeat_ms: 5, election_timeout_ms: (10, 20), ..options };
     let setup = Setup {
         machine: machine.clone(),
         config: Config::new(id),
@@ -44,11 +49,11 @@ async fn serve() -> ClientService<KvMachine> {
     ClientService::new(machine, handle, identity, surroundings)
 }
 
-fn request(operation: request::Operation) -> pb::Request {
+pub(crate) fn request(operation: request::Operation) -> pb::Request {
     pb::Request { id: 7, deadline_ms: 10_000, operation: Some(operation), ..pb::Request::default() }
 }
 
-fn put(sequence: u64) -> pb::Request {
+pub(crate) fn put(sequence: u64) -> pb::Request {
     put_value(sequence, "v".into())
 }
 

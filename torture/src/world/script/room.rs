@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use eraft::client::Outcome;
+use eraft::client::{ErrorCode, Outcome};
 use eraft::history::Operation;
 use tokio::time::{Instant, sleep};
 
@@ -13,8 +13,6 @@ use super::{Held, LOOK_EVERY, Script};
 const FILLER: &str = "filler";
 /// The size of the values that it writes: small compared with any quota that a scenario would set.
 const FILLER_BYTES: usize = 200;
-/// The text that identifies a write rejected for lack of space.
-const FULL: &str = "takes only deletes";
 
 impl Script {
     /// Writes new keys until the group refuses one, and deletes one then.
@@ -44,6 +42,12 @@ impl Script {
 
     /// Writes a new key. Returns the error message if the group rejects it for lack of space.
     async fn put_filler(&mut self) -> Result<Option<String>, String> {
+        let is_full = |detail: &str| {
+            matches!(
+                ErrorCode::from_message(detail),
+                Some(ErrorCode::QuotaExceeded | ErrorCode::DiskSpaceLow)
+            )
+        };
         let key = format!("filler {}", self.fillers.len());
         let put = Operation::Put { key: key.clone().into(), value: vec![b'x'; FILLER_BYTES].into() };
         match self.outcome(FILLER, put).await? {
@@ -51,9 +55,9 @@ impl Script {
                 self.fillers.push(key);
                 Ok(None)
             }
-            Outcome::Refused(refused) if refused.detail.contains(FULL) => Ok(Some(refused.detail)),
+            Outcome::Refused(refused) if is_full(&refused.detail) => Ok(Some(refused.detail)),
             // The outcome is unknown because the first attempt went to a leader that has crashed.
-            Outcome::Unknown(detail) if detail.contains(FULL) => Ok(Some(detail)),
+            Outcome::Unknown(detail) if is_full(&detail) => Ok(Some(detail)),
             other => {
                 Err(format!("the put of {key} was neither taken nor refused for lack of room: {other:?}"))
             }

@@ -11,8 +11,7 @@ use eraft_proto::admin::Status;
 use eraft_proto::raft::GroupIdentity;
 
 /// The role of a fenced node in its status.
-#[doc(hidden)]
-pub const FENCED: &str = "fenced";
+pub(crate) const FENCED: &str = Status::FENCED_ROLE;
 
 /// Explains a fence to operators and clients.
 pub(in crate::replica) fn notice(own: GroupIdentity, by: GroupIdentity) -> String {

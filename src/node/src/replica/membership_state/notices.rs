@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use super::super::strangers::Stranger;
-use super::{Known, MembershipState, Place, REMOVED};
+use super::{Known, MembershipState, Place};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
@@ -70,7 +70,7 @@ impl MembershipState {
     pub fn notice(&self, now: Moment) -> String {
         if self.is_removed() {
             return format!(
-                "{} {REMOVED}; stop it, and keep its data directory until the group is healthy",
+                "{} has been removed from the group; stop it, and keep its data directory until the group is healthy",
                 self.identity.id
             );
         }

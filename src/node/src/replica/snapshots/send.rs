@@ -14,6 +14,7 @@ use super::super::membership_state::MembershipState;
 use super::super::options::{Options, ms};
 use super::throttle::{Load, Throttle};
 use super::{Snapshot, Travelled, bytes_of, checksum};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{NodeId, Term};
 use eraft_env::buggify::{Buggify, Point};
 use eraft_env::frames::{Joiner, Splitter};
@@ -111,7 +112,11 @@ pub(in crate::replica) async fn send(
     stream.send(Content::Offer(offer)).await?;
     let wanted = match stream.answer(silence).await? {
         Answer::Wanted(wanted) => wanted,
-        Answer::Result(result) if result.reason == BUSY => return Err(result.reason.into()),
+        Answer::Result(result)
+            if ErrorCode::from_message(&result.reason) == Some(ErrorCode::SnapshotInProgress) =>
+        {
+            return Err(result.reason.into());
+        }
         Answer::Result(result) => return Ok(stream.ended(&result)),
     };
     let pairs = sending.snapshot.summary.content.keys;
