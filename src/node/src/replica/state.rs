@@ -353,6 +353,7 @@ pub struct StateCopy {
 
 impl StateCopy {
     /// Leaves only what is on the disk, whose sum is `durable`. A planted bug needs it.
+    #[cfg(feature = "mutants")]
     pub(super) fn forget_overlay(&mut self, durable: Content) {
         (self.recorded, self.flushing, self.recent) = (durable, Arc::default(), Layer::new());
     }

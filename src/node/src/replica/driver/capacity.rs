@@ -4,43 +4,67 @@
 //!
 //! The leader makes this decision before proposing a request, outside the log, so it never causes replicas to apply an
 //! entry differently.
+//!
+//! Independently of that decision, a follower stops accepting entries while its log is full.
+
+use std::sync::Arc;
 
 use bytesize::ByteSize;
 
-use super::super::condition::Full;
-use super::super::options::ms;
-use super::Driver;
-use eraft_base::mutants::planted;
-use eraft_base::types::NodeId;
-use eraft_machine::StateMachine;
+use super::context::Context;
+use super::liveness::Liveness;
+use super::peers::PeerConditions;
+use super::snapshot_sender::log_bytes_max_with_snapshot;
+use crate::replica::condition::{Condition, Full};
+use crate::replica::options::Options;
+use eraft_base::mutants::mutate;
+use eraft_base::types::{Index, NodeId};
+use eraft_raft::Raft;
 use eraft_raft::quorum::is_quorum;
 
 /// Part of the error for a write to a full group. The simulator and the torture tool recognize the error by this text.
 const DELETES_ONLY: &str = "takes only deletes";
 
-/// A group that has reached its quota takes writes again once one part in this many of the quota is free.
-const QUOTA_PARTS: u64 = 20;
+/// A group that has reached its quota accepts writes again once the quota divided by this number is free.
+const QUOTA_HYSTERESIS_DIVISOR: u64 = 20;
 
-/// Whether a state of `bytes` has reached `quota`, or has not left it yet.
+/// Whether a state of `bytes` has reached `quota`, or has not shrunk enough since it did.
 fn is_reached(bytes: u64, quota: u64, was_reached: bool) -> bool {
-    quota != 0 && bytes >= if was_reached { quota - quota / QUOTA_PARTS } else { quota }
+    quota != 0 && bytes >= if was_reached { quota - quota / QUOTA_HYSTERESIS_DIVISOR } else { quota }
 }
 
-impl<M: StateMachine> Driver<M> {
-    /// Re-evaluates the decision, if this replica is the leader.
-    pub(super) fn look_at_room(&mut self) {
-        if !self.raft.is_leader() {
+/// Makes the capacity decisions, and publishes them to the request handlers and the peers.
+pub(super) struct Capacity {
+    condition: Arc<Condition>,
+}
+
+impl Capacity {
+    pub fn new(condition: Arc<Condition>) -> Self {
+        Self { condition }
+    }
+
+    /// On a leader, decides again whether the group accepts writes that grow its state of `state_bytes`.
+    pub fn update(
+        &self,
+        state_bytes: u64,
+        raft: &Raft,
+        peers: &PeerConditions,
+        liveness: &Liveness,
+        context: &Context,
+    ) {
+        if !raft.is_leader() {
             return;
         }
         let before = self.condition.full();
-        let mut after = self.why_full(before.as_ref());
-        planted!(self.raft.config().mutants, RoomStaysShort => after = after.or_else(|| before.clone()));
+        // Disk space takes precedence, because it also blocks incoming shard migrations and the quota does not.
+        let full = self
+            .check_disks(raft, peers, liveness, context)
+            .or_else(|| check_quota(state_bytes, context.options.quota_bytes, before.as_ref()));
+        let after = mutate!(context.mutants, full, RoomStaysShort => full.or_else(|| before.clone()));
         match (&before, &after) {
-            (None, Some(full)) => {
-                tracing::warn!(target: "eraft::node", node = %self.identity.id, "{}", full.why);
-            }
+            (None, Some(full)) => tracing::warn!(target: "eraft::node", node = %context.id, "{}", full.why),
             (Some(_), None) => {
-                tracing::info!(target: "eraft::node", node = %self.identity.id, "the group accepts all writes again");
+                tracing::info!(target: "eraft::node", node = %context.id, "the group accepts all writes again");
             }
             _ => {}
         }
@@ -49,75 +73,77 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    /// The disks come first: a full one also stops shards that move here, and the quota does not.
-    fn why_full(&self, before: Option<&Full>) -> Option<Full> {
-        self.why_disks_are_full().or_else(|| {
-            let (bytes, quota) = (self.state.now().content.bytes, self.options.quota_bytes);
-            let is_full = is_reached(bytes, quota, before.is_some_and(|full| !full.is_disk));
-            is_full.then(|| Full {
-                why: format!(
-                    "the group {DELETES_ONLY}: its keys and values have reached the --quota of {}",
-                    ByteSize(quota)
-                ),
-                is_disk: false,
-            })
-        })
-    }
-
-    fn why_disks_are_full(&self) -> Option<Full> {
-        let membership = self.raft.membership();
+    /// Returns a reason if some voters are low on disk space and the other reachable voters do not form a quorum.
+    fn check_disks(
+        &self,
+        raft: &Raft,
+        peers: &PeerConditions,
+        liveness: &Liveness,
+        context: &Context,
+    ) -> Option<Full> {
+        let low_space = |node: NodeId| match node == context.id {
+            true => self.low_space(),
+            false => Some(peers.verified(node, raft)?.no_room.clone()).filter(|reason| !reason.is_empty()),
+        };
+        let membership = raft.membership();
         let voters = membership.voters.union(&membership.outgoing);
-        let short = voters.filter_map(|node| Some(format!("{node} has {}", self.no_room_at(*node)?)));
-        let short: Vec<String> = short.collect();
-        if short.is_empty()
-            || is_quorum(membership, |node| self.no_room_at(node).is_none() && self.counts(node))
+        let reasons: Vec<String> =
+            voters.filter_map(|node| Some(format!("{node} has {}", low_space(*node)?))).collect();
+        if reasons.is_empty()
+            || is_quorum(membership, |node| {
+                low_space(node).is_none() && liveness.may_be_reachable(node, context)
+            })
         {
             return None;
         }
-        let why = format!("the group {DELETES_ONLY}: {}", short.join(", "));
-        Some(Full { why, is_disk: true })
+        Some(Full { why: format!("the group {DELETES_ONLY}: {}", reasons.join(", ")), is_disk: true })
     }
 
-    /// The reason why a member's disk is low on space, if it is.
-    fn no_room_at(&self, node: NodeId) -> Option<String> {
-        let told = match self.conditions.get(&node) {
-            _ if node == self.identity.id => self.condition.told()?.no_room,
-            Some((store, condition)) if self.raft.knows(node, *store) => condition.no_room.clone(),
-            _ => return None,
-        };
-        Some(told).filter(|why| !why.is_empty())
+    /// Describes this node's free disk space if it is low.
+    pub fn low_space(&self) -> Option<String> {
+        Some(self.condition.told()?.no_room).filter(|reason| !reason.is_empty())
     }
 
-    /// Whether a member answers. Those that a new leader has not heard yet count, too.
-    fn counts(&self, node: NodeId) -> bool {
-        let leads = self.surroundings.clock.now().since(self.leads_since);
-        self.answers(node) || leads <= ms(2 * self.options.election_timeout_ms.1)
+    /// On a leader, returns the reason why the group rejects writes that grow its state.
+    pub fn full(&self, raft: &Raft) -> Option<Full> {
+        self.condition.full().filter(|_| raft.is_leader())
     }
 
-    /// Why the group takes only what frees room, if this replica leads.
-    pub(super) fn full(&self) -> Option<Full> {
-        self.condition.full().filter(|_| self.raft.is_leader())
+    /// Returns whether the log is full, and reports that to the peers.
+    ///
+    /// The log outgrows its limit if the state is flushed too slowly or waits for a snapshot. It counts as full only
+    /// while it holds committed entries that a flush will free. Uncommitted entries may need this replica's
+    /// acknowledgement to be committed at all.
+    pub fn update_log_full(&self, raft: &Raft, flushed: Index, options: &Options) -> bool {
+        let bytes_max = log_bytes_max_with_snapshot(options) + raft.config().uncommitted_bytes_max;
+        let is_full = raft.log().bytes() > bytes_max && flushed < raft.commit();
+        self.condition.tell(|own| own.log_full = is_full);
+        is_full
     }
 
-    /// What an operator should know of this replica.
-    pub(super) fn notice(&self) -> String {
-        let full = self.full();
-        let no_room =
-            self.no_room_at(self.identity.id).filter(|_| full.as_ref().is_none_or(|full| !full.is_disk));
-        let no_room = no_room.map(|why| {
+    /// Tells operators that the group rejects writes, and that this node is low on disk space.
+    pub fn notices(&self, raft: &Raft) -> [Option<String>; 2] {
+        let full = self.full(raft);
+        let low_space = self.low_space().filter(|_| full.as_ref().is_none_or(|full| !full.is_disk));
+        let low_space = low_space.map(|why| {
             format!(
                 "this node has {why}; free up space or enlarge the disk, because the node exits when its disk \
                  is full"
             )
         });
-        let members = Some(self.membership_state.notice(self.surroundings.clock.now()));
-        let concern = self.raft.is_leader().then(|| self.condition.concern());
-        let full = full.map(|full| full.why);
-        let notices = [members, self.outdated(), full, no_room, self.found(), self.damage(), concern];
-        let notices: Vec<String> =
-            notices.into_iter().flatten().filter(|notice| !notice.is_empty()).collect();
-        notices.join("; ")
+        [full.map(|full| full.why), low_space]
     }
+}
+
+/// Returns a reason if a state of `bytes` has reached `quota`. `before` is the previous decision.
+fn check_quota(bytes: u64, quota: u64, before: Option<&Full>) -> Option<Full> {
+    is_reached(bytes, quota, before.is_some_and(|full| !full.is_disk)).then(|| Full {
+        why: format!(
+            "the group {DELETES_ONLY}: its keys and values have reached the --quota of {}",
+            ByteSize(quota)
+        ),
+        is_disk: false,
+    })
 }
 
 #[cfg(test)]

@@ -9,20 +9,22 @@
 //!
 //! The simulator has no readiness probes, so tracking is off there.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::Driver;
+use super::context::Context;
+use super::peers::PeerConditions;
+use crate::replica::condition::Condition;
 use eraft_base::types::Index;
 use eraft_env::timers::Moment;
-use eraft_machine::StateMachine;
-use eraft_raft::{Body, Input, Role, Timer};
+use eraft_raft::{Body, Input, Raft, Role, Timer};
 
 /// A replica is behind if it takes longer than this to apply an entry that it knows to be committed.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
 /// The progress of a replica towards its group's commit index.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct CatchUp {
+struct Lag {
     /// The highest commit index that a leader has reported.
     commit: Index,
     /// The commit index that the replica is working towards, and when it became the target.
@@ -31,7 +33,7 @@ pub(super) struct CatchUp {
     keeps_up: bool,
 }
 
-impl CatchUp {
+impl Lag {
     fn learn(&mut self, commit: Index) {
         self.commit = self.commit.max(commit);
     }
@@ -55,60 +57,77 @@ impl CatchUp {
     }
 }
 
-impl<M: StateMachine> Driver<M> {
+/// Tracks this replica's lag, and on a leader announces the commit index to the peers.
+pub(super) struct CatchUp {
+    lag: Lag,
+    condition: Arc<Condition>,
+}
+
+impl CatchUp {
+    pub fn new(condition: Arc<Condition>) -> Self {
+        Self { lag: Lag::default(), condition }
+    }
+
     /// Learns the group's commit index from an input that the core is about to process.
-    pub(super) fn track_catch_up(&mut self, input: &Input) {
+    pub fn track(
+        &mut self,
+        input: &Input,
+        raft: &Raft,
+        peers: &PeerConditions,
+        applied: Index,
+        context: &Context,
+    ) {
         if cfg!(madsim) {
             return;
         }
-        let current = self.raft.hard().term;
+        let current = raft.hard().term;
         match input {
             Input::Message { from, message } if message.term >= current => {
-                let announced = self.conditions.get(from).map_or(0, |(_, condition)| condition.commit);
+                let announced = Index(peers.reported(*from).map_or(0, |condition| condition.commit));
                 match message.body {
-                    Body::Append { commit, .. } => self.catch_up.learn(commit.max(Index(announced))),
-                    Body::Heartbeat { .. } => self.catch_up.learn(Index(announced)),
+                    Body::Append { commit, .. } => self.lag.learn(commit.max(announced)),
+                    Body::Heartbeat { .. } => self.lag.learn(announced),
                     _ => {}
                 }
             }
             Input::SnapshotOffered { term, position, .. } if *term >= current => {
-                self.catch_up.learn(position.index);
+                self.lag.learn(position.index)
             }
-            Input::Timeout(Timer::Heartbeat) => self.announce_commit(),
+            Input::Timeout(Timer::Heartbeat) => self.announce_commit(raft),
             // The replica has lost its leader and may miss any number of entries until it finds one.
-            Input::Timeout(Timer::Election) if !self.raft.is_leader() => self.catch_up = CatchUp::default(),
+            Input::Timeout(Timer::Election) if !raft.is_leader() => self.lag = Lag::default(),
             _ => {}
         }
-        self.catch_up.update(self.state.now().base.position.index, self.surroundings.clock.now());
+        self.lag.update(applied, context.now());
     }
 
     /// On a leader, adds the commit index to outgoing messages. A new leader does not know the commit index yet and
     /// announces its no-op entry instead, which follows every committed entry.
-    pub(super) fn announce_commit(&mut self) {
-        if let Role::Leader(leader) = self.raft.role()
+    pub fn announce_commit(&mut self, raft: &Raft) {
+        if let Role::Leader(leader) = raft.role()
             && !cfg!(madsim)
         {
-            let commit = self.raft.commit().max(leader.opened_at);
-            self.catch_up.learn(commit);
-            self.condition.tell(|told| told.commit = commit.0);
+            let commit = raft.commit().max(leader.opened_at);
+            self.lag.learn(commit);
+            self.condition.tell(|own| own.commit = commit.0);
         }
     }
 
     /// Explains why the group cannot rely on this replica yet. Empty if the replica has caught up.
-    pub(super) fn behind(&self) -> String {
+    pub fn behind(&self, raft: &Raft, applied: Index, context: &Context) -> String {
         if cfg!(madsim) {
             return String::new();
         }
-        if self.raft.lacks_state() {
+        if raft.lacks_state() {
             return "the node has no state and is waiting for a snapshot".to_owned();
         }
-        let (mut catch_up, applied) = (self.catch_up, self.state.now().base.position.index);
-        if let Some(missing) = catch_up.update(applied, self.surroundings.clock.now()) {
-            let commit = catch_up.commit;
+        let mut lag = self.lag;
+        if let Some(missing) = lag.update(applied, context.now()) {
+            let commit = lag.commit;
             return format!("the node has applied entry {applied} of {commit} and is {missing} behind");
         }
-        let store = self.raft.store();
-        if store.0 != 0 && !self.raft.knows(self.identity.id, store) {
+        let store = raft.store();
+        if store.0 != 0 && !raft.knows(context.id, store) {
             return "the group has recorded another data directory for this node".to_owned();
         }
         String::new()
@@ -117,21 +136,20 @@ impl<M: StateMachine> Driver<M> {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use std::sync::Arc;
-
+    use super::super::Event;
     use super::super::tests::{Journal, elect, replica, say};
-    use super::super::{Event, Options};
     use super::*;
+    use crate::replica::Options;
     use eraft_base::types::{NodeId, StoreId, Term};
     use eraft_proto::raft::Condition;
     use eraft_raft::{Entry, Message, Payload, Position};
 
     /// Feeds `(second, commit, applied)` samples to a new tracker and returns the lag that it reports for each.
     fn lags<const N: usize>(samples: [(u64, u64, u64); N]) -> [Option<u64>; N] {
-        let mut catch_up = CatchUp::default();
+        let mut lag = Lag::default();
         samples.map(|(second, commit, applied)| {
-            catch_up.learn(Index(commit));
-            catch_up.update(Index(applied), Moment(Duration::from_secs(second)))
+            lag.learn(Index(commit));
+            lag.update(Index(applied), Moment(Duration::from_secs(second)))
         })
     }
 

@@ -4,89 +4,83 @@
 //! new entries queue behind that write. Half of a typical log is about 300,000 small entries, and deleting them in one
 //! write would stall all replicas for 0.4 s at the same time.
 
-use super::Driver;
-use eraft_base::mutants::planted;
+use super::context::Context;
+use super::snapshot_sender::{SnapshotSender, log_bytes_max_with_snapshot};
+use eraft_base::mutants::mutate;
 use eraft_base::types::Index;
 use eraft_env::buggify::Point;
-use eraft_machine::StateMachine;
-use eraft_raft::Input;
+use eraft_raft::{Input, Log};
 
-/// While a snapshot is sent or held, the log may grow to this many times its bound.
-pub(super) const SNAPSHOT_LOG_FACTOR: usize = 2;
+/// The number of entries by which one batch shrinks the log. LevelDB deletes this many in about 3 ms.
+const BATCH_ENTRIES_MAX: u64 = 2048;
 
-/// One write of the log deletes this many entries more than have come since the one before. That takes LevelDB about 3 ms.
-const PART_ENTRIES_MAX: u64 = 2048;
-
-/// A compaction that has further parts.
-pub(super) struct Compaction {
-    /// The last entry that is to go.
+/// A compaction that needs further batches.
+struct Compaction {
+    /// The last entry to delete.
     through: Index,
-    /// The end of the log when the part before was dropped.
+    /// The last index of the log at the time of the previous batch.
     last: Index,
 }
 
-impl<M: StateMachine> Driver<M> {
-    /// Keeps the log below its bound, but never drops entries that the durable state still needs. Entries that the
-    /// receiver of a snapshot will need are kept up to [`SNAPSHOT_LOG_FACTOR`] times the bound; beyond that the
-    /// receiver will get another snapshot.
-    pub(super) fn compact(&mut self) {
-        if self.compaction.is_some() {
-            return;
+/// Decides which log entries are deleted, and when. Entries that are not in the flushed state are never deleted.
+#[derive(Default)]
+pub(super) struct Compactor {
+    in_progress: Option<Compaction>,
+}
+
+impl Compactor {
+    /// Starts a compaction if the log exceeds its size limit, and returns the first batch.
+    ///
+    /// Entries that follow an outgoing snapshot are kept up to a higher limit. Beyond that limit the snapshot is
+    /// released, and its receiver will need another one.
+    pub fn start(
+        &mut self,
+        log: &Log,
+        flushed: Index,
+        snapshots: &mut SnapshotSender,
+        context: &Context,
+    ) -> Option<Input> {
+        if self.in_progress.is_some() {
+            return None;
         }
-        let log = self.raft.log();
-        let is_eager = self.surroundings.buggify.forces(Point::EagerCompaction);
-        if log.bytes() <= self.options.log_bytes_max && !is_eager {
-            return;
+        let is_eager = context.forces(Point::EagerCompaction);
+        if log.bytes() <= context.options.log_bytes_max && !is_eager {
+            return None;
         }
-        let durable = self.state.durable().base.position.index;
-        let held = self.held.iter().map(|held| held.summary.base.position.index);
-        let needed = self.sending.values().map(|sending| sending.index).chain(held).min();
-        let bytes_left_max = if is_eager { 0 } else { self.options.log_bytes_max / 2 };
-        let to_drop = log.last_to_drop(bytes_left_max);
-        let mut through = to_drop.min(durable);
-        planted!(self.raft.config().mutants, SnapshotLogCutTooFar => through = to_drop);
-        if let Some(needed) = needed {
-            if log.bytes() <= SNAPSHOT_LOG_FACTOR * self.options.log_bytes_max {
-                through = through.min(needed);
+        let target = log.last_to_drop(if is_eager { 0 } else { context.options.log_bytes_max / 2 });
+        let mut through = mutate!(context.mutants, target.min(flushed), SnapshotLogCutTooFar => target);
+        if let Some(snapshot_index) = snapshots.oldest_index() {
+            if log.bytes() <= log_bytes_max_with_snapshot(&context.options) {
+                through = through.min(snapshot_index);
             } else {
-                self.held = None; // the log does not go on from it any more
+                snapshots.release();
             }
         }
-        self.drop_part(through, PART_ENTRIES_MAX);
+        self.batch(log, through, BATCH_ENTRIES_MAX, context)
     }
 
-    /// Deletes the next batch of entries of a compaction in progress. Called when a log write has completed.
-    pub(super) fn go_on_compacting(&mut self) {
-        let Some(Compaction { through, last }) = self.compaction.take() else { return };
-        // A part takes as many more entries as have come since the one before, so the log shrinks under any load.
-        let come = self.raft.log().last().index.0.saturating_sub(last.0);
-        // A rebuild of the state may have started in the meantime, which needs the log again.
-        self.drop_part(through.min(self.state.durable().base.position.index), PART_ENTRIES_MAX + come);
+    /// Returns the next batch of the compaction in progress. Called after each log write.
+    pub fn resume(&mut self, log: &Log, flushed: Index, context: &Context) -> Option<Input> {
+        let Compaction { through, last } = self.in_progress.take()?;
+        // The batch grows by the number of entries appended since the previous one, so the log shrinks under any load.
+        let appended = log.last().index.0.saturating_sub(last.0);
+        // The flushed index has moved back if the state has been discarded since, and the rebuild needs the log.
+        self.batch(log, through.min(flushed), BATCH_ENTRIES_MAX + appended, context)
     }
 
-    /// Drops up to `entries_max` of the entries up to `through`, and notes the rest.
-    fn drop_part(&mut self, through: Index, entries_max: u64) {
-        let (base, last) = (self.raft.log().base().index, self.raft.log().last().index);
+    /// Returns a batch of at most `entries_max` entries up to `through`, and remembers the remainder.
+    fn batch(&mut self, log: &Log, through: Index, entries_max: u64, context: &Context) -> Option<Input> {
+        let base = log.base().index;
         if through <= base {
-            return;
+            return None;
         }
         let mut entries = entries_max.min(through.0 - base.0);
-        if self.surroundings.buggify.forces(Point::ShortCompaction) {
+        if context.forces(Point::ShortCompaction) {
             entries = entries.div_ceil(2);
         }
-        let part = Index(base.0 + entries);
-        self.compaction = (part < through).then_some(Compaction { through, last });
-        self.step(Input::Compact { through: part });
-    }
-
-    /// Whether the log has outgrown its bound because the state is written more slowly, or waits for a snapshot. What is
-    /// committed leaves the log once the durable state has it, and nothing else is waited for: the rest may need this replica
-    /// to be committed.
-    pub(super) fn log_is_full(&self) -> bool {
-        let (log_bytes_max, uncommitted) =
-            (self.options.log_bytes_max, self.raft.config().uncommitted_bytes_max);
-        self.raft.log().bytes() > SNAPSHOT_LOG_FACTOR * log_bytes_max + uncommitted
-            && self.state.durable().base.position.index < self.raft.commit()
+        let batch_end = Index(base.0 + entries);
+        self.in_progress = (batch_end < through).then_some(Compaction { through, last: log.last().index });
+        Some(Input::Compact { through: batch_end })
     }
 }
 

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::super::testing::context;
 use super::super::tests::{open_session, replica_on, soon};
-use super::super::{Decision, Observed, Observer};
+use super::super::{Decision, Observed};
 use super::*;
 use crate::replica::{Options, Tuning};
 use eraft_base::types::NodeId;
-use eraft_raft::Config;
+use eraft_base::types::Term;
+use eraft_env::observe::Observer;
+use eraft_raft::{Base, Config, Entry, Membership, Payload, Position};
 use eraft_storage::memory::MemoryVolume;
 
 /// Records where the log begins, whenever that changes.
@@ -35,7 +38,7 @@ async fn a_long_log_goes_in_bounded_parts_to_their_end_without_further_writes() 
     let handle = replica.handle();
     tokio::spawn(replica.run(std::future::pending()));
     handle.leadership().begin().await;
-    for _ in 0..3 * PART_ENTRIES_MAX / 256 {
+    for _ in 0..3 * BATCH_ENTRIES_MAX / 256 {
         let decisions = join_all((0..256).map(|_| handle.propose(open_session(1), soon()))).await;
         assert!(decisions.iter().all(|decision| matches!(decision, Decision::Done(..))));
     }
@@ -49,5 +52,21 @@ async fn a_long_log_goes_in_bounded_parts_to_their_end_without_further_writes() 
     tokio::time::timeout(Duration::from_secs(30), is_short).await.expect("all parts go");
     let bases = bases.0.lock().expect("the bases");
     // The last proposal may have come between two parts.
-    assert!(bases.windows(2).all(|pair| pair[1] - pair[0] <= PART_ENTRIES_MAX + 1), "{bases:?}");
+    assert!(bases.windows(2).all(|pair| pair[1] - pair[0] <= BATCH_ENTRIES_MAX + 1), "{bases:?}");
+}
+
+#[tokio::test]
+async fn compactor_never_deletes_entries_beyond_the_flushed_state() {
+    let mut context = context();
+    context.options.log_bytes_max = 0;
+    let mut log = Log::new(Base { position: Position::default(), membership: Membership::of([context.id]) });
+    for index in 1..=3 * BATCH_ENTRIES_MAX {
+        log.push(Entry { index: Index(index), term: Term(1), payload: Payload::Noop });
+    }
+    let (mut compactor, mut snapshots) = (Compactor::default(), SnapshotSender::new(Arc::default()));
+    let through = |index| Some(Input::Compact { through: Index(index) });
+    assert_eq!(compactor.start(&log, Index(5), &mut snapshots, &context), through(5));
+    assert_eq!(compactor.start(&log, log.last().index, &mut snapshots, &context), through(BATCH_ENTRIES_MAX));
+    log.compact(Index(BATCH_ENTRIES_MAX));
+    assert_eq!(compactor.resume(&log, Index(0), &context), None, "the state was discarded in the meantime");
 }

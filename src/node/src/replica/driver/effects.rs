@@ -1,229 +1,204 @@
-//! Executes the Raft core's effects: writes, sends, timers and replies.
+//! Routes the Raft core's effects to the components, in the order in which the core returned them.
 
-use tokio::sync::oneshot;
-
-use super::super::fencing::adopt::identities_in;
-use super::super::options::ms;
-use super::super::pointer;
-use super::{Alarm, Driver, Read, ReplicaError, SnapshotOrder, TransferError};
-use eraft_base::mutants::planted;
-use eraft_base::types::{Index, NodeId};
-use eraft_env::buggify::Point;
-use eraft_env::observe::Measured;
+use super::inbox::ReplicaError;
+use super::timers::Alarm;
+use super::{Driver, fence, state_stores};
+use crate::replica::fencing::adopt::identities_in;
+use crate::replica::sum::MARK;
+use eraft_base::mutants::mutate;
+use eraft_base::types::{NodeId, Term};
+use eraft_env::observe::Event as Observed;
 use eraft_machine::StateMachine;
-use eraft_raft::{Body, Effect, Entry, Input, Message, Payload, RequestId, Role, Timer, WriteId};
+use eraft_raft::{Base, Effect, Entry, Message, Payload, Persist};
 
 impl<M: StateMachine> Driver<M> {
-    pub(super) async fn execute(&mut self) -> Result<(), ReplicaError> {
+    /// Executes all queued effects, then applies committed entries and serves reads within their time slices.
+    pub(super) async fn execute_effects(&mut self) -> Result<(), ReplicaError> {
         while !self.effects.is_empty() {
-            let mut installed = None;
-            for effect in std::mem::take(&mut self.effects) {
-                if let Effect::Apply(entries) = &effect {
-                    for news in entries.iter().filter_map(identities_in) {
-                        self.learn_identities(news).await?;
-                    }
-                }
-                if let Effect::InstallSnapshot { base } = effect {
-                    planted!(self.raft.config().mutants, SnapshotLogResetFirst => {
-                        installed = Some(base);
-                        continue;
-                    });
-                    self.install(base).await?;
-                } else {
-                    self.perform(effect)?;
-                }
-            }
-            if let Some(base) = installed {
-                self.reset_log_first().await?;
-                self.install(base).await?;
-            }
+            let effects = std::mem::take(&mut self.effects);
+            mutate!(self.context.mutants, self.execute_in_order(effects).await,
+                SnapshotLogResetFirst => mutated::install_after_log_reset(self, effects).await)?;
         }
-        let leads = matches!(self.raft.role(), Role::Leader(_));
-        self.leadership.set(leads.then_some(self.raft.hard().term));
-        if let Some(leader) = self.raft.leader() {
-            for reply in self.transferred.drain(..) {
-                let _ = reply.send(Ok(leader));
-            }
-        }
-        self.follow_handover();
-        self.drop_damaged();
-        self.apply_some()
+        self.leadership.set(self.leader_term());
+        self.transfers.update(&self.raft);
+        self.prune_corrupt_store();
+        self.apply_committed()?;
+        self.reads.serve_ready(&mut self.applier, &mut self.timers, &self.context);
+        Ok(self.applier.check_readable()?)
     }
 
-    pub(super) fn perform(&mut self, effect: Effect) -> Result<(), ReplicaError> {
-        let mutants = self.raft.config().mutants;
-        match effect {
-            Effect::Persist(persist) => {
-                let names = |entry: &Entry| matches!(entry.payload, Payload::Membership(_));
-                if persist.truncate.is_some() || persist.base.is_some() || persist.append.iter().any(names) {
-                    self.follow_members();
-                }
-                self.persists.push(persist);
-            }
-            Effect::Send { to, message, after } => {
-                let mut awaited = after.filter(|id| *id > self.written);
-                planted!(mutants, DiskReplyBeforeSync => awaited = None);
-                match awaited {
-                    Some(id) => self.waiting_sends.push_back((id, to, message)),
-                    None => self.send(to, message),
-                }
-            }
-            Effect::Apply(entries) => self.unapplied.extend(entries),
-            Effect::Proposed { id, position } => {
-                let Some((taken, reply)) = self.proposing.remove(&id) else { return Ok(()) };
-                // The leader may have been deposed in the same batch of events. Then nothing would answer this proposal
-                // later.
-                let mut leads = self.raft.is_leader() && self.raft.hard().term == position.term;
-                planted!(mutants, KvReplyOfAnother => leads = true);
-                if leads {
-                    self.proposed.insert(position.index, (position.term, taken, reply));
-                } else {
-                    self.lose(reply);
-                }
-            }
-            Effect::ReadReady { id, index } => {
-                if let Some(mut read) = self.decided_read(id) {
-                    read.stages.committed = Some(self.surroundings.clock.now());
-                    self.reads.push_back((index, read));
-                }
-            }
-            Effect::Refused { id, reason } => {
-                if let Some((_, reply)) = self.proposing.remove(&id) {
-                    self.refuse(reply, reason);
-                } else if let Some(Read { reply, .. }) = self.decided_read(id) {
-                    self.refuse(reply, reason);
-                } else if let Some(reply) = self.transferring.remove(&id) {
-                    let _ = reply.send(Err(reason.into()));
-                } else if let Some((_, reply)) = self.changing.remove(&id) {
-                    let _ = reply.send(Err(reason.into()));
-                }
-            }
-            Effect::Changing { id } => {
-                if let Some((added, reply)) = self.changing.remove(&id) {
-                    let _ = reply.send(Ok(added));
-                }
-            }
-            Effect::TransferEnded { id, given_up } => match self.transferring.remove(&id) {
-                Some(reply) if given_up => drop(reply.send(Err(TransferError::GivenUp))),
-                waiting => self.transferred.extend(waiting),
-            },
-            Effect::Arm(timer) => {
-                let delay_ms = match timer {
-                    Timer::Heartbeat => self.options.heartbeat_ms,
-                    Timer::Election if self.surroundings.buggify.forces(Point::EarlyElection) => {
-                        self.options.heartbeat_ms
+    /// Executes `effects`. The disk writes that are awaited here must be durable before the next effect is executed.
+    async fn execute_in_order(&mut self, effects: Vec<Effect>) -> Result<(), ReplicaError> {
+        for effect in effects {
+            match effect {
+                Effect::Persist(persist) => {
+                    if may_change_membership(&persist) {
+                        self.peers.sync_membership(&self.raft);
                     }
-                    Timer::Election => {
-                        let (low, mut high) = self.options.election_timeout_ms;
-                        planted!(mutants, ElectionTimerNotRandomised => high = low);
-                        self.election_draws.next().between(low, high)
-                    }
-                };
-                let at = self.surroundings.clock.now().after(ms(delay_ms));
-                planted!(mutants, AsyncStaleTimeout =>
-                if timer == Timer::Election && self.wheel.is_armed(&Alarm::Raft(timer)) {
-                    return Ok(());
-                });
-                self.wheel.arm(Alarm::Raft(timer), at);
-            }
-            Effect::Disarm(timer) => self.wheel.disarm(&Alarm::Raft(timer)),
-            Effect::SendSnapshot { to, term } => self.send_snapshot(to, term)?,
-            Effect::AcceptSnapshot { .. } => {
-                if let Some((term, decision)) = self.offer.take() {
-                    let name = pointer::store_name(self.state_number + 1);
-                    let (superseding, superseded) = oneshot::channel();
-                    if decision.send(Ok(SnapshotOrder { name, superseded })).is_ok() {
-                        self.receiving = Some((term, Some(superseding)));
-                        self.wheel.disarm(&Alarm::DropLeftover);
+                    self.log_writer.enqueue(persist);
+                }
+                Effect::Send { to, message, after } => {
+                    let after = mutate!(self.context.mutants, after, DiskReplyBeforeSync => None);
+                    if let Some(message) = self.log_writer.hold(to, message, after) {
+                        self.send(to, message);
                     }
                 }
-            }
-            Effect::RefuseSnapshot { .. } => {
-                if let Some((_, decision)) = self.offer.take() {
-                    let _ = decision.send(Err(
-                        "the snapshot is not newer than the local state, or is not from the current leader"
-                            .to_owned(),
-                    ));
+                Effect::Apply(entries) => {
+                    for learned in entries.iter().filter_map(identities_in) {
+                        fence::learn_identities(learned, self.members.state(), &self.context).await?;
+                    }
+                    self.applier.enqueue(entries);
                 }
+                Effect::Proposed { id, position } => {
+                    let leader_term = self.leader_term();
+                    if let Some(reply) = self.proposals.assign(id, position, leader_term) {
+                        self.transfers.report_unknown(reply, self.raft.leader());
+                    }
+                }
+                Effect::ReadReady { id, index } => self.reads.confirm(id, index, &self.context),
+                Effect::Refused { id, reason } => {
+                    if let Some(reply) = self.proposals.take_rejected(id) {
+                        self.transfers.reject(reply, reason);
+                    } else if let Some(reply) = self.reads.take_rejected(id) {
+                        self.transfers.reject(reply, reason);
+                    } else {
+                        self.transfers.transfer_rejected(id, reason);
+                        self.members.change_decided(id, Err(reason));
+                    }
+                }
+                Effect::Changing { id } => self.members.change_decided(id, Ok(())),
+                Effect::TransferEnded { id, given_up } => self.transfers.transfer_ended(id, given_up),
+                Effect::Arm(timer) => self.timers.arm_raft(timer, &self.context),
+                Effect::Disarm(timer) => self.timers.disarm(Alarm::Raft(timer)),
+                Effect::SendSnapshot { to, term } => self.send_snapshot(to, term)?,
+                Effect::AcceptSnapshot { .. } => {
+                    self.snapshot_receiver.accept_offer(self.state_stores.next_name(), &mut self.timers);
+                }
+                Effect::RefuseSnapshot { .. } => self.snapshot_receiver.reject_offer(),
+                Effect::InstallSnapshot { base } => self.install_snapshot(base).await?,
             }
-            Effect::InstallSnapshot { .. } => {} // `execute` awaits it
         }
         Ok(())
     }
 
-    /// Takes the read `id`, which the core has decided about: nearly always the first one.
-    fn decided_read(&mut self, id: RequestId) -> Option<Read<M>> {
-        let place = self.reading.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        self.reading.remove(place).map(|(_, read)| read)
+    /// The current term, if this node is the leader.
+    fn leader_term(&self) -> Option<Term> {
+        self.raft.is_leader().then(|| self.raft.hard().term)
     }
 
-    fn send(&mut self, to: NodeId, message: Message) {
-        if self.is_dropped_by(to, &message) {
-            return;
+    /// Sends a message that does not wait for a log write.
+    pub(super) fn send(&mut self, to: NodeId, message: Message) {
+        if !self.peers.would_drop(to, &message, &self.raft) {
+            mutate!(self.context.mutants, self.peers.send(to, message),
+                AsyncDropIsDelivery => mutated::send_or_acknowledge(self, to, message));
         }
-        let mut delivered = None;
-        planted!(self.raft.config().mutants, AsyncDropIsDelivery =>
-        if let Body::Append { previous, entries, .. } = &message.body {
-            delivered = Some(Index(previous.index.0 + entries.len() as u64));
-        });
+    }
+
+    fn send_snapshot(&mut self, to: NodeId, term: Term) -> Result<(), ReplicaError> {
+        if !self.snapshot_sender.is_sending_to(to) {
+            let snapshot =
+                self.snapshot_sender.select(self.applier.state(), self.raft.log(), &mut self.timers)?;
+            self.snapshot_sender.start(to, term, snapshot, &self.peers, &self.inbox, &self.context);
+        }
+        Ok(())
+    }
+
+    /// Durably switches to the staged snapshot. A crash before the switch leaves the old state. A crash after it leaves
+    /// the new state with the old log, which `open.rs` resets at the next start.
+    async fn install_snapshot(&mut self, base: Base) -> Result<(), ReplicaError> {
+        let staged = self.snapshot_receiver.take_staged(&base)?;
+        self.applier.quiesce().await?;
+        let previous = self.state_stores.switch_to(&staged.name, &self.context).await?;
+        self.applier.replace_state(staged.store, &base.membership, &mut self.timers)?;
+        self.consistency.state_replaced(self.raft.is_leader(), &self.context);
+        self.snapshot_sender.release();
+        state_stores::delete(previous, &self.context);
+        let (applied, replica_hash) = (self.applier.applied(), self.applier.replica_hash());
+        self.context.observe(&Observed::SnapshotInstalled { applied, replica_hash });
+        self.applier.notify_waiters();
+        Ok(())
+    }
+
+    pub(super) fn prune_corrupt_store(&mut self) {
+        let needs_space = || self.snapshot_receiver.is_streaming() && self.capacity.low_space().is_some();
+        self.state_stores.prune_corrupt(self.raft.lacks_state(), needs_space, &self.context);
+    }
+
+    fn apply_committed(&mut self) -> Result<(), ReplicaError> {
+        if self.applier.begin_round(&self.context) {
+            while let Some(entry) = self.applier.next_entry(&self.context) {
+                if self.applier.is_next(&entry) {
+                    self.apply(&entry)?;
+                }
+                self.applier.notify_waiters();
+            }
+        }
+        self.applier.schedule_flush(&mut self.timers, &self.context);
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Result<(), ReplicaError> {
+        if matches!(entry.payload, Payload::Membership(_)) {
+            self.peers.sync_membership(&self.raft);
+        }
+        let result = self.applier.apply(entry, self.raft.log(), &self.context)?;
+        if matches!(&entry.payload, Payload::Command(command) if command == MARK) {
+            self.consistency.marker_applied(entry.index, self.applier.state(), &self.inbox, &self.context)?;
+        }
+        self.proposals.complete(entry.position(), result, self.raft.leader(), || self.context.now());
+        Ok(())
+    }
+}
+
+/// Whether `persist` may add or remove a membership entry.
+fn may_change_membership(persist: &Persist) -> bool {
+    persist.truncate.is_some()
+        || persist.base.is_some()
+        || persist.append.iter().any(|entry| matches!(entry.payload, Payload::Membership(_)))
+}
+
+#[cfg(feature = "mutants")]
+mod mutated {
+    use super::{Driver, Effect, Message, NodeId, ReplicaError, StateMachine};
+    use eraft_base::types::Index;
+    use eraft_raft::{Body, Input};
+
+    /// `snapshot.log_reset_first`: makes the log reset durable before the switch to the snapshot instead of after it.
+    pub async fn install_after_log_reset<M: StateMachine>(
+        driver: &mut Driver<M>,
+        effects: Vec<Effect>,
+    ) -> Result<(), ReplicaError> {
+        let (mut installs, others): (Vec<_>, Vec<_>) =
+            effects.into_iter().partition(|effect| matches!(effect, Effect::InstallSnapshot { .. }));
+        driver.execute_in_order(others).await?;
+        let Some(Effect::InstallSnapshot { base }) = installs.pop() else { return Ok(()) };
+        if let Some(write) = driver.log_writer.finish().await? {
+            driver.log_written(write);
+        }
+        driver.log_writer.submit(&driver.context);
+        if let Some(write) = driver.log_writer.finish().await? {
+            driver.log_written(write);
+        }
+        driver.install_snapshot(base).await
+    }
+
+    /// `async.drop_is_delivery`: if the peer's queue drops an AppendEntries request, tells the core that the peer has
+    /// accepted it.
+    pub fn send_or_acknowledge<M: StateMachine>(
+        driver: &mut Driver<M>,
+        to: NodeId,
+        message: Message,
+    ) -> bool {
+        let matched = match &message.body {
+            Body::Append { previous, entries, .. } => Some(Index(previous.index.0 + entries.len() as u64)),
+            _ => None,
+        };
         let term = message.term;
-        let is_queued = self.transport.send(to, message);
-        if let Some(matched) = delivered.filter(|_| !is_queued) {
+        let is_queued = driver.peers.send(to, message);
+        if let Some(matched) = matched.filter(|_| !is_queued) {
             let message = Message { term, body: Body::AppendAccepted { matched } };
-            self.raft.step(Input::Message { from: to, message }, &mut self.effects);
+            driver.raft.step(Input::Message { from: to, message }, &mut driver.effects);
         }
-    }
-
-    /// Whether `message` has entries, and `to` has said that its log is full: it would drop them. They would be sent again after
-    /// each of its answers to heartbeats, up to a megabyte each time.
-    pub(super) fn is_dropped_by(&self, to: NodeId, message: &Message) -> bool {
-        matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty())
-            && self
-                .conditions
-                .get(&to)
-                .is_some_and(|(store, condition)| condition.log_full && self.raft.knows(to, *store))
-    }
-
-    /// The planted bug `snapshot.log_reset_first`: resets the log before the switch to the snapshot instead of after
-    /// it.
-    async fn reset_log_first(&mut self) -> Result<(), ReplicaError> {
-        if let Some((id, writing)) = self.writing.take() {
-            writing.await?;
-            self.persisted(id);
-        }
-        self.submit_writes();
-        if let Some((id, writing)) = self.writing.take() {
-            writing.await?;
-            self.persisted(id);
-        }
-        Ok(())
-    }
-
-    pub(super) fn submit_writes(&mut self) {
-        if self.writing.is_some() || self.persists.is_empty() {
-            return;
-        }
-        let is_short = self.persists.len() > 1 && self.surroundings.buggify.forces(Point::ShortWrite);
-        let count = if is_short { 1 } else { self.persists.len() };
-        let id = self.persists[count - 1].id;
-        let write = self.log_store.write(&self.persists[..count]);
-        self.persists.drain(..count);
-        self.writing = Some((id, write));
-        self.writing_since = self.observer.wants_times().then(|| self.surroundings.clock.now());
-    }
-
-    pub(super) fn persisted(&mut self, id: WriteId) {
-        self.written = id;
-        if let Some(since) = self.writing_since.take() {
-            let time = self.surroundings.clock.now().since(since);
-            self.observer.took(self.identity.id, Measured::LogSync, time);
-        }
-        while let Some((after, ..)) = self.waiting_sends.front()
-            && *after <= id
-        {
-            let (_, to, message) = self.waiting_sends.pop_front().expect("there is a first one");
-            self.send(to, message);
-        }
-        self.step(Input::Persisted(id));
+        is_queued
     }
 }

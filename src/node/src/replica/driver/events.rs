@@ -1,282 +1,305 @@
-//! The driver's inputs: events in batches, timers, and the steps of the core.
-
-use super::{Alarm, Answer, Decision, Denial, Driver, Event, Read, ReplicaError};
-use crate::replica::snapshots::BUSY;
-use eraft_base::mutants::{MutantId, planted};
-use eraft_env::buggify::Point;
-use eraft_env::observe::Event as Observed;
-use eraft_env::timers::Moment;
-use eraft_env::trace::Stages;
-use eraft_machine::StateMachine;
-use eraft_raft::{Body, Config, Effect, Input, RequestId, Role};
+//! Routes the driver's inputs to the components and the Raft core: inbox events, timers and completed writes.
 
 use bytes::Bytes;
 
+use super::inbox::{Answer, ChangeReply, Decision, Denial, Event, ReplicaError};
+use super::log_writer::LogWrite;
+use super::peers::has_entries;
+use super::reads::Read;
+use super::timers::Alarm;
+use super::{Driver, fence, state_stores};
+use crate::replica::members::{Change, ChangeError};
+use crate::replica::options::Tuning;
+use crate::replica::snapshots::{SendError, Staged};
+use crate::replica::sum::MARK;
+use eraft_base::mutants::mutate;
+use eraft_base::types::{Index, NodeId, StoreId};
+use eraft_env::buggify::Point;
+use eraft_env::observe::Event as Observed;
+use eraft_env::timers::Moment;
+use eraft_machine::StateMachine;
+use eraft_proto::raft as pb;
+use eraft_raft::{Effect, Input, Message, Timer};
+
 impl<M: StateMachine> Driver<M> {
-    /// Handles `event` and what else is in the inbox, up to a bound. Consecutive proposals are handed to the core
-    /// together.
-    pub(super) async fn take(&mut self, event: Event<M>) -> Result<(), ReplicaError> {
-        let mut next = Some(event);
-        let is_short = self.surroundings.buggify.forces(Point::ShortBatch);
-        for _ in 0..if is_short { 1 } else { self.options.inbox_batch_max } {
-            let Some(event) = next.take().or_else(|| self.inbox.try_recv().ok()) else { break };
-            if let Event::Identities(news) = event {
-                self.learn_identities(news).await?;
-                continue;
+    /// Handles `first` and a bounded number of further events from the inbox. Consecutive proposals are handed to the
+    /// core together.
+    pub(super) async fn handle_batch(&mut self, first: Event<M>) -> Result<(), ReplicaError> {
+        let mut first = Some(first);
+        let is_short = self.context.forces(Point::ShortBatch);
+        for _ in 0..if is_short { 1 } else { self.context.options.inbox_batch_max } {
+            let Some(event) = first.take().or_else(|| self.inbox.try_recv()) else { break };
+            match event {
+                Event::Identities(learned) => {
+                    fence::learn_identities(learned, self.members.state(), &self.context).await?;
+                }
+                Event::Propose { .. } => self.handle(event),
+                _ => {
+                    self.propose_queued();
+                    self.handle(event);
+                    self.execute_effects().await?;
+                }
             }
-            let Event::Propose { command, deadline, reply } = event else {
-                self.propose();
-                self.handle(event);
-                self.execute().await?;
-                continue;
-            };
-            self.admit(command, deadline, reply);
         }
-        self.propose();
+        self.propose_queued();
         Ok(())
-    }
-
-    /// Hands the admitted proposals to the core, unless [`Self::gathers`] holds them back.
-    pub(super) fn propose(&mut self) {
-        if !self.admitted.is_empty() && !self.gathers() {
-            let proposals = std::mem::take(&mut self.admitted);
-            self.step(Input::Propose(proposals));
-        }
-    }
-
-    /// Whether proposals wait until the log is written, as many as one append takes. None of them could be applied before that
-    /// anyway. So they share a message to each follower, an answer and a sync, which take most of the processor's time for a
-    /// small command. What the core refuses because it is full does not wait.
-    fn gathers(&self) -> bool {
-        let Config { append_entries_max, append_bytes_max, .. } = *self.raft.config();
-        self.writing.is_some()
-            && matches!(self.raft.role(), Role::Leader(leader) if !self.raft.is_full(leader))
-            && self.admitted.len() < append_entries_max
-            && self.admitted.iter().map(|(_, command)| command.len()).sum::<usize>() < append_bytes_max
-            && self.surroundings.buggify.usually(Point::GatheredProposals)
-    }
-
-    /// Admits a proposal, or rejects it immediately if its deadline has passed or applying has fallen behind.
-    fn admit(&mut self, command: Bytes, deadline: Moment, reply: Answer<M::Reply>) {
-        let now = self.surroundings.clock.now();
-        let denial = if now >= deadline {
-            Denial::Deadline
-        } else if self.lags() || self.refuses_all() {
-            Denial::Overloaded
-        } else {
-            let id = self.request_id();
-            let reply = self.or_planted_reply(&command, reply);
-            self.proposing.insert(id, (now, reply));
-            self.admitted.push((id, command));
-            return;
-        };
-        reply.send(Decision::Refused(denial));
-    }
-
-    /// Whether no command is taken at all. Only the planted bug `room.deletes_refused` does that.
-    fn refuses_all(&self) -> bool {
-        self.raft.config().mutants.is(MutantId::RoomDeletesRefused) && self.full().is_some()
-    }
-
-    /// Returns what takes the outcome of a proposal. With the planted bug `kv.reply_before_log` the reply is computed
-    /// before the entry is in the log.
-    fn or_planted_reply(&self, command: &Bytes, reply: Answer<M::Reply>) -> Answer<M::Reply> {
-        if !self.raft.config().mutants.is(MutantId::KvReplyBeforeLog) {
-            return reply;
-        }
-        let at = self.raft.log().last();
-        let Ok((_, early)) = self.machine.apply(&self.state, at, command) else { return reply };
-        Answer::then(move |decision, stages| {
-            let decision = match decision {
-                Decision::Done(_, index) => Decision::Done(early, index),
-                other => other,
-            };
-            reply.send_after(stages, decision);
-        })
-    }
-
-    pub(super) fn request_id(&mut self) -> RequestId {
-        self.next_request += 1;
-        RequestId(self.next_request)
     }
 
     pub(super) fn handle(&mut self, event: Event<M>) {
         match event {
+            Event::Identities(_) | Event::Fenced => {} // The async callers handle these, because they write to disk.
             Event::PeerOpened { from } => {
-                self.transport.peer_opened(from);
-                self.conditions.remove(&from); // the new stream begins with it
-                if let Some(sending) = self.sending.get(&from) {
-                    sending.reopened.notify_waiters();
-                }
+                self.peers.stream_opened(from);
+                self.snapshot_sender.peer_reconnected(from);
             }
-            Event::Identities(_) | Event::Fenced => {} // the loop handles them, because they write to disk
-            Event::SummedUp { index, recorded, read } => self.summed_up(index, recorded, read),
             Event::Messages { from, store, condition, messages } => {
-                // All messages bring it, because an earlier stream may still bring what has changed since.
-                let condition = (store, condition);
-                if self.conditions.get(&from) != Some(&condition) {
-                    self.conditions.insert(from, condition);
-                    self.heed_majority();
-                }
-                if messages.iter().any(|message| !message.body.is_request()) {
-                    self.transport.answered(from);
-                }
-                if self.raft.is_leader() {
-                    self.hears(from, store);
-                }
-                let is_full = self.log_is_full();
-                self.condition.tell(|told| told.log_full = is_full);
-                for message in messages {
-                    if is_full && matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty())
-                    {
-                        continue; // as if it were lost: the leader sends it again
-                    }
-                    // Asked for each message: the one before may have made this leader record another data directory.
-                    if !message.body.is_counted() || self.raft.knows(from, store) {
-                        self.look_whether_it_forgot(from, &message.body);
-                        self.step(Input::Message { from, message });
-                    }
-                }
+                self.receive(from, store, condition, messages)
             }
-            Event::Propose { command, deadline, reply } => {
-                self.admit(command, deadline, reply);
-                self.propose();
-            }
+            Event::Propose { command, deadline, reply } => self.admit_proposal(command, deadline, reply),
             Event::Query { stale: true, reply, .. } if self.raft.lacks_state() => {
                 reply.send(Decision::Refused(Denial::Unhealthy));
             }
             Event::Query { query, stale: true, reply, .. } => {
-                self.serve(Read { query, reply, stages: Stages::default() });
+                self.reads.serve(Read::new(query, reply), &mut self.applier, &mut self.timers, &self.context);
             }
             Event::Query { query, deadline, reply, .. } => {
-                let now = self.surroundings.clock.now();
-                if now >= deadline {
-                    reply.send(Decision::Refused(Denial::Deadline));
-                    return;
+                let id =
+                    self.reads.admit(Read::new(query, reply), deadline, &mut self.request_ids, &self.context);
+                self.step_if_some(id.map(Input::Read));
+            }
+            Event::Status { reply } => drop(reply.send(self.status())),
+            Event::Tuning { tuning, reply } => drop(reply.send(self.tune(tuning))),
+            Event::CopyState { reply } => drop(reply.send(self.applier.state().copy())),
+            Event::Unreadable(error) => self.applier.report_unreadable(error),
+            Event::SummedUp { index, recorded, read } => {
+                if self.consistency.checksum_computed(index, recorded, read, &self.context) {
+                    self.consistency.compare_with_announced(&self.raft, self.peers.conditions());
                 }
-                if self.reads.len() >= self.options.reads_max {
-                    reply.send(Decision::Refused(Denial::Overloaded));
-                    return;
-                }
-                let id = self.request_id();
-                let stages = Stages { taken: Some(now), ..Stages::default() };
-                self.reading.push_back((id, Read { query, reply, stages }));
-                self.step(Input::Read(id));
             }
-            Event::Status { reply } => {
-                let _ = reply.send(self.status());
-            }
-            Event::Tuning { tuning, reply } => {
-                let _ = reply.send(self.tune(tuning));
-            }
-            Event::CopyState { reply } => {
-                let _ = reply.send(self.state.copy());
-            }
-            Event::Unreadable(error) => self.failure = Some(error.into()),
             Event::Transfer { to, reply } => {
-                let id = self.request_id();
-                self.transferring.insert(id, reply);
+                let id = self.request_ids.allocate();
+                self.transfers.register(id, reply);
                 self.step(Input::Transfer { id, to });
             }
             Event::Change { change, reply } => self.change_members(&change, reply),
             Event::SnapshotOffered { from, term, position, decision } => {
-                if self.receiving.is_some() || self.offer.is_some() {
-                    // The stream of an earlier leader may be dead, so it is given up after a shorter silence. The later
-                    // leader offers its snapshot again soon.
-                    if let Some((earlier, superseding)) = &mut self.receiving
-                        && *earlier < term
-                    {
-                        *superseding = None;
-                    }
-                    let _ = decision.send(Err(BUSY.to_owned()));
-                    return;
+                if self.snapshot_receiver.offer(term, decision) {
+                    self.step(Input::SnapshotOffered { from, term, position });
                 }
-                self.offer = Some((term, decision));
-                self.step(Input::SnapshotOffered { from, term, position });
             }
             Event::SnapshotReceived { from, staged, installed } => {
-                self.receiving = None;
-                let staged = match staged {
-                    Ok(staged) => staged,
-                    Err(reason) => {
-                        self.keep_leftover();
-                        let _ = installed.send(Err(reason));
-                        return;
-                    }
-                };
-                let (term, base) = (staged.term, staged.base.clone());
-                self.staged = Some(staged);
-                self.step(Input::SnapshotReceived { from, term, base });
-                let refused =
-                    self.effects.iter().any(|effect| matches!(effect, Effect::RefuseSnapshot { .. }));
-                if refused {
-                    self.staged = None;
-                    self.keep_leftover();
-                }
-                let outcome = if refused {
-                    Err("the snapshot is not newer than the local state".to_owned())
-                } else {
-                    Ok(())
-                };
-                let _ = installed.send(outcome);
+                let _ = installed.send(self.snapshot_received(from, staged));
             }
             Event::SnapshotSent { to, index, result } => self.snapshot_sent(to, index, result),
         }
     }
 
-    pub(super) async fn fire_timers(&mut self) -> Result<(), ReplicaError> {
-        if let Some(why) = self.membership_state.turned_away.for_good() {
-            return Err(ReplicaError::Inconsistent(why));
+    /// Handles a batch of Raft messages from the peer `from`, which is running on the data directory `store`.
+    fn receive(&mut self, from: NodeId, store: StoreId, condition: pb::Condition, messages: Vec<Message>) {
+        if self.peers.received(from, store, condition, &messages) {
+            self.consistency.compare_with_announced(&self.raft, self.peers.conditions());
         }
-        while let Some(alarm) = self.wheel.pop(self.surroundings.clock.now()) {
-            match alarm {
-                Alarm::Raft(timer) => {
-                    self.look_whether_removed();
-                    self.step(Input::Timeout(timer));
-                    self.end_late_handover(timer);
-                    self.identify_members();
-                    self.look_at_room();
-                    self.judge_sums();
-                    self.compare_if_due();
-                }
-                // A flush that is put off is armed again after the next event.
-                Alarm::Flush if self.surroundings.buggify.forces(Point::SlowFlush) => {}
-                Alarm::Flush => self.start_flush(),
-                Alarm::ReleaseSnapshot => self.release_snapshot(),
-                Alarm::DropLeftover => self.drop_leftover(),
-                Alarm::Reads => self.resume_reads(),
+        self.members.heard_from(from, store, &self.raft, &self.context);
+        let is_log_full =
+            self.capacity.update_log_full(&self.raft, self.applier.flushed_index(), &self.context.options);
+        for message in messages {
+            if is_log_full && has_entries(&message) {
+                continue; // The leader treats the message as lost and resends the entries.
             }
-            self.execute().await?;
+            // The store ID is checked for each message, because the previous message may have changed the records.
+            if !message.body.is_counted() || self.raft.knows(from, store) {
+                let regression =
+                    self.members.check_log_regression(from, &message.body, &self.raft, &self.context);
+                self.step_if_some(regression);
+                self.step(Input::Message { from, message });
+            }
+        }
+    }
+
+    /// Queues a proposal, or rejects it immediately if its deadline has passed or applying has fallen behind.
+    fn admit_proposal(&mut self, command: Bytes, deadline: Moment, reply: Answer<M::Reply>) {
+        let now = self.context.now();
+        if now >= deadline {
+            return reply.send(Decision::Refused(Denial::Deadline));
+        }
+        let is_overloaded = self.applier.is_overloaded(&self.context.options);
+        let is_rejected = mutate!(self.context.mutants, is_overloaded,
+            RoomDeletesRefused => is_overloaded || self.capacity.full(&self.raft).is_some());
+        if is_rejected {
+            return reply.send(Decision::Refused(Denial::Overloaded));
+        }
+        let reply = mutate!(self.context.mutants, reply, KvReplyBeforeLog =>
+            super::applier::mutated::reply_before_log(&self.applier, self.raft.log().last(), &command, reply));
+        self.proposals.enqueue(self.request_ids.allocate(), command, reply, now);
+    }
+
+    /// Hands the queued proposals to the core, unless their batch is still growing.
+    pub(super) fn propose_queued(&mut self) {
+        let buggify = &self.context.surroundings.buggify;
+        let batch = self.proposals.take_batch(&self.raft, self.log_writer.is_writing(), buggify);
+        self.step_if_some(batch.map(Input::Propose));
+    }
+
+    /// Switches to a new tuning, or returns why it is invalid. Running timers are restarted, so that a shortened
+    /// timeout takes effect without waiting for the old one.
+    fn tune(&mut self, tuning: Tuning) -> Result<(), String> {
+        let options = self.context.options.tuned(tuning);
+        options.check()?;
+        self.context.options = options;
+        for timer in [Timer::Heartbeat, Timer::Election] {
+            if self.timers.is_armed(Alarm::Raft(timer)) {
+                self.effects.push(Effect::Arm(timer));
+            }
         }
         Ok(())
     }
 
-    pub(super) fn step(&mut self, input: Input) {
-        let before = self.effects.len();
-        let led = self.raft.is_leader();
-        let copy = self.observer.wants_inputs().then(|| input.clone());
-        self.track_catch_up(&input);
+    fn change_members(&mut self, change: &Change, reply: ChangeReply) {
+        if !self.raft.is_leader() {
+            let _ = reply.send(Err(ChangeError::NotLeader(self.raft.leader())));
+        } else if let Some(node) = change.disk_gone {
+            let _ = reply.send(self.retire_store(node, change).map(|()| None));
+        } else {
+            let input =
+                self.members.begin_change(change, reply, &self.raft, &mut self.request_ids, &self.context);
+            self.step_if_some(input);
+        }
+    }
+
+    /// Records in the log that the disk of `node` is lost.
+    fn retire_store(&mut self, node: NodeId, change: &Change) -> Result<(), ChangeError> {
+        let input =
+            self.members.retire_store(node, change, &self.raft, &self.snapshot_sender, &self.context)?;
+        let Some(input) = input else { return Ok(()) };
+        self.step(input);
+        // The core ignores the input while another change is in progress.
+        let is_recorded = self.raft.membership().store_of(node) == Some(StoreId(0));
+        if is_recorded { Ok(()) } else { Err(ChangeError::Busy) }
+    }
+
+    /// Handles the end of an incoming snapshot stream, and returns the result for its sender.
+    fn snapshot_received(&mut self, from: NodeId, staged: Result<Staged, String>) -> Result<(), String> {
+        let (term, base) = self.snapshot_receiver.stream_ended(staged, &mut self.timers, &self.context)?;
+        self.step(Input::SnapshotReceived { from, term, base });
+        if self.effects.iter().any(|effect| matches!(effect, Effect::RefuseSnapshot { .. })) {
+            self.snapshot_receiver.reject_staged(&mut self.timers, &self.context);
+            return Err("the snapshot is not newer than the local state".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Handles the end of an outgoing snapshot stream.
+    fn snapshot_sent(&mut self, to: NodeId, index: Index, result: Result<bool, SendError>) {
+        if !self.snapshot_sender.stream_ended(to, &result, &mut self.timers, &self.context) {
+            return;
+        }
+        let installed = matches!(result, Ok(true)).then_some(index);
+        if let Err(SendError::Unreadable(error)) = result {
+            self.applier.report_unreadable(error);
+        }
+        self.step(Input::SnapshotSent { to, installed });
+    }
+
+    pub(super) async fn fire_timers(&mut self) -> Result<(), ReplicaError> {
+        if let Some(reason) = self.members.state().turned_away.for_good() {
+            return Err(ReplicaError::Inconsistent(reason));
+        }
+        while let Some(alarm) = self.timers.pop_due(self.context.now()) {
+            match alarm {
+                Alarm::Raft(timer) => self.tick(timer),
+                // Executing the effects arms the flush timer again.
+                Alarm::Flush if self.context.forces(Point::SlowFlush) => {}
+                Alarm::Flush => self.applier.start_flush(&mut self.timers, &self.context),
+                Alarm::ReleaseSnapshot => self.snapshot_sender.release_if_unused(),
+                Alarm::DeletePartialSnapshot if self.snapshot_receiver.uses_staging_store() => {}
+                Alarm::DeletePartialSnapshot => {
+                    state_stores::delete(self.state_stores.next_name(), &self.context)
+                }
+                Alarm::RetryReads => self.reads.retry_deferred(),
+            }
+            self.execute_effects().await?;
+        }
+        Ok(())
+    }
+
+    /// Delivers an election or heartbeat timeout to the core, and runs the components' periodic checks.
+    fn tick(&mut self, timer: Timer) {
+        self.step_if_some(self.members.check_removed(&self.raft, &self.peers, &self.context));
+        self.step(Input::Timeout(timer));
+        if timer == Timer::Election && !self.raft.is_leader() {
+            self.transfers.election_timed_out();
+        }
+        let records = self.members.update_records(&self.raft, &self.snapshot_sender, &self.context);
+        self.step_if_some(records);
+        self.update_capacity();
+        self.consistency.evaluate(
+            &self.raft,
+            self.peers.conditions(),
+            self.members.liveness(),
+            &self.context,
+        );
+        if self.consistency.poll_due(self.raft.is_leader(), &self.context) {
+            let id = self.request_ids.allocate();
+            self.step(Input::Propose(vec![(id, MARK.into())]));
+        }
+    }
+
+    fn update_capacity(&self) {
+        let bytes = self.applier.state().now().content.bytes;
+        self.capacity.update(
+            bytes,
+            &self.raft,
+            self.peers.conditions(),
+            self.members.liveness(),
+            &self.context,
+        );
+    }
+
+    /// Handles a successful log write: sends the messages that waited for it, and then reports it to the core.
+    pub(super) fn log_written(&mut self, write: LogWrite) {
+        let id = self.log_writer.mark_durable(write, &self.context);
+        while let Some((to, message)) = self.log_writer.pop_released() {
+            self.send(to, message);
+        }
+        self.step(Input::Persisted(id));
+    }
+
+    pub(super) fn start_compaction(&mut self) {
+        let flushed = self.applier.flushed_index();
+        let batch = self.compactor.start(self.raft.log(), flushed, &mut self.snapshot_sender, &self.context);
+        self.step_if_some(batch);
+    }
+
+    pub(super) fn continue_compaction(&mut self) {
+        let batch = self.compactor.resume(self.raft.log(), self.applier.flushed_index(), &self.context);
+        self.step_if_some(batch);
+    }
+
+    fn step_if_some(&mut self, input: Option<Input>) {
+        if let Some(input) = input {
+            self.step(input);
+        }
+    }
+
+    /// Steps the core, and tells the components if this node has gained or lost leadership. The core's effects are only
+    /// queued; [`Self::execute_effects`] executes them.
+    fn step(&mut self, input: Input) {
+        let (first_effect, was_leader) = (self.effects.len(), self.raft.is_leader());
+        let observed = self.context.observer.wants_inputs().then(|| input.clone());
+        let applied = self.applier.applied().index;
+        self.catch_up.track(&input, &self.raft, self.peers.conditions(), applied, &self.context);
         self.raft.step(input, &mut self.effects);
-        if !led && self.raft.is_leader() {
-            self.announce_commit();
-            self.heard.clear();
-            self.outdated.clear();
-            self.log_regression = Default::default();
-            self.leads_since = self.surroundings.clock.now();
-            self.look_at_room();
+        if !was_leader && self.raft.is_leader() {
+            self.catch_up.announce_commit(&self.raft);
+            self.members.became_leader(self.context.now());
+            self.update_capacity();
         }
-        if !self.proposed.is_empty() {
-            let now = || self.surroundings.clock.now();
-            self.timed.advanced(self.raft.commit(), self.raft.durable(), now);
-        }
-        let (input, effects) = (copy.as_ref(), &self.effects[before..]);
-        self.observer.observe(self.identity.id, &Observed::Stepped { input, effects, raft: &self.raft });
-        planted!(self.raft.config().mutants, KvReplyOfAnother => return);
-        if led && !self.raft.is_leader() {
-            // The next leader may commit these proposals or overwrite them. The clients' retries find out.
-            self.timed.deposed();
-            for (_, _, reply) in std::mem::take(&mut self.proposed).into_values() {
-                self.lose(reply);
+        self.proposals.record_progress(self.raft.commit(), self.raft.durable(), || self.context.now());
+        let (input, effects) = (observed.as_ref(), &self.effects[first_effect..]);
+        self.context.observe(&Observed::Stepped { input, effects, raft: &self.raft });
+        if was_leader && !self.raft.is_leader() {
+            for reply in self.proposals.leadership_lost() {
+                self.transfers.report_unknown(reply, self.raft.leader());
             }
         }
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::testing::TestDisk;
 use super::tests::{Journal, open_session, replica_on, soon};
 use super::*;
-use crate::replica::Handle;
+use crate::replica::{Handle, Options};
+use eraft_base::types::NodeId;
 use eraft_machine::kv::KvMachine;
 use eraft_raft::Config;
 

@@ -1,49 +1,106 @@
-//! The events in a driver's inbox, and the replies to them.
+//! The driver's inbox, the events in it, and the replies to them.
+
+use std::future::Future;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 use super::super::members::{Change, ChangeError};
 use super::super::options::Tuning;
 use super::super::snapshots::{SendError, Staged};
 use super::super::state::StateCopy;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
+use eraft_env::spawn;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Stages;
 use eraft_machine::view::ViewError;
 use eraft_machine::{Content, StateMachine};
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{Condition, Identities};
-use eraft_raft::{Message, Position, Refusal};
+use eraft_raft::{Message, Position, Refusal, RequestId};
 use eraft_storage::StorageError;
+
+/// The driver's event queue.
+pub(super) struct Inbox<M: StateMachine> {
+    receiver: mpsc::Receiver<Event<M>>,
+    /// Weak, so that background tasks do not keep the replica running.
+    sender: mpsc::WeakSender<Event<M>>,
+}
+
+impl<M: StateMachine> Inbox<M> {
+    pub fn new(receiver: mpsc::Receiver<Event<M>>, sender: mpsc::WeakSender<Event<M>>) -> Self {
+        Self { receiver, sender }
+    }
+
+    /// Waits for the next event. Returns `None` once every handle of the replica is dropped. Cancel safe.
+    pub async fn recv(&mut self) -> Option<Event<M>> {
+        self.receiver.recv().await
+    }
+
+    pub fn try_recv(&mut self) -> Option<Event<M>> {
+        self.receiver.try_recv().ok()
+    }
+
+    /// Runs `task` in the background, and delivers its result to this inbox unless the replica has stopped.
+    pub fn spawn(&self, task: impl Future<Output = Event<M>> + Send + 'static) -> JoinHandle<()> {
+        let sender = self.sender.clone();
+        spawn(async move {
+            let event = task.await;
+            if let Some(sender) = sender.upgrade() {
+                let _ = sender.send(event).await;
+            }
+        })
+    }
+
+    pub fn into_receiver(self) -> mpsc::Receiver<Event<M>> {
+        self.receiver
+    }
+}
+
+/// Allocates the IDs by which the core refers to requests. All kinds of requests share one ascending sequence.
+#[derive(Default)]
+pub(super) struct RequestIds(u64);
+
+impl RequestIds {
+    pub fn allocate(&mut self) -> RequestId {
+        self.0 += 1;
+        RequestId(self.0)
+    }
+
+    /// The number of IDs allocated so far.
+    pub fn issued(&self) -> u64 {
+        self.0
+    }
+}
 
 /// The outcome of a proposal or a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision<T> {
-    /// It took effect, or was read, at this index.
+    /// The proposal took effect, or the query was answered, at this log index.
     Done(T, Index),
-    /// It was certainly not executed.
+    /// The request was definitely not executed.
     Refused(Denial),
-    /// It may have been executed, or may still be. Names the leader if one is known.
+    /// The request may have been executed, or may still be. Names the leader if one is known.
     Unknown(Option<NodeId>),
 }
 
 /// The reason why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
-    /// This node does not lead. Names the leader if one is known.
+    /// This node is not the leader. Names the leader if one is known.
     #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
-    /// Too much is waiting.
+    /// Too many requests are queued.
     #[error("the node is overloaded: too many requests are queued")]
     Overloaded,
     /// Leadership is being transferred to the given node.
     #[error("leadership is being transferred to {0}")]
     Transferring(NodeId),
-    /// The deadline passed before the driver took the request.
+    /// The deadline passed before the driver admitted the request.
     #[error("the request deadline was exceeded")]
     Deadline,
-    /// The node has stopped acknowledging.
+    /// The node has stopped or is rebuilding its state.
     #[error("this node is unavailable: it has stopped or is rebuilding its state")]
     Unhealthy,
 }
@@ -53,7 +110,7 @@ impl From<Refusal> for Denial {
         match refusal {
             Refusal::NotLeader(leader) => Denial::NotLeader(leader),
             Refusal::Transferring(to) => Denial::Transferring(to),
-            // Only transfers and changes of members get the last two refusals, and those are answered elsewhere.
+            // The last two refusals occur only for transfers and membership changes, which have their own errors.
             Refusal::Overloaded | Refusal::NotVoter | Refusal::Changing => Denial::Overloaded,
         }
     }
@@ -62,22 +119,22 @@ impl From<Refusal> for Denial {
 /// The reason why a leadership transfer failed. Except after `Stopped`, the transfer is no longer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// This node does not lead. Names the leader if one is known.
+    /// This node is not the leader. Names the leader if one is known.
     #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
     /// A transfer to the given member is already in progress.
     #[error("a leadership transfer to {0} is already in progress")]
     UnderWay(NodeId),
-    /// The member has no vote.
+    /// The target is not a voter.
     #[error("the target is not a voting member of the group")]
     NotVoter,
-    /// Too much is waiting.
+    /// Too many requests are queued.
     #[error("the node is overloaded: too many requests are queued")]
     Overloaded,
-    /// The member did not take over within an election timeout, and this node leads on.
+    /// The target did not take over within an election timeout, and this node is still the leader.
     #[error("the target did not take over within an election timeout; the leader is unchanged")]
     GivenUp,
-    /// This node stopped while it waited.
+    /// This node stopped before the transfer ended.
     #[error("the node stopped")]
     Stopped,
 }
@@ -103,7 +160,7 @@ pub(in crate::replica) enum Event<M: StateMachine> {
     Identities(Identities),
     /// Wakes the driver, because this node has learned of a later epoch.
     Fenced,
-    /// The state as of `index` was read, to be compared.
+    /// The checksum of the state as of `index` has been computed for a consistency check.
     SummedUp {
         index: Index,
         recorded: Content,
@@ -113,7 +170,7 @@ pub(in crate::replica) enum Event<M: StateMachine> {
         from: NodeId,
         /// The data directory of the sender.
         store: StoreId,
-        /// What the sender says of itself.
+        /// The condition that the sender reports.
         condition: Condition,
         messages: Vec<Message>,
     },
@@ -143,17 +200,17 @@ pub(in crate::replica) enum Event<M: StateMachine> {
     Unreadable(ViewError),
     Transfer {
         to: NodeId,
-        reply: Transferred,
+        reply: TransferReply,
     },
     Change {
         change: Change,
-        reply: Changed,
+        reply: ChangeReply,
     },
     SnapshotOffered {
         from: NodeId,
         term: Term,
         position: Position,
-        decision: Offer,
+        decision: OfferReply,
     },
     SnapshotReceived {
         from: NodeId,
@@ -170,8 +227,8 @@ pub(in crate::replica) enum Event<M: StateMachine> {
 }
 
 impl<M: StateMachine> Event<M> {
-    /// Rejects the event on a node that takes no part in a group, for `reason`. The sender may try another node. Only a
-    /// request for the `status` is answered.
+    /// Rejects the event with `reason`, on a node that is not an active member of a group. The sender may try another
+    /// node. Status requests are still answered.
     pub(in crate::replica) fn reject(self, reason: &str, status: impl FnOnce() -> Status) {
         match self {
             Event::Propose { reply, .. } => reply.send(Decision::Refused(Denial::NotLeader(None))),
@@ -194,16 +251,16 @@ impl<M: StateMachine> Event<M> {
     }
 }
 
-/// The reason why a replica ended.
+/// The error that stopped a replica.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// The disk refused or is damaged; nothing is acknowledged any more.
+    /// A disk operation failed or found corruption. Nothing further is acknowledged.
     #[error("{0}")]
     Storage(#[from] StorageError),
-    /// The state could not be read; nothing is acknowledged any more.
+    /// The state could not be read. Nothing further is acknowledged.
     #[error("cannot read the state: {0}")]
     View(#[from] ViewError),
-    /// The data on disk contradicts itself.
+    /// The data on disk is inconsistent.
     #[error("{0}")]
     Inconsistent(String),
 }
@@ -225,7 +282,7 @@ impl<T, F: FnOnce(Decision<T>, Stages) + Send> Recipient<T> for F {
     }
 }
 
-/// Where the outcome of a proposal or a query goes.
+/// The reply channel of a proposal or query.
 pub(in crate::replica) struct Answer<T>(Box<dyn Recipient<T>>);
 
 impl<T> Answer<T> {
@@ -237,17 +294,17 @@ impl<T> Answer<T> {
         Self(Box::new(recipient))
     }
 
-    /// Whether there is room for what is read.
+    /// See [`Recipient::has_room`].
     pub fn has_room(&self) -> bool {
         self.0.has_room()
     }
 
-    /// Gives the outcome.
+    /// Delivers the outcome.
     pub fn send(self, decision: Decision<T>) {
         self.send_after(Stages::default(), decision);
     }
 
-    /// As [`Self::send`], for a request that has passed these stages.
+    /// Like [`Self::send`], with the timestamps of the request's stages.
     pub fn send_after(self, stages: Stages, decision: Decision<T>) {
         self.0.take(decision, stages);
     }
@@ -260,26 +317,20 @@ impl<T: Send + 'static> From<oneshot::Sender<Decision<T>>> for Answer<T> {
     }
 }
 
-/// Gets the result of a change of members: the id of the node to be added, if there is one.
-pub(super) type Changed = oneshot::Sender<Result<Option<NodeId>, ChangeError>>;
+/// Receives the result of a membership change: the ID of the node that it adds, if any.
+pub(super) type ChangeReply = oneshot::Sender<Result<Option<NodeId>, ChangeError>>;
 
-pub(super) type Transferred = oneshot::Sender<Result<NodeId, TransferError>>;
+/// Receives the result of a leadership transfer: the new leader.
+pub(super) type TransferReply = oneshot::Sender<Result<NodeId, TransferError>>;
 
-/// A read with its question.
-pub(super) struct Read<M: StateMachine> {
-    pub query: M::Query,
-    pub reply: Answer<M::Answer>,
-    pub stages: Stages,
-}
+/// Receives the decision on an offered snapshot: where to write it, or why it is rejected.
+pub(super) type OfferReply = oneshot::Sender<Result<SnapshotOrder, String>>;
 
-/// Gets the driver's decision about an offered snapshot: where to write it, or why it is not wanted.
-pub(super) type Offer = oneshot::Sender<Result<SnapshotOrder, String>>;
-
-/// The driver's order to receive a snapshot.
+/// The driver's instructions for receiving an accepted snapshot.
 pub(in crate::replica) struct SnapshotOrder {
     /// The name of the store to write.
     pub name: String,
-    /// Resolves once a later leader offers its own snapshot. Then the receiver gives this one up after a shorter
-    /// silence.
+    /// Resolves once a leader of a later term offers its own snapshot. The receiver then aborts this stream after a
+    /// shorter idle timeout.
     pub superseded: oneshot::Receiver<()>,
 }

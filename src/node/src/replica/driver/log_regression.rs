@@ -7,52 +7,59 @@
 
 use std::collections::BTreeMap;
 
-use super::super::options::ms;
-use super::Driver;
+use super::context::Context;
 use eraft_base::types::{Index, NodeId};
 use eraft_env::timers::Moment;
-use eraft_machine::StateMachine;
-use eraft_raft::{Body, Input, Role};
+use eraft_raft::{Body, Input, Raft, Role};
 
-/// A member counts as having lost entries once it has refused them for this many of the longest election timeouts …
-const REFUSED_FOR_TIMEOUTS: u64 = 4;
+/// The minimum duration of the rejections, in maximum election timeouts.
+const REJECTED_FOR_TIMEOUTS: u64 = 4;
 
-/// … in at least this many messages.
-const REFUSALS_MIN: u32 = 10;
+/// The minimum number of rejections.
+const REJECTIONS_MIN: u32 = 10;
 
-/// For each member, its refusals of entries that it had acknowledged: the last such entry, the time of the first refusal, and
-/// their number.
+/// A series of rejections during which the follower's match index has not changed.
+struct Rejections {
+    matched: Index,
+    since: Moment,
+    count: u32,
+}
+
+/// Counts, for each follower, its rejections of entries that it has already acknowledged to this leader.
 #[derive(Default)]
-pub(super) struct LogRegression(BTreeMap<NodeId, (Index, Moment, u32)>);
+pub(super) struct LogRegression(BTreeMap<NodeId, Rejections>);
 
-impl<M: StateMachine> Driver<M> {
-    /// Looks whether `body`, a message of the member `from`, refuses entries that the member has acknowledged to this leader,
-    /// and goes back to where its log ends if it does not stop doing so.
-    pub(super) fn look_whether_it_forgot(&mut self, from: NodeId, body: &Body) {
-        let (Body::AppendRejected { previous, .. }, Role::Leader(leader)) = (body, self.raft.role()) else {
-            return;
+impl LogRegression {
+    /// Inspects a message from a follower. If it confirms a regression, returns the input that makes the core resend
+    /// the lost entries.
+    pub fn check(&mut self, from: NodeId, body: &Body, raft: &Raft, context: &Context) -> Option<Input> {
+        let (Body::AppendRejected { previous, .. }, Role::Leader(leader)) = (body, raft.role()) else {
+            return None;
         };
-        let matched = leader.progress.get(&from).map(|progress| progress.matched);
-        let Some(matched) = matched.filter(|matched| previous <= matched) else { return };
-        let now = self.surroundings.clock.now();
-        let (acknowledged, since, refusals) = self.log_regression.0.entry(from).or_insert((matched, now, 0));
-        if *acknowledged != matched {
-            (*acknowledged, *since, *refusals) = (matched, now, 0);
+        let matched = leader.progress.get(&from)?.matched;
+        if *previous > matched {
+            return None;
         }
-        *refusals += 1;
-        if *refusals < REFUSALS_MIN
-            || now.since(*since) < ms(REFUSED_FOR_TIMEOUTS * self.options.election_timeout_ms.1)
+        let now = context.now();
+        let new_series = || Rejections { matched, since: now, count: 0 };
+        let rejections = self.0.entry(from).or_insert_with(new_series);
+        if rejections.matched != matched {
+            *rejections = new_series();
+        }
+        rejections.count += 1;
+        if rejections.count < REJECTIONS_MIN
+            || now.since(rejections.since) < context.election_timeouts(REJECTED_FOR_TIMEOUTS)
         {
-            return;
+            return None;
         }
-        self.log_regression.0.remove(&from);
+        self.0.remove(&from);
         tracing::warn!(
-            target: "eraft::node", node = %self.identity.id, member = %from, acknowledged = matched.0,
+            target: "eraft::node", node = %context.id, member = %from, acknowledged = matched.0,
             "log regression: the member lost acknowledged entries, probably because an older copy of its data \
              directory was restored, and the leader is resending them. Until it has caught up, a failure of \
              other members can lose committed writes. Move the restored directory aside and start the member \
              with an empty one instead"
         );
-        self.step(Input::Forgot { node: from });
+        Some(Input::Forgot { node: from })
     }
 }

@@ -6,96 +6,83 @@
 //!   before the timer is checked.
 //! - A failed write stops the replica with that error, and nothing further is acknowledged.
 //! - Every request gets a reply: a result, a rejection if it was definitely not executed, or otherwise *unknown*.
+//!
+//! The state of each concern belongs to a component, such as [`Proposals`] or [`LogWriter`]. Components never step the
+//! core and do not know the [`Driver`], which only connects them: `events.rs` routes inputs to the core, `effects.rs`
+//! routes its outputs, `rebuild.rs` resets the components, and `status.rs` collects their status.
 
-mod apply;
+mod applier;
 mod capacity;
 mod catch_up;
 mod compaction;
-mod compare;
-mod damaged;
+mod consistency;
+mod context;
 mod effects;
 mod events;
 mod fence;
-mod handover;
+mod in_flight;
 mod inbox;
-mod install;
+mod liveness;
 mod log_regression;
+mod log_writer;
 mod members;
 mod open;
+mod peers;
+mod proposals;
+mod reads;
 mod rebuild;
-mod timed;
-mod tuning;
+mod snapshot_receiver;
+mod snapshot_sender;
+mod stage_times;
+mod state_stores;
+mod status;
+mod timers;
+mod transfers;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 
 use super::Setup;
 use super::condition::Condition;
-use super::identity::Identity;
+use super::fencing::standby;
 use super::leadership::Leadership;
-use super::log_store::LogStore;
 use super::membership_state::MembershipState;
-use super::options::{Options, ms};
-use super::pointer::{StatePointer, Trust};
-use super::snapshots::{Load, Snapshot, Staged, Travelled};
-use super::state::{State, Summary};
-use super::transport::Transport;
-use eraft_base::mutants::MutantId;
-use eraft_base::types::{Index, NodeId, StoreId, Term};
-use eraft_env::Surroundings;
-use eraft_env::observe::{Event as Observed, Observer};
-use eraft_env::random::Site;
-use eraft_env::timers::{Moment, Wheel};
+use super::snapshots::Travelled;
+use eraft_base::mutants::mutate;
+use eraft_env::observe::Event as Observed;
+use eraft_env::timers::Moment;
 use eraft_machine::StateMachine;
 use eraft_machine::view::ViewError;
+use eraft_proto::admin::Status;
 use eraft_proto::raft::GroupIdentity;
-use eraft_raft::{Effect, Entry, Message, Persist, Raft, RequestId, Timer, WriteId};
-use eraft_storage::{BoxFuture, StorageError, Volume};
+use eraft_raft::{Effect, Raft};
+use eraft_storage::{BoxFuture, StorageError};
 
-use handover::Handover;
+use applier::Applier;
+use capacity::Capacity;
+use catch_up::CatchUp;
+use compaction::Compactor;
+use consistency::ConsistencyCheck;
+use context::Context;
 pub(crate) use inbox::Recipient;
 pub(super) use inbox::{Answer, Event, SnapshotOrder};
-use inbox::{Changed, Offer, Read, Transferred};
 pub use inbox::{Decision, Denial, ReplicaError, TransferError};
-use install::Outgoing;
-pub(super) use open::open;
-pub(super) use open::open_survivor;
-use timed::Timed;
+use inbox::{Inbox, RequestIds};
+use log_writer::LogWriter;
+use members::Members;
+pub(super) use open::{Opened, open, open_survivor};
+use peers::Peers;
+use proposals::Proposals;
+use reads::Reads;
+use snapshot_receiver::SnapshotReceiver;
+use snapshot_sender::SnapshotSender;
+use state_stores::StateStores;
+use timers::Timers;
+use transfers::Transfers;
 
-/// The alarms that wake the driver, besides its inbox.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Alarm {
-    Raft(Timer),
-    Flush,
-    /// The held snapshot was not asked for again in time, so it is released.
-    ReleaseSnapshot,
-    /// The rest of a partly received snapshot was not offered in time, so the part is deleted.
-    DropLeftover,
-    /// Retry the reads that were blocked by client backpressure.
-    Reads,
-}
-
-type Completion = Pin<Box<dyn Future<Output = Result<(), StorageError>> + Send>>;
-
-/// The opened stores and the core, as a driver starts with them; made by `open`.
-pub(super) struct Opened {
-    pub raft: Raft,
-    pub armed: Vec<Effect>,
-    pub log_store: LogStore,
-    pub state: State,
-    pub state_number: u64,
-    /// A part of a snapshot is stored beside the state.
-    pub has_leftover: bool,
-    /// The store of a damaged state that is kept until a snapshot has come.
-    pub damaged: Option<String>,
-}
-
-/// What a driver shares with the handles on its replica.
+/// The state that a driver shares with the handles of its replica.
 pub(super) struct Shared<M: StateMachine> {
     /// The driver's inbox, for tasks that report back. It is weak so that they do not keep the replica running.
     pub events: mpsc::WeakSender<Event<M>>,
@@ -107,107 +94,35 @@ pub(super) struct Shared<M: StateMachine> {
     pub leadership: Arc<Leadership>,
 }
 
+/// The Raft core of one replica and the components around it.
+// Dropping a component wakes the tasks that wait on its channels, so the order of the fields affects simulation digests.
 pub(super) struct Driver<M: StateMachine> {
-    machine: M,
-    identity: Identity,
-    options: Options,
-    surroundings: Surroundings,
-    observer: Arc<dyn Observer>,
-    volume: Arc<dyn Volume>,
-    membership_state: Arc<MembershipState>,
-    /// The time at which this leader last heard each member from its recorded data directory, since it leads.
-    heard: BTreeMap<NodeId, Moment>,
-    /// The same for data directories that the group has given up.
-    outdated: BTreeMap<NodeId, Moment>,
-    log_regression: log_regression::LogRegression,
-    leads_since: Moment,
-    /// What this node tells its peers of itself, and what they have told.
-    condition: Arc<Condition>,
-    conditions: BTreeMap<NodeId, (StoreId, eraft_proto::raft::Condition)>,
-    comparison: compare::Comparison,
-    catch_up: catch_up::CatchUp,
-    /// The time at which this leader last had an empty data directory recorded for each member.
-    let_in: BTreeMap<NodeId, Moment>,
-    inbox: mpsc::Receiver<Event<M>>,
-    /// The driver's inbox, for tasks that report back.
-    events: mpsc::WeakSender<Event<M>>,
-    transport: Transport,
+    context: Context,
+    inbox: Inbox<M>,
+    timers: Timers,
+    peers: Peers,
 
     raft: Raft,
+    /// The effects that the core has returned and the driver has not executed yet.
     effects: Vec<Effect>,
-    log_store: LogStore,
-    state: State,
-    state_number: u64,
-    /// The store of a damaged state that is kept until a snapshot has come.
-    damaged: Option<String>,
-    wheel: Wheel<Alarm>,
-    election_draws: Site,
-
-    /// Writes queued behind the one in flight.
-    persists: Vec<Persist>,
-    /// The write in flight, and the last ID that it makes durable.
-    writing: Option<(WriteId, Completion)>,
-    /// The start of that write, if an observer measures it.
-    writing_since: Option<Moment>,
-    /// The last write that is durable. Sends that name a later one wait.
-    written: WriteId,
-    compaction: Option<compaction::Compaction>,
-    /// Sends that wait for a write, by id.
-    waiting_sends: VecDeque<(WriteId, NodeId, Message)>,
-    flushing: Option<(Summary, Completion)>,
-    /// The start of that flush, if an observer measures it.
-    flushing_since: Option<Moment>,
-    /// Committed entries that are not applied yet, because the overlay is full or the loop iteration ran out of time.
-    unapplied: VecDeque<Entry>,
-    /// The time from which this turn of the loop applies nothing more; `None` if it has applied nothing yet.
-    apply_until: Option<Moment>,
-    /// The last turn had no time for the rest of those entries.
-    has_more_to_apply: bool,
-    /// Notified when entries were applied.
-    applied: Arc<Notify>,
+    request_ids: RequestIds,
     leadership: Arc<Leadership>,
 
-    next_request: u64,
-    /// Proposals that the core does not have yet, in their order.
-    admitted: Vec<(RequestId, Bytes)>,
-    /// The waiters for the `admitted` proposals and for those handed to the core in this step, until the core names their
-    /// index. Each has the time at which its proposal was taken.
-    proposing: BTreeMap<RequestId, (Moment, Answer<M::Reply>)>,
-    /// Proposals in the log, by index.
-    proposed: BTreeMap<Index, (Term, Moment, Answer<M::Reply>)>,
-    /// Reads handed to the core, in the order of their ids, until it says that they are ready.
-    reading: VecDeque<(RequestId, Read<M>)>,
-    /// Ready reads that wait until the state has reached their index. None has a lower one than those before it, but for those
-    /// that were put off.
-    reads: VecDeque<(Index, Read<M>)>,
-    /// Ready reads whose clients have yet to take earlier answers.
-    put_off: Vec<Read<M>>,
-    /// The time from which this turn of the loop serves no more reads; `None` if it has served none yet.
-    reads_until: Option<Moment>,
-    /// Transfers of leadership that the core was asked for.
-    transferring: BTreeMap<RequestId, Transferred>,
-    timed: Timed,
-    /// Changes of members that the core was asked for, with the id of the node to be added.
-    changing: BTreeMap<RequestId, (Option<NodeId>, Changed)>,
-    /// Transfers that are over and wait until the next leader is known.
-    transferred: Vec<Transferred>,
-    handover: Handover,
+    log_writer: LogWriter,
+    compactor: Compactor,
+    applier: Applier<M>,
+    state_stores: StateStores,
 
-    /// A snapshot that the core is being asked about, and its sender's term.
-    offer: Option<(Term, Offer)>,
-    /// For the snapshot that is being received: the term of its sender, and a channel whose end tells the receiver that
-    /// a later leader has offered another.
-    receiving: Option<(Term, Option<oneshot::Sender<()>>)>,
-    staged: Option<Staged>,
-    /// For each follower that is being sent a snapshot: the index from which it will need the log, and a signal that it
-    /// has reopened its stream.
-    sending: BTreeMap<NodeId, Outgoing>,
-    /// The snapshot that is being sent, or was when its stream failed. The next follower is offered the same one.
-    held: Option<Arc<Snapshot>>,
-    travelled: Arc<Travelled>,
-    /// What this node tells the snapshots that it sends.
-    load: Arc<Load>,
-    failure: Option<ReplicaError>,
+    proposals: Proposals<M::Reply>,
+    reads: Reads<M>,
+    members: Members,
+    transfers: Transfers,
+    snapshot_receiver: SnapshotReceiver,
+    snapshot_sender: SnapshotSender,
+
+    consistency: ConsistencyCheck,
+    capacity: Capacity,
+    catch_up: CatchUp,
 }
 
 impl<M: StateMachine> Driver<M> {
@@ -220,92 +135,50 @@ impl<M: StateMachine> Driver<M> {
         let Shared { events, membership_state, travelled, condition, applied, leadership } = shared;
         // The core got its configuration when it was opened.
         let Setup { machine, config: _, identity, options, surroundings, observer, volume } = setup;
-        let transport = Transport::start(&identity, &membership_state, &condition, &options, &surroundings);
-        let election_draws = surroundings.draws.site("election", identity.id.0);
-        let mut wheel = Wheel::default();
-        if opened.has_leftover {
-            wheel.arm(Alarm::DropLeftover, surroundings.clock.now().after(ms(options.snapshot_hold_ms)));
+        let mutants = opened.raft.config().mutants;
+        let context = Context { id: identity.id, options, surroundings, observer, volume, mutants };
+        let peers = Peers::start(identity, membership_state.clone(), condition.clone(), &context);
+        let mut timers = Timers::new(&context);
+        if opened.has_partial_snapshot {
+            snapshot_receiver::keep_partial(&mut timers, &context);
         }
         Self {
-            machine,
-            identity,
-            options,
-            surroundings,
-            observer,
-            volume,
-            membership_state,
-            heard: BTreeMap::new(),
-            outdated: BTreeMap::new(),
-            log_regression: log_regression::LogRegression::default(),
-            leads_since: Moment::default(),
-            condition,
-            conditions: BTreeMap::new(),
-            comparison: compare::Comparison::default(),
-            catch_up: catch_up::CatchUp::default(),
-            let_in: BTreeMap::new(),
-            inbox,
-            events,
-            transport,
+            context,
+            inbox: Inbox::new(inbox, events),
+            timers,
+            peers,
             raft: opened.raft,
-            effects: opened.armed,
-            log_store: opened.log_store,
-            state: opened.state,
-            state_number: opened.state_number,
-            damaged: opened.damaged,
-            wheel,
-            election_draws,
-            persists: Vec::new(),
-            writing: None,
-            writing_since: None,
-            written: WriteId(0),
-            compaction: None,
-            waiting_sends: VecDeque::new(),
-            flushing: None,
-            flushing_since: None,
-            unapplied: VecDeque::new(),
-            apply_until: None,
-            has_more_to_apply: false,
-            applied,
+            effects: opened.effects,
+            request_ids: RequestIds::default(),
             leadership,
-            next_request: 0,
-            admitted: Vec::new(),
-            proposing: BTreeMap::new(),
-            proposed: BTreeMap::new(),
-            reading: VecDeque::new(),
-            reads: VecDeque::new(),
-            put_off: Vec::new(),
-            reads_until: None,
-            transferring: BTreeMap::new(),
-            timed: Timed::default(),
-            changing: BTreeMap::new(),
-            transferred: Vec::new(),
-            handover: Handover::default(),
-            offer: None,
-            receiving: None,
-            staged: None,
-            sending: BTreeMap::new(),
-            held: None,
-            travelled,
-            load: Arc::default(),
-            failure: None,
+            log_writer: LogWriter::new(opened.log_store),
+            compactor: Compactor::default(),
+            applier: Applier::new(machine, opened.state, applied),
+            state_stores: StateStores::new(opened.state_number, opened.corrupt_store),
+            proposals: Proposals::new(mutants),
+            reads: Reads::default(),
+            members: Members::new(membership_state),
+            transfers: Transfers::default(),
+            snapshot_receiver: SnapshotReceiver::default(),
+            snapshot_sender: SnapshotSender::new(travelled),
+            consistency: ConsistencyCheck::new(condition.clone()),
+            capacity: Capacity::new(condition.clone()),
+            catch_up: CatchUp::new(condition),
         }
     }
 
     /// Runs until `shutdown` resolves, every handle is dropped, or something fails.
     pub(super) async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), ReplicaError> {
         let mut shutdown = std::pin::pin!(shutdown);
-        let result = self.run_until(shutdown.as_mut()).await;
-        // Mark the unreadable store as suspect, unless the state is being rebuilt: then the failed read was of the old store.
+        let result = self.run_loop(shutdown.as_mut()).await;
+        // While the state is being rebuilt, a failed read concerns the old store and not the current one.
         if let Err(ReplicaError::View(_)) = &result
             && !self.raft.lacks_state()
         {
-            let suspect = StatePointer { number: self.state_number, trust: Trust::Suspect };
-            if let Err(error) = suspect.write(&*self.volume).await {
-                tracing::warn!(%error, "the state store is not marked as suspect");
-            }
+            self.state_stores.mark_suspect(&self.context).await;
         }
         let unhealthy = result.as_ref().err().map(ToString::to_string);
-        let (observer, id) = (self.observer.clone(), self.identity.id);
+        let (observer, id) = (self.context.observer.clone(), self.context.id);
         if let Ok(Some(by)) = result {
             self.stand_by(by, shutdown).await;
         }
@@ -313,60 +186,59 @@ impl<M: StateMachine> Driver<M> {
         result.map(drop)
     }
 
-    /// The loop. Returns the later epoch if it ends because this member is fenced.
-    async fn run_until(
+    /// Runs the event loop. If the loop ends because this member is fenced, returns the epoch that superseded it.
+    async fn run_loop(
         &mut self,
         shutdown: impl Future<Output = ()>,
     ) -> Result<Option<GroupIdentity>, ReplicaError> {
-        self.state.set_apart(M::own_prefixes())?;
+        self.applier.count_internal_keys()?;
         let mut shutdown = std::pin::pin!(shutdown);
-        let mut alarm: Option<(Moment, BoxFuture<()>)> = None;
-        let link = self.surroundings.link.clone();
-        self.observer.observe(
-            self.identity.id,
-            &Observed::Opened {
-                raft: &self.raft,
-                applied: self.state.now().base.position,
-                replica_hash: self.state.now().content.hash,
-            },
-        );
-        let notice = self.membership_state.notice(self.surroundings.clock.now());
+        let mut wake_up: Option<(Moment, BoxFuture<()>)> = None;
+        let link = self.context.surroundings.link.clone();
+        self.observe_opened();
+        let notice = self.members.state().notice(self.context.now());
         if !notice.is_empty() {
-            tracing::warn!(target: "eraft::node", node = %self.identity.id, "{notice}");
+            tracing::warn!(target: "eraft::node", node = %self.context.id, "{notice}");
         }
-        self.execute().await?;
+        self.execute_effects().await?;
         loop {
-            if let Some(by) = self.membership_state.fencing.fenced_by() {
-                self.persist_fence(by).await?;
+            if let Some(by) = self.members.state().fencing.fenced_by() {
+                self.leadership.set(None);
+                fence::persist(by, &self.context).await?;
                 return self.stop().await.map(|()| Some(by));
             }
-            self.submit_writes();
-            self.submit_flush();
-            self.tell_load();
-            let due = self.wheel.next().expect("the election timer or the heartbeat is always armed");
-            // A sleep that ends early costs one turn of the loop. A new sleep for each event would fill the simulator's
-            // heap.
-            if alarm.as_ref().is_none_or(|(at, _)| *at > due) {
-                let clock = self.surroundings.clock.clone();
-                alarm = Some((due, Box::pin(async move { clock.sleep_until(due).await })));
+            self.log_writer.submit(&self.context);
+            self.applier.flush_if_full(&mut self.timers, &self.context);
+            self.snapshot_sender.report_load(
+                self.request_ids.issued(),
+                self.raft.log(),
+                &self.context.options,
+            );
+            let due = self.timers.next_deadline().expect("the election or heartbeat timer is always armed");
+            // The sleep is replaced only by an earlier one. Waking too early costs one iteration, whereas a new sleep
+            // for each event would fill the simulator's timer heap.
+            if wake_up.as_ref().is_none_or(|(at, _)| *at > due) {
+                let clock = self.context.surroundings.clock.clone();
+                wake_up = Some((due, Box::pin(async move { clock.sleep_until(due).await })));
             }
-            let (_, sleep) = alarm.as_mut().expect("just set");
-            (self.apply_until, self.reads_until) = (None, None);
-            let goes_on = self.has_more_to_apply || self.has_ready_reads();
+            let (_, sleep) = wake_up.as_mut().expect("just set");
+            self.applier.begin_iteration();
+            self.reads.begin_iteration();
+            let has_backlog =
+                self.applier.ran_out_of_time() || self.reads.has_ready(self.applier.applied().index);
             let event = tokio::select! {
                 biased;
                 () = &mut shutdown => return self.stop().await.map(|()| None),
-                result = completion(&mut self.writing) => {
-                    let id = self.writing.take().expect("it completed").0;
-                    self.or_planted(result)?;
-                    self.persisted(id);
-                    self.go_on_compacting();
+                (write, result) = self.log_writer.completed() => {
+                    self.check_write(result)?;
+                    self.log_written(write);
+                    self.continue_compaction();
                     None
                 }
-                result = completion(&mut self.flushing) => {
-                    let summary = self.flushing.take().expect("it completed").0;
-                    self.or_planted(result).map_err(state_error)?;
-                    self.flushed(summary)?;
+                (flush, result) = self.applier.flush_completed() => {
+                    self.check_write(result).map_err(state_error)?;
+                    self.applier.mark_flushed(flush, &self.context);
+                    self.start_compaction();
                     None
                 }
                 event = self.inbox.recv() => match event {
@@ -374,76 +246,72 @@ impl<M: StateMachine> Driver<M> {
                     None => return Ok(None),
                 },
                 () = sleep => {
-                    alarm = None;
+                    wake_up = None;
                     None
                 }
-                // The last turn had no time for all that it could have done.
-                () = std::future::ready(()), if goes_on => None,
+                () = std::future::ready(()), if has_backlog => None,
             };
-            link.gate(self.identity.id).await;
-            if self.membership_state.fencing.fenced_by().is_some() {
+            link.gate(self.context.id).await;
+            if self.members.state().fencing.fenced_by().is_some() {
                 if let Some(event) = event {
                     event.reject("this node is fenced", || self.status());
                 }
                 continue;
             }
-            // Lets other tasks that are ready add their requests first: all share messages, a write and a sync.
+            // Other runnable tasks enqueue their requests first, so that all share the messages, the write and the fsync.
             #[cfg(not(madsim))]
-            if event.is_some() || goes_on {
+            if event.is_some() || has_backlog {
                 tokio::task::yield_now().await;
             }
             if let Some(event) = event {
-                self.take(event).await?;
+                self.handle_batch(event).await?;
             }
             self.fire_timers().await?;
-            self.propose();
-            self.execute().await?;
-            self.rebuild_if_needed().await?;
+            self.propose_queued();
+            self.execute_effects().await?;
+            if self.needs_rebuild() {
+                self.rebuild().await?;
+            }
         }
     }
 
-    /// Returns `result`, unless a planted bug changes it.
-    fn or_planted(&self, result: Result<(), StorageError>) -> Result<(), StorageError> {
-        let mutants = self.raft.config().mutants;
-        match result {
-            Err(StorageError::Full { .. }) if mutants.is(MutantId::DiskFullIsSuccess) => Ok(()),
-            Err(_) if mutants.is(MutantId::AsyncPersistErrorIgnored) => Ok(()),
-            result => result,
-        }
+    /// Passes on the result of a log write or a state flush. Every error is fatal.
+    fn check_write(&self, result: Result<(), StorageError>) -> Result<(), StorageError> {
+        mutate!(self.context.mutants, result,
+            DiskFullIsSuccess => if matches!(result, Err(StorageError::Full { .. })) { Ok(()) } else { result },
+            AsyncPersistErrorIgnored => Ok(()))
     }
 
-    /// Completes the write in flight and flushes the state, so that the next start has nothing to reapply. Events that
-    /// arrive in the meantime are not processed.
+    fn observe_opened(&self) {
+        let (applied, replica_hash) = (self.applier.applied(), self.applier.replica_hash());
+        self.context.observe(&Observed::Opened { raft: &self.raft, applied, replica_hash });
+    }
+
+    /// Completes the log write in flight and flushes the state, so that the next start has nothing to reapply. Events
+    /// that arrive in the meantime are not processed.
     async fn stop(&mut self) -> Result<(), ReplicaError> {
-        if self.writing.is_some() {
-            completion(&mut self.writing).await?;
-        }
-        if let Some((summary, flush)) = self.flushing.take() {
-            flush.await?;
-            self.state.flushed(summary);
-        }
-        if self.state.needs_flush() {
-            let (summary, flush) = self.state.flush();
-            flush.await?;
-            self.state.flushed(summary);
-        }
-        Ok(())
+        self.log_writer.finish().await?;
+        Ok(self.applier.flush_all().await?)
+    }
+
+    /// Closes the stores and the peer streams, and from then on only reports the fence. Requests in flight end with an
+    /// unknown outcome.
+    async fn stand_by(self, by: GroupIdentity, shutdown: impl Future<Output = ()>) {
+        let notice = standby::notice(self.members.state().fencing.identities().of_group(), by);
+        tracing::error!(target: "eraft::node", node = %self.context.id, "{notice}");
+        let role = standby::FENCED.to_owned();
+        let last = Status { role, leader: 0, notice, fenced_by: Some(by), ..self.status() };
+        // The block drops the rest of the driver.
+        let inbox = { self }.inbox.into_receiver();
+        standby::stand_by(inbox, last, shutdown).await;
     }
 }
 
-/// Treats a state store that reports damage like one that cannot be read.
+/// Converts a flush error. Corruption is handled like a failed read, so that the store is verified at the next start.
 fn state_error(error: StorageError) -> ReplicaError {
     match error {
         StorageError::Corrupt { .. } => ViewError(error.to_string()).into(),
         other => other.into(),
-    }
-}
-
-/// Waits for the work in progress and returns its result. Never resolves if there is none.
-async fn completion<T>(work: &mut Option<(T, Completion)>) -> Result<(), StorageError> {
-    match work {
-        Some((_, future)) => future.await,
-        None => std::future::pending().await,
     }
 }
 

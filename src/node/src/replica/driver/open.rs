@@ -9,34 +9,48 @@ use super::super::LOG_STORE;
 use super::super::log_store::LogStore;
 use super::super::pointer::{self, StatePointer, Trust};
 use super::super::state::State;
-use super::{Opened, ReplicaError};
-use eraft_base::mutants::{MutantId, Mutants};
+use super::ReplicaError;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_raft::founding::Place;
-use eraft_raft::{Base, Config, HardState, Membership, Position, Raft};
+use eraft_raft::{Base, Config, Effect, HardState, Membership, Position, Raft};
 use eraft_storage::{StorageError, Volume};
 
+/// The opened stores and the recovered core with which a driver starts.
+pub(in crate::replica) struct Opened {
+    pub raft: Raft,
+    /// The core's initial effects.
+    pub effects: Vec<Effect>,
+    pub log_store: LogStore,
+    pub state: State,
+    /// The number of the store that holds the state.
+    pub state_number: u64,
+    /// Whether the next store holds a partially received snapshot.
+    pub has_partial_snapshot: bool,
+    /// The name of a corrupt state store that is retained until a snapshot arrives.
+    pub corrupt_store: Option<String>,
+}
+
 impl Opened {
-    /// Whether the data directory is as empty as a new one, so that its node has never voted, acknowledged or applied
-    /// anything.
+    /// Whether the data directory is empty, which means that its node has never voted, acknowledged or applied anything.
     pub fn is_blank(&self) -> bool {
         self.log_store.was_blank() && self.state.now().base.position == Position::default()
     }
 
-    /// Writes the record of a new member into a blank data directory, durably.
+    /// Durably writes a new member's initial membership and hard state to an empty data directory.
     pub async fn join(&mut self, Place { membership, hard }: Place) -> Result<(), ReplicaError> {
         let base = Base { position: Position::default(), membership: membership.clone() };
         let log = self.log_store.reset(hard, base).await?;
         self.state.found(&membership);
-        self.armed.clear();
+        self.effects.clear();
         let store = self.raft.store();
-        self.raft = Raft::new(self.raft.config().clone(), hard, log, Index(0), &mut self.armed);
+        self.raft = Raft::new(self.raft.config().clone(), hard, log, Index(0), &mut self.effects);
         self.raft.set_store(store);
         Ok(())
     }
 }
 
-/// Opens the stores of a replica and applies the open-time rule: the state decides what the log may start with.
+/// Opens the stores of a replica and reconciles its log with its state.
 pub(in crate::replica) async fn open(
     volume: &dyn Volume,
     config: Config,
@@ -45,8 +59,8 @@ pub(in crate::replica) async fn open(
     open_stores(volume, config, members, false).await
 }
 
-/// As [`open`], for the last replica that is left of its group. No other copy of its state exists, so a damaged one is an
-/// error and stays as it is, also if an earlier start has put an empty one in its place.
+/// Like [`open`], for the only surviving replica of a group. No other copy of the state exists, so a corrupt state is an
+/// error and is left untouched, even if an earlier start has replaced it with an empty one.
 pub(in crate::replica) async fn open_survivor(
     volume: &dyn Volume,
     config: Config,
@@ -58,29 +72,25 @@ async fn open_stores(
     volume: &dyn Volume,
     config: Config,
     members: &Membership,
-    is_last: bool,
+    is_survivor: bool,
 ) -> Result<Opened, ReplicaError> {
-    let (mut log_store, hard, mut log) = match LogStore::open(volume.open(LOG_STORE).await?, members) {
-        Err(_) if config.mutants.is(MutantId::DiskDamagedLogWiped) => {
-            volume.remove(LOG_STORE).await?;
-            LogStore::open(volume.open(LOG_STORE).await?, members)?
-        }
-        opened => opened?,
-    };
+    let store = volume.open(LOG_STORE).await?;
+    let (mut log_store, hard, mut log) = mutate!(config.mutants, LogStore::open(store, members),
+        DiskDamagedLogWiped => mutated::open_or_wipe_log(store, members, volume).await)?;
 
-    // A log that is not empty knows the members.
+    // The membership in an existing log takes precedence.
     let members = &log.membership().clone();
-    let (mut pointer, state) = open_state(volume, members, is_last, config.mutants).await?;
-    let (stores, mut has_leftover, mut earlier) = (volume.list().await?, false, Vec::new());
+    let (mut pointer, state) = open_state(volume, members, is_survivor, config.mutants).await?;
+    let (stores, mut has_partial_snapshot, mut earlier) = (volume.list().await?, false, Vec::new());
     for name in &stores {
         match pointer::store_number(name) {
-            // No crash leaves such a store: the file that names it is gone. What is in it must not be deleted.
+            // A crash cannot leave such a store, so the pointer file was lost. The store must not be deleted.
             Some(number) if number > pointer.number + 1 => {
                 return Err(ReplicaError::Inconsistent(pointer::is_gone(name)));
             }
             // The store holds a partial snapshot, which its sender may resume.
-            Some(number) if number == pointer.number + 1 => has_leftover = true,
-            // The store holds the state before the last snapshot, or a damaged one.
+            Some(number) if number == pointer.number + 1 => has_partial_snapshot = true,
+            // The store holds the state before the last snapshot, or a corrupt state.
             Some(number) if number != pointer.number => earlier.push(name),
             _ => {}
         }
@@ -88,8 +98,8 @@ async fn open_stores(
 
     let applied = state.now().base.clone();
     let position = applied.position;
-    let may_lack_log = config.mutants.is(MutantId::DiskDamagedLogWiped);
-    if log_store.was_blank() && position != Position::default() && !may_lack_log {
+    let is_log_missing = log_store.was_blank() && position != Position::default();
+    if mutate!(config.mutants, is_log_missing, DiskDamagedLogWiped => false) {
         return Err(ReplicaError::Inconsistent(format!(
             "the state is at entry {} but the Raft log is missing, and with it this node's votes and \
              acknowledged entries. Restore the log, or move the whole data directory aside so that the node \
@@ -97,10 +107,10 @@ async fn open_stores(
             position.index
         )));
     }
-    let has_hole = log.first_index() > position.index.next();
+    let has_gap = log.first_index() > position.index.next();
     // A replica that is rebuilding its state gets a snapshot, if there is another member to send one.
     let is_alone = members.members().len() < 2;
-    if has_hole && position == Position::default() && pointer.trust != Trust::Rebuilding && !is_alone {
+    if has_gap && position == Position::default() && pointer.trust != Trust::Rebuilding && !is_alone {
         tracing::warn!(
             store = pointer.store(),
             "the state store is missing; waiting for a snapshot from the leader"
@@ -108,8 +118,8 @@ async fn open_stores(
         pointer.trust = Trust::Rebuilding;
         pointer.write(volume).await?;
     }
-    if has_hole && (pointer.trust != Trust::Rebuilding || is_alone) {
-        let advice = match has_leftover {
+    if has_gap && (pointer.trust != Trust::Rebuilding || is_alone) {
+        let advice = match has_partial_snapshot {
             true => pointer::is_gone(&pointer::store_name(pointer.number + 1)),
             false => "restore the missing files, or restore a backup".to_owned(),
         };
@@ -120,21 +130,20 @@ async fn open_stores(
             position.index
         )));
     }
-    if !has_hole && pointer.trust == Trust::Rebuilding {
+    if !has_gap && pointer.trust == Trust::Rebuilding {
         pointer = StatePointer::whole(pointer.number);
         pointer.write(volume).await?;
     }
-    let damaged = pointer.damaged(&stores);
-    if let Some(store) = &damaged {
+    let corrupt_store = pointer.damaged(&stores);
+    if let Some(store) = &corrupt_store {
         tracing::warn!(store, "keeping the corrupt state store until another member sends a snapshot");
     }
-    for name in earlier.into_iter().filter(|name| damaged.as_ref() != Some(*name)) {
+    for name in earlier.into_iter().filter(|name| corrupt_store.as_ref() != Some(*name)) {
         volume.remove(name).await?;
     }
     let behind = position.index > log.last().index;
     let hard = if behind || log.term_at(position.index).is_some_and(|term| term != position.term) {
-        // The term of the state may have been lost with the last write to the log. A vote of an earlier term does not
-        // matter then.
+        // The write that recorded the state's term may have been lost. A vote in an earlier term is then obsolete.
         let vote = hard.vote.filter(|_| hard.term >= position.term);
         let hard = HardState { term: hard.term.max(position.term), vote };
         log = log_store.reset(hard, applied).await?;
@@ -142,30 +151,38 @@ async fn open_stores(
     } else {
         hard
     };
-    let mut armed = Vec::new();
-    let raft = Raft::new(config, hard, log, position.index, &mut armed);
-    Ok(Opened { raft, armed, log_store, state, state_number: pointer.number, has_leftover, damaged })
+    let mut effects = Vec::new();
+    let raft = Raft::new(config, hard, log, position.index, &mut effects);
+    Ok(Opened {
+        raft,
+        effects,
+        log_store,
+        state,
+        state_number: pointer.number,
+        has_partial_snapshot,
+        corrupt_store,
+    })
 }
 
-/// Whether a store could not be read because the process lacks files, memory or permission. The store may be intact then.
-fn is_want(error: &StorageError) -> bool {
+/// Whether a read failed for lack of file descriptors, memory or permission, in which case the store may be intact.
+fn is_resource_error(error: &StorageError) -> bool {
     let text = error.to_string();
     ["Too many open files", "Cannot allocate memory", "Permission denied"]
         .iter()
-        .any(|want| text.contains(want))
+        .any(|cause| text.contains(cause))
 }
 
-/// Opens the state. If its store is damaged, an empty one takes its place, durably. A replica that `is_last` never does that;
-/// it goes back to a store that was set aside as damaged, if that can be read after all.
+/// Opens the state, and durably replaces a corrupt store with an empty one. The only survivor of a group never does that.
+/// It falls back to a store that was set aside as corrupt, if that store now passes verification.
 async fn open_state(
     volume: &dyn Volume,
     members: &Membership,
-    is_last: bool,
+    is_survivor: bool,
     mutants: Mutants,
 ) -> Result<(StatePointer, State), ReplicaError> {
     let named = StatePointer::read(volume).await?;
-    let comes_back = is_last && named.damaged(&volume.list().await?).is_some();
-    let pointer = match comes_back {
+    let falls_back = is_survivor && named.damaged(&volume.list().await?).is_some();
+    let pointer = match falls_back {
         true => StatePointer { number: named.number - 1, trust: Trust::Suspect },
         false => named,
     };
@@ -178,8 +195,8 @@ async fn open_state(
         Ok(state) if pointer.trust != Trust::Suspect => return Ok((pointer, state)),
         Ok(state) => match state.verify() {
             Ok(()) => {
-                if comes_back {
-                    // It may hold a part of a snapshot, and nothing names it beside this state.
+                if falls_back {
+                    // This store may hold a partial snapshot, and the restored pointer would not account for it.
                     volume.remove(&pointer::store_name(named.number + 1)).await?;
                 }
                 let whole = StatePointer::whole(pointer.number);
@@ -190,17 +207,40 @@ async fn open_state(
         },
         Err(error) => error,
     };
-    let has_copies = !is_last && members.members().len() > 1;
-    if !has_copies || is_want(&error) {
+    let has_copies = !is_survivor && members.members().len() > 1;
+    if !has_copies || is_resource_error(&error) {
         return Err(error.into());
     }
     tracing::warn!(%error, store = pointer.store(), "the state store is corrupt; rebuilding from an empty store");
-    // A store that waits for a snapshot has nothing to keep, and the damaged one before it stays.
-    let waits = pointer.damaged(&volume.list().await?).is_some();
-    let rebuilding = StatePointer { number: pointer.number + u64::from(!waits), trust: Trust::Rebuilding };
-    // A store of this name may hold a part of a snapshot.
+    // A store that waits for a snapshot holds no data, so its number is reused and the older corrupt store is kept.
+    let is_rebuilding = pointer.damaged(&volume.list().await?).is_some();
+    let rebuilding =
+        StatePointer { number: pointer.number + u64::from(!is_rebuilding), trust: Trust::Rebuilding };
+    // A store of this name may hold a partial snapshot.
     volume.remove(&rebuilding.store()).await?;
     rebuilding.write(volume).await?;
     let store = volume.open(&rebuilding.store()).await?;
     Ok((rebuilding, State::open(store, members, mutants)?))
+}
+
+#[cfg(feature = "mutants")]
+mod mutated {
+    use std::sync::Arc;
+
+    use super::{HardState, LOG_STORE, LogStore, Membership, StorageError, Volume};
+    use eraft_raft::Log;
+    use eraft_storage::Store;
+
+    /// `disk.damaged_log_wiped`: replaces a log that cannot be opened with an empty one.
+    pub async fn open_or_wipe_log(
+        store: Arc<dyn Store>,
+        members: &Membership,
+        volume: &dyn Volume,
+    ) -> Result<(LogStore, HardState, Log), StorageError> {
+        if let Ok(opened) = LogStore::open(store, members) {
+            return Ok(opened);
+        }
+        volume.remove(LOG_STORE).await?;
+        LogStore::open(volume.open(LOG_STORE).await?, members)
+    }
 }

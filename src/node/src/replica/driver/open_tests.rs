@@ -2,14 +2,18 @@
 
 use prost::Message as _;
 
-use super::super::state::APPLIED_KEY;
+use super::super::state::{APPLIED_KEY, Summary};
 use super::testing::TestDisk;
 use super::tests::replica;
 use super::*;
+use crate::replica::Options;
+use crate::replica::pointer::StatePointer;
+use eraft_base::types::{Index, NodeId, Term};
 use eraft_machine::Content;
 use eraft_machine::view::Batch;
 use eraft_raft::founding::Place;
 use eraft_raft::{Base, Config, HardState, Membership, Position};
+use eraft_storage::Volume;
 use eraft_storage::memory::MemoryVolume;
 
 /// The state is ahead of the log, as after a crash between the switch to a snapshot and the log's reset.
@@ -100,7 +104,7 @@ async fn a_damaged_state_is_kept_and_the_last_survivor_comes_back_to_it_if_it_ca
     for _ in 0..3 {
         let opened = open(&volume, config.clone(), &members).await.expect("it waits for a snapshot");
         assert!(opened.raft.lacks_state());
-        assert_eq!(opened.damaged.as_deref(), Some("state.0"));
+        assert_eq!(opened.corrupt_store.as_deref(), Some("state.0"));
         assert_eq!(volume.list().await, Ok(["log", "state.0", "state.1"].map(str::to_owned).to_vec()));
         drop(opened);
         write(&volume, "state.1", APPLIED_KEY, b"damaged, too").await;
@@ -112,7 +116,7 @@ async fn a_damaged_state_is_kept_and_the_last_survivor_comes_back_to_it_if_it_ca
     write(&volume, "state.2", b"k/a", b"a part of a snapshot").await;
     for _ in 0..2 {
         let opened = open_survivor(&volume, config.clone()).await.expect("it is whole");
-        assert_eq!((opened.state.now().base.position, opened.damaged), (position, None));
+        assert_eq!((opened.state.now().base.position, opened.corrupt_store), (position, None));
     }
     let opened = open(&volume, config, &members).await.expect("it is whole");
     assert!(opened.state_number == 0 && !opened.raft.lacks_state());
@@ -128,13 +132,16 @@ async fn a_damaged_state_makes_way_for_a_snapshot_that_has_no_room_beside_it() {
         panic!("it is a member");
     };
     let mut driver = Driver::new(setup, replica.shared, inbox, opened);
-    driver.damaged = Some("state.9".to_owned());
+    driver.state_stores = StateStores::new(0, Some("state.9".to_owned()));
     handle.set_no_room(Some("less than it needs".to_owned()));
-    driver.drop_damaged();
-    assert!(driver.damage().is_some_and(|notice| notice.contains("stores/state.9")), "no snapshot comes");
-    driver.receiving = Some((Term(4), None));
-    driver.drop_damaged();
-    assert_eq!(driver.damage(), None);
+    driver.prune_corrupt_store();
+    let notice = driver.state_stores.notice();
+    assert!(notice.is_some_and(|notice| notice.contains("stores/state.9")), "no snapshot is being received");
+    let (reply, _order) = tokio::sync::oneshot::channel();
+    assert!(driver.snapshot_receiver.offer(Term(4), reply));
+    driver.snapshot_receiver.accept_offer(driver.state_stores.next_name(), &mut driver.timers);
+    driver.prune_corrupt_store();
+    assert_eq!(driver.state_stores.notice(), None);
 }
 
 /// A state that was given up came back if its store was still there when `eraft data recover` opened the last survivor.
@@ -146,8 +153,7 @@ async fn a_state_that_is_built_anew_from_the_whole_log_takes_the_place_of_the_ol
         panic!("it is a member");
     };
     let mut driver = Driver::new(setup, replica.shared, inbox, opened);
-    driver.comparison.differs = true;
-    driver.rebuild_if_needed().await.expect("it writes");
+    driver.rebuild().await.expect("it writes");
     assert_eq!(StatePointer::read(&*volume).await.expect("it is there"), StatePointer::whole(1));
 }
 

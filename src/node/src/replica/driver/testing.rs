@@ -1,13 +1,43 @@
-//! A disk in memory that a test can stop, or make unreadable.
+//! Test fixtures: a context for components, and an in-memory disk that a test can stall or make unreadable.
 
 use tokio::sync::Mutex;
 
 use super::*;
+use crate::replica::Options;
+use eraft_base::mutants::Mutants;
+use eraft_base::types::NodeId;
+use eraft_env::Surroundings;
+use eraft_env::buggify::Buggify;
+use eraft_env::link::Link;
+use eraft_env::observe::NoObserver;
+use eraft_env::random::Draws;
+use eraft_env::timers::Clock;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View};
-use eraft_storage::Store;
 use eraft_storage::memory::MemoryVolume;
+use eraft_storage::{Store, Volume};
 
-/// See the module. Clones are the same disk.
+pub(super) fn surroundings() -> Surroundings {
+    Surroundings {
+        link: Link,
+        clock: Clock::default(),
+        draws: Draws::new(1, "driver-test"),
+        buggify: Buggify,
+    }
+}
+
+/// Returns the context of node 1, with default options and an empty in-memory disk.
+pub(super) fn context() -> Context {
+    Context {
+        id: NodeId(1),
+        options: Options::default(),
+        surroundings: surroundings(),
+        observer: Arc::new(NoObserver),
+        volume: Arc::new(MemoryVolume::default()),
+        mutants: Mutants::default(),
+    }
+}
+
+/// An in-memory disk. Clones share their data.
 #[derive(Clone, Default)]
 pub(super) struct TestDisk {
     pub volume: MemoryVolume,

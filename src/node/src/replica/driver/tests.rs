@@ -5,24 +5,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::testing::TestDisk;
+use super::testing::{TestDisk, surroundings};
 use super::*;
-use crate::replica::{Replica, Service, Setup, Tuning};
+use crate::replica::{Identity, Options, Replica, Service, Setup, Tuning};
 use eraft_base::mutants::Mutants;
-use eraft_base::types::{Index, StoreId, Term};
-use eraft_env::buggify::Buggify;
+use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::caller::Caller;
 use eraft_env::frames::Splitter;
-use eraft_env::link::Link;
-use eraft_env::random::Draws;
-use eraft_env::timers::Clock;
+use eraft_env::observe::Observer;
 use eraft_machine::kv::{KvLimits, KvMachine, KvQuery};
 use eraft_proto::raft as pb;
 use eraft_proto::raft::batch::Content;
 use eraft_raft::founding::Place;
-use eraft_raft::{Body, Config, HardState, MemberRecord, Membership, Position};
+use eraft_raft::{Body, Config, Entry, HardState, MemberRecord, Membership, Message, Position};
+use eraft_storage::Volume;
 use eraft_storage::memory::MemoryVolume;
 
 /// Records the inputs and effects of the core as text.
@@ -68,12 +67,7 @@ pub(super) async fn replica_on(
     let nobody = |node| (NodeId(node), "127.0.0.1:1".parse().expect("an address"));
     let nodes = (1..=members).map(nobody).collect();
     let identity = Identity { cluster_id: "test".into(), service: Service::Kv, id: NodeId(1), nodes };
-    let surroundings = Surroundings {
-        link: Link,
-        clock: Clock::default(),
-        draws: Draws::new(1, "driver-test"),
-        buggify: Buggify,
-    };
+    let surroundings = surroundings();
     let machine = KvMachine::new(KvLimits::default(), Mutants::default()).expect("valid limits");
     let setup = Setup { machine, config, identity, options, surroundings, observer, volume };
     Replica::open(setup).await.expect("it opens")
@@ -464,7 +458,8 @@ async fn a_member_whose_log_is_full_is_sent_no_entries() {
             has_come = matches!(event, Event::Messages { .. });
             driver.handle(event);
         }
-        let is_dropped_by = |node, entries| driver.is_dropped_by(NodeId(node), &append(entries));
+        let is_dropped_by =
+            |node, entries| driver.peers.would_drop(NodeId(node), &append(entries), &driver.raft);
         assert_eq!(is_dropped_by(2, vec![entry.clone()]), log_full);
         assert!(!is_dropped_by(2, Vec::new()), "the answer tells where its log ends");
         assert!(!is_dropped_by(3, vec![entry.clone()]));

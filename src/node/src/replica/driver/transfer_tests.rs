@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::tests::{Journal, elect, propose, replica, say, soon};
 use super::*;
-use crate::replica::Tuning;
+use crate::replica::{Options, Tuning};
+use eraft_base::types::{Index, NodeId, Term};
 use eraft_machine::kv::KvQuery;
 use eraft_raft::{Body, Position};
 

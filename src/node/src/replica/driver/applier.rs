@@ -1,0 +1,263 @@
+//! Applies committed entries to the state machine, and flushes the applied state in the background.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use super::context::Context;
+use super::in_flight::InFlight;
+use super::inbox::ReplicaError;
+use super::timers::{Alarm, Timers};
+use crate::replica::options::{Options, ms};
+use crate::replica::state::{State, Summary};
+use eraft_base::types::Index;
+use eraft_env::buggify::Point;
+use eraft_env::observe::{Event as Observed, Measured};
+use eraft_env::timers::Moment;
+use eraft_machine::StateMachine;
+use eraft_machine::view::ViewError;
+use eraft_raft::{Entry, Log, Membership, Payload, Position};
+use eraft_storage::{StorageError, Store};
+
+/// One write of the overlay to the state store.
+pub(super) struct Flush {
+    summary: Summary,
+    started: Option<Moment>,
+}
+
+/// The state machine, its state, and the committed entries that have yet to be applied.
+pub(super) struct Applier<M> {
+    machine: M,
+    state: State,
+    flush: InFlight<Flush>,
+    /// The committed entries that wait because the overlay is full or the time slice has ended.
+    backlog: VecDeque<Entry>,
+    /// The end of this loop iteration's time slice, or `None` if the iteration has not applied an entry yet.
+    slice_end: Option<Moment>,
+    ran_out_of_time: bool,
+    waiters: Arc<Notify>,
+    /// A failed read of the state that has not stopped the replica yet.
+    read_error: Option<ViewError>,
+}
+
+impl<M: StateMachine> Applier<M> {
+    pub fn new(machine: M, state: State, waiters: Arc<Notify>) -> Self {
+        Self {
+            machine,
+            state,
+            flush: InFlight::default(),
+            backlog: VecDeque::new(),
+            slice_end: None,
+            ran_out_of_time: false,
+            waiters,
+            read_error: None,
+        }
+    }
+
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// The last applied entry.
+    pub fn applied(&self) -> Position {
+        self.state.now().base.position
+    }
+
+    /// The last applied index that would survive a crash.
+    pub fn flushed_index(&self) -> Index {
+        self.state.durable().base.position.index
+    }
+
+    pub fn replica_hash(&self) -> u64 {
+        self.state.now().content.hash
+    }
+
+    /// Counts the state machine's internal keys, which the status excludes. Must be called for each newly opened state.
+    pub fn count_internal_keys(&mut self) -> Result<(), ViewError> {
+        self.state.set_apart(M::own_prefixes())
+    }
+
+    pub fn query(&self, query: &M::Query) -> Result<M::Answer, ViewError> {
+        self.machine.read(&self.state, query)
+    }
+
+    /// Records that the state or a copy of it could not be read, so that [`Self::check_readable`] fails.
+    pub fn report_unreadable(&mut self, error: ViewError) {
+        self.read_error = Some(error);
+    }
+
+    pub fn check_readable(&mut self) -> Result<(), ViewError> {
+        self.read_error.take().map_or(Ok(()), Err)
+    }
+
+    pub fn enqueue(&mut self, committed: Vec<Entry>) {
+        self.backlog.extend(committed);
+    }
+
+    /// Whether applying cannot keep up with commits. Entries that only wait for the next time slice are ignored, unless
+    /// there are at least as many as the inbox holds.
+    pub fn is_overloaded(&self, options: &Options) -> bool {
+        !self.backlog.is_empty() && (!self.ran_out_of_time || self.backlog.len() >= options.inbox_capacity)
+    }
+
+    /// Whether the last round stopped at the end of its time slice, so that the loop must continue without sleeping.
+    pub fn ran_out_of_time(&self) -> bool {
+        self.ran_out_of_time
+    }
+
+    /// Grants a new time slice.
+    pub fn begin_iteration(&mut self) {
+        self.slice_end = None;
+    }
+
+    /// Starts a round of [`Self::next_entry`] calls. Returns false if the round is to be skipped.
+    pub fn begin_round(&mut self, context: &Context) -> bool {
+        self.ran_out_of_time = false;
+        !self.backlog.is_empty() && !context.forces(Point::SlowApply)
+    }
+
+    /// Removes the next committed entry, unless the overlay is full or the time slice has ended. The slice starts with
+    /// the first entry of a loop iteration.
+    pub fn next_entry(&mut self, context: &Context) -> Option<Entry> {
+        if self.backlog.is_empty()
+            || self.state.unflushed_bytes() >= 2 * context.options.apply_overlay_bytes_max
+        {
+            return None;
+        }
+        let now = context.now();
+        if now >= *self.slice_end.get_or_insert(now.after(context.time_slice())) {
+            self.ran_out_of_time = true;
+            return None;
+        }
+        self.backlog.pop_front()
+    }
+
+    /// Whether `entry` directly follows the applied state. Otherwise an installed snapshot already covers it.
+    pub fn is_next(&self, entry: &Entry) -> bool {
+        entry.index == self.applied().index.next()
+    }
+
+    /// Applies the [next](Self::is_next) entry. Returns the state machine's reply if the entry is a command.
+    pub fn apply(
+        &mut self,
+        entry: &Entry,
+        log: &Log,
+        context: &Context,
+    ) -> Result<Option<M::Reply>, ViewError> {
+        let position = entry.position();
+        let (batch, reply) = match &entry.payload {
+            Payload::Command(command) => {
+                let (batch, reply) = self.machine.apply(&self.state, position, command)?;
+                (batch, Some(reply))
+            }
+            Payload::Noop | Payload::Membership(_) => Default::default(),
+        };
+        self.state.advance(position, log.named_at(position.index), &batch)?;
+        context.observe(&Observed::Applied { entry, batch: &batch, replica_hash: self.replica_hash() });
+        self.state.write(batch);
+        Ok(reply)
+    }
+
+    /// Wakes the tasks that wait for the applied index to advance.
+    pub fn notify_waiters(&self) {
+        self.waiters.notify_waiters();
+    }
+
+    /// Arms the flush timer if applied entries are not durable.
+    pub fn schedule_flush(&mut self, timers: &mut Timers, context: &Context) {
+        if self.state.needs_flush() && context.forces(Point::EagerFlush) {
+            self.start_flush(timers, context);
+        }
+        if self.state.needs_flush() {
+            timers.ensure_armed(Alarm::Flush, ms(context.options.apply_flush_ms), context);
+        }
+    }
+
+    /// Starts a flush ahead of the timer if the overlay has reached its size limit.
+    pub fn flush_if_full(&mut self, timers: &mut Timers, context: &Context) {
+        if self.state.unflushed_bytes() >= context.options.apply_overlay_bytes_max {
+            self.start_flush(timers, context);
+        }
+    }
+
+    /// Starts a flush, unless one is in flight or there is nothing to write.
+    pub fn start_flush(&mut self, timers: &mut Timers, context: &Context) {
+        if self.flush.is_idle() && self.state.needs_flush() {
+            timers.disarm(Alarm::Flush);
+            let (summary, write) = self.state.flush();
+            self.flush.start(Flush { summary, started: context.start_timing() }, write);
+        }
+    }
+
+    /// Waits for the flush in flight. Never resolves if there is none. Cancel safe.
+    pub async fn flush_completed(&mut self) -> (Flush, Result<(), StorageError>) {
+        self.flush.completed().await
+    }
+
+    /// Records that `flush` has succeeded.
+    pub fn mark_flushed(&mut self, flush: Flush, context: &Context) {
+        let applied = flush.summary.base.position;
+        context.finish_timing(Measured::Flush, flush.started);
+        if applied.index >= self.flushed_index() {
+            self.state.flushed(flush.summary);
+        }
+        context.observe(&Observed::Flushed { applied });
+    }
+
+    /// Makes all applied entries durable, for a graceful shutdown.
+    pub async fn flush_all(&mut self) -> Result<(), StorageError> {
+        if let Some(flush) = self.flush.finish().await? {
+            self.state.flushed(flush.summary);
+        }
+        if self.state.needs_flush() {
+            let (summary, write) = self.state.flush();
+            write.await?;
+            self.state.flushed(summary);
+        }
+        Ok(())
+    }
+
+    /// Waits until no flush is writing to the current store. Must precede [`Self::replace_state`].
+    pub async fn quiesce(&mut self) -> Result<(), StorageError> {
+        self.flush.finish().await.map(drop)
+    }
+
+    /// Switches to the state in `store` and discards the overlay and the backlog.
+    pub fn replace_state(
+        &mut self,
+        store: Arc<dyn Store>,
+        membership: &Membership,
+        timers: &mut Timers,
+    ) -> Result<(), ReplicaError> {
+        debug_assert!(self.flush.is_idle(), "a flush to the previous store is in flight");
+        self.state.replace(store, membership)?;
+        self.count_internal_keys()?;
+        timers.disarm(Alarm::Flush);
+        self.backlog.clear();
+        Ok(())
+    }
+}
+
+#[cfg(feature = "mutants")]
+pub(super) mod mutated {
+    use super::super::inbox::{Answer, Decision};
+    use super::{Applier, Position, StateMachine};
+
+    /// `kv.reply_before_log`: computes the result of `command` now, and reports it in place of the real result.
+    pub fn reply_before_log<M: StateMachine>(
+        applier: &Applier<M>,
+        at: Position,
+        command: &[u8],
+        reply: Answer<M::Reply>,
+    ) -> Answer<M::Reply> {
+        let Ok((_, early)) = applier.machine.apply(&applier.state, at, command) else { return reply };
+        Answer::then(move |decision, stages| {
+            let decision = match decision {
+                Decision::Done(_, index) => Decision::Done(early, index),
+                other => other,
+            };
+            reply.send_after(stages, decision);
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! Collects a replica's status from the core and the components.
+
+use super::Driver;
+use eraft_base::types::{NodeId, StoreId};
+use eraft_machine::StateMachine;
+use eraft_proto::admin::{MemberStatus, Status};
+use eraft_raft::Role;
+
+impl<M: StateMachine> Driver<M> {
+    pub(super) fn status(&self) -> Status {
+        let (raft, state, applied) = (&self.raft, self.applier.state(), self.applier.applied().index);
+        let (store, run) = self.members.state().names();
+        Status {
+            node_id: self.context.id.0,
+            cluster_id: self.peers.identity().cluster_id.clone(),
+            role: raft.role().name().to_owned(),
+            term: raft.hard().term.0,
+            leader: raft.leader().map_or(0, |node| node.0),
+            commit: raft.commit().0,
+            applied: applied.0,
+            durable_applied: self.applier.flushed_index().0,
+            log_first: raft.log().first_index().0,
+            log_last: raft.log().last().index.0,
+            keys: state.user_keys(),
+            bytes: state.now().content.bytes,
+            replica_hash: self.applier.replica_hash(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            log_bytes: raft.log().bytes() as u64,
+            snapshot_sent_bytes: self.snapshot_sender.traffic().sent_bytes(),
+            snapshot_received_bytes: self.snapshot_sender.traffic().received_bytes(),
+            notice: self.notice(),
+            full: self.capacity.full(raft).map(|full| full.why).unwrap_or_default(),
+            no_room: self.capacity.low_space().unwrap_or_default(),
+            behind: self.catch_up.behind(raft, applied, &self.context),
+            quota_bytes: self.context.options.quota_bytes,
+            compared: self.consistency.status(raft.is_leader(), self.peers.conditions()),
+            members: raft.membership().members().into_iter().map(|node| self.member_status(node)).collect(),
+            store: store.0,
+            run,
+            identities: Some(self.members.state().identities()),
+            ..Status::default()
+        }
+    }
+
+    /// Joins the components' messages for operators.
+    fn notice(&self) -> String {
+        let is_leader = self.raft.is_leader();
+        let [full, low_space] = self.capacity.notices(&self.raft);
+        let notices = [
+            Some(self.members.state().notice(self.context.now())),
+            self.members.liveness().notice(self.raft.membership(), &self.context),
+            full,
+            low_space,
+            self.consistency.notice(is_leader),
+            self.state_stores.notice(),
+            is_leader.then(|| self.peers.own_condition().concern()),
+        ];
+        notices.into_iter().flatten().filter(|notice| !notice.is_empty()).collect::<Vec<_>>().join("; ")
+    }
+
+    /// The status of one member. Only a leader knows the match indexes of the other members.
+    fn member_status(&self, node: NodeId) -> MemberStatus {
+        let membership = self.raft.membership();
+        let record = membership.records.get(&node);
+        let is_awaited = record.is_some_and(|record| record.store == StoreId(0));
+        let role = match (membership.voters.contains(&node), membership.outgoing.contains(&node)) {
+            _ if is_awaited => "awaited",
+            (true, false) if !membership.outgoing.is_empty() => "joining",
+            (true, _) => "voter",
+            (false, true) => "leaving",
+            (false, false) => "learner",
+        };
+        let matched = match self.raft.role() {
+            _ if node == self.context.id => self.raft.durable().0,
+            Role::Leader(leader) => leader.progress.get(&node).map_or(0, |progress| progress.matched.0),
+            _ => 0,
+        };
+        let closed = match node == self.context.id {
+            true => self.peers.own_condition().told().is_some_and(|own| own.closed),
+            false => self.peers.conditions().verified(node, &self.raft).is_some_and(|peer| peer.closed),
+        };
+        MemberStatus {
+            id: node.0,
+            address: record.map(|record| record.address.clone()).unwrap_or_default(),
+            role: role.to_owned(),
+            matched,
+            answers: self.members.liveness().is_reachable(node, &self.context),
+            closed,
+        }
+    }
+}
