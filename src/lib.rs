@@ -51,6 +51,7 @@
 //! | [`client`], [`history`] | The client, and history recording for the linearizability checker |
 //! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
 //! | [`process`] | Running a node as a process: logging, signals, the admin port |
+//! | [`ops`] | Backup, restore, import, inspection, membership changes and forced recovery |
 //! | [`cli`] | The `eraft` command line |
 //!
 //! `examples/` shows how to use the client and how to replicate a custom state machine. The simulator is the
@@ -85,6 +86,9 @@ pub use eraft_machine as machine;
 pub use eraft_node::process;
 #[doc(inline)]
 pub use eraft_node::{replica, service};
+#[cfg(not(madsim))]
+#[doc(inline)]
+pub use eraft_ops as ops;
 #[doc(inline)]
 pub use eraft_proto as proto;
 #[doc(inline)]

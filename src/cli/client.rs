@@ -15,6 +15,7 @@ use crate::client::{Client, ClientOptions};
 use crate::env::Surroundings;
 use crate::env::trace::TraceId;
 use crate::history::Recorder;
+use crate::ops::{Connection, client_options};
 use crate::process;
 use crate::process::shutdown::Signals;
 use crate::types::NodeId;
@@ -83,11 +84,23 @@ pub(super) struct HistoryArgs {
 
 impl Reach {
     pub(super) fn options(&self, nodes: BTreeMap<NodeId, SocketAddr>) -> ClientOptions {
-        let mut options = ClientOptions::new(nodes);
-        options.cluster_id = self.cluster_id.clone().unwrap_or_default();
-        options.deadline_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX).max(1);
-        options.attempt_ms = options.attempt_ms.min(options.deadline_ms);
-        options
+        client_options(nodes, self.cluster_id.clone().unwrap_or_default(), self.timeout)
+    }
+
+    /// Applies these flags to a connection to `target`.
+    pub(super) fn connection(&self, target: &Target, around: Surroundings) -> Connection {
+        let mut connection = match target.clone() {
+            Target::Ctrlers(ctrlers) => Connection::sharded(ctrlers, around),
+            Target::Group(nodes) => Connection::group(nodes, around),
+        };
+        connection.cluster_id.clone_from(&self.cluster_id);
+        connection.timeout = self.timeout;
+        connection
+    }
+
+    /// Like [`Self::connection`], in a new environment. Fails if the TLS files are unusable.
+    pub(super) fn connect(&self, target: &Target) -> Result<Connection, Failure> {
+        Ok(self.connection(target, self.surroundings()?))
     }
 
     /// Returns the command's environment, with connections configured by the TLS flags.
@@ -99,20 +112,13 @@ impl Reach {
 impl ClientArgs {
     /// Creates a client. It connects when it is first used, and needs a runtime.
     pub(super) fn client(&self, recorder: Option<Arc<Recorder>>) -> Result<Client, Failure> {
-        let around = self.reach.surroundings()?;
-        let trace = self.trace.unwrap_or_else(|| TraceId::drawn(around.draws.site("trace", 0).next()));
-        tracing::debug!(target: "eraft::client", %trace, "search the node logs for this trace ID");
-        let client = match &self.target {
-            Target::Ctrlers(ctrlers) => {
-                let options = self.reach.options(ctrlers.nodes());
-                Client::sharded(options, around, recorder)
-            }
-            Target::Group(cluster) => {
-                let options = self.reach.options(cluster.nodes());
-                Client::new(options, around, recorder)
-            }
-        };
-        Ok(client.traced(trace))
+        Ok(self.connect()?.client(recorder))
+    }
+
+    pub(super) fn connect(&self) -> Result<Connection, Failure> {
+        let mut connection = self.reach.connect(&self.target)?;
+        connection.trace = self.trace;
+        Ok(connection)
     }
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::client::Reach;
 use super::failure::{Code, Failure, is_refusal};
 use super::group::{Group, LOOK_EVERY, names};
-use super::nodes::{dial, groups};
+use super::nodes::dial;
 use super::output::Output;
 use super::status;
 use super::target::Target;
@@ -51,7 +51,7 @@ struct Row {
 
 impl Compare {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let groups = groups(&self.target, &self.reach, &self.reach.surroundings()?).await?;
+        let groups = self.reach.connect(&self.target)?.groups().await?;
         let compared = join_all(groups.iter().map(|group| self.compare(group))).await;
         let rows: Vec<Row> =
             compared.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();

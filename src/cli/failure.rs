@@ -10,8 +10,8 @@ use rustix::process::geteuid;
 
 use super::Cli;
 use super::output::command_line;
-use crate::client::{Outcome, Refused};
-use crate::errors::for_display;
+use crate::client::Outcome;
+pub(super) use crate::ops::rpc::is_refusal;
 use crate::process::stderr::last_words;
 use crate::replica::ReplicaError;
 use crate::service::node::NodeError;
@@ -168,33 +168,7 @@ fn variable_of(flag: &str) -> Option<String> {
 /// Converts an operation's outcome to a result. `what` names the operation, and `look` tells the user how to find out
 /// whether it was executed.
 pub(super) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<T, Failure> {
-    match outcome {
-        Outcome::Ok(value) => Ok(value),
-        Outcome::Refused(Refused { unavailable: false, detail }) => {
-            Err(Failure::new(Code::Refused, format!("{what}: refused: {}", for_display(&detail))))
-        }
-        Outcome::Refused(Refused { unavailable: true, detail }) => Err(Failure::new(
-            Code::Unavailable,
-            format!(
-                "{what}: not executed: {}; try `eraft status`, or a longer --timeout",
-                for_display(&detail)
-            ),
-        )),
-        Outcome::Unknown(detail) => Err(Failure::new(
-            Code::Unknown,
-            format!(
-                "{what}: outcome unknown: {}; it may have been executed, {look} before trying again",
-                for_display(&detail)
-            ),
-        )),
-    }
-}
-
-/// Whether a node rejected a call permanently, because the call is meant for another node or the caller is not
-/// authorized.
-pub(super) fn is_refusal(status: &tonic::Status) -> bool {
-    use tonic::Code::{FailedPrecondition, PermissionDenied, Unauthenticated};
-    matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated)
+    Ok(crate::ops::outcome(what, outcome, look)?)
 }
 
 /// Explains why a node exited, in terms of its command-line flags.
@@ -263,6 +237,7 @@ fn advice(reason: &ReplicaError, directory: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::Refused;
     use crate::machine::view::ViewError;
 
     #[test]

@@ -179,7 +179,7 @@ impl Found {
             let Failure { code, message } = match answer {
                 Ok(left) if left.refused.is_empty() => continue,
                 Ok(left) => Failure::new(Code::Refused, left.refused),
-                Err(status) => failure(&status),
+                Err(status) => failure(&status).into(),
             };
             return Err(Failure::new(code, format!("member found: {node}: {message}")));
         }

@@ -28,6 +28,7 @@ mod manual;
 mod member;
 mod members;
 mod nodes;
+mod operations;
 mod output;
 mod pin;
 mod placement;

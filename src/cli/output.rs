@@ -5,9 +5,9 @@ use std::io::{ErrorKind, IsTerminal as _, Write as _};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
-use shlex::try_quote;
 
 use super::failure::{Code, Failure};
+pub(super) use crate::ops::text::command_line;
 use crate::untrusted::{escaped, escaped_lines};
 
 /// The output format.
@@ -26,16 +26,6 @@ pub(super) enum Format {
 pub(super) fn note(text: &str) {
     // There is nowhere to report a failure to write to standard error.
     let _ = writeln!(std::io::stderr(), "{}", escaped(text));
-}
-
-/// Joins arguments into a shell command, quoting them as needed.
-pub(super) fn command_line<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/:,=".contains(&byte);
-    let quoted = words.into_iter().map(|word| match !word.is_empty() && word.bytes().all(is_plain) {
-        true => word.into(),
-        false => try_quote(word).unwrap_or_default(), // fails for a zero byte, which no argument can have
-    });
-    quoted.collect::<Vec<_>>().join(" ")
 }
 
 /// Prints to standard output in the selected format.
@@ -107,19 +97,5 @@ impl Output {
         table.set_header(header);
         table.add_rows(rows);
         self.lines(&table.trim_fmt())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_from_elsewhere_are_one_word_of_a_command() {
-        assert_eq!(command_line(["eraft", "--cluster", "a:1,2=b:1"]), "eraft --cluster a:1,2=b:1");
-        assert_eq!(
-            command_line(["eraft", "--cluster-id", "$(reboot) it's"]),
-            r#"eraft --cluster-id '$(reboot) it'"'s""#
-        );
     }
 }

@@ -30,6 +30,7 @@ use crate::env::timers::Clock;
 use crate::machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use crate::machine::kv::{KvLimits, KvMachine};
 use crate::machine::shardkv::ShardMachine;
+pub(super) use crate::ops::DEFAULT_CLUSTER_ID;
 use crate::process::admin::{self, Metrics, Watch};
 use crate::process::logging::{LogFile, LogObserver, log_file, name_node};
 use crate::process::panics::exit_now;
@@ -44,9 +45,6 @@ use crate::service::{RateLimiter, Served, status};
 use crate::storage::leveldb::LevelDbVolume;
 use crate::storage::{BoxFuture, Volume};
 use crate::types::{GroupId, NodeId};
-
-/// The name of a cluster if the user gives none.
-pub(super) const DEFAULT_CLUSTER_ID: &str = "eraft";
 
 /// The data directory if the user gives none.
 pub(super) const DEFAULT_DB: &str = "eraft-data";

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::super::placement::ranges;
 use super::super::status::Node;
 use crate::client::{Client, Found, Outcome, Which};
 use crate::env::timers::Moment;
 use crate::machine::ctrler::Config;
+use crate::ops::text::ranges;
 use crate::types::{ConfigNum, GroupId, ShardId};
 
 /// The time between two points of the load.

@@ -1,7 +1,7 @@
 //! The key and value size limits that records are checked against before they are sent.
 
 use super::super::client::ClientArgs;
-use super::super::nodes::{ask_each, groups};
+use super::super::nodes::ask_each;
 use super::super::status::ANSWER_MAX;
 use super::super::target::Target;
 use super::super::values::byte_count;
@@ -36,7 +36,9 @@ impl Sizes {
 /// Reads the limits from the nodes that store keys. Returns the lowest, because any of these nodes may become a leader.
 pub(super) async fn of_cluster(client: &ClientArgs) -> Result<Sizes, String> {
     let around = client.reach.surroundings().map_err(|failure| failure.message)?;
-    let groups = tokio::time::timeout(ANSWER_MAX, groups(&client.target, &client.reach, &around)).await;
+    let groups =
+        tokio::time::timeout(ANSWER_MAX, client.reach.connection(&client.target, around.clone()).groups())
+            .await;
     let groups = groups.map_err(|_| "the controllers did not respond")?.map_err(|failure| failure.message)?;
     let controllers = usize::from(matches!(client.target, Target::Ctrlers(_)));
     let nodes = groups.iter().skip(controllers).flat_map(|group| group.nodes().into_values()).collect();

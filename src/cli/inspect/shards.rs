@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytesize::ByteSize;
 
-use super::super::placement::ranges;
 use super::super::status::Gathered;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::RaftGroup;
 use crate::machine::ctrler::{Config, Placement};
+use crate::ops::text::ranges;
 use crate::proto::admin::{ShardStatus, Status};
 use crate::types::{GroupId, ShardId};
 

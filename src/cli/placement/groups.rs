@@ -1,10 +1,10 @@
-//! Parses `GID=HOST:PORT,HOST:PORT,…` arguments and formats sets of shards for display.
+//! Parses `GID=HOST:PORT,HOST:PORT,…` arguments.
 
 use std::str::FromStr;
 
 use crate::addresses::Addresses;
 use crate::proto::ctrler as pb;
-use crate::types::{GroupId, ShardId};
+use crate::types::GroupId;
 
 /// A group and the addresses of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,23 +40,6 @@ pub(super) fn ids(groups: &[GroupAt]) -> String {
     groups.iter().map(|at| at.group.to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// Formats shards as ranges, such as `0-4,7`, or `-` if there are none. They must be in ascending order.
-pub(in super::super) fn ranges(shards: impl IntoIterator<Item = ShardId>) -> String {
-    let mut runs: Vec<(u64, u64)> = Vec::new();
-    for ShardId(shard) in shards {
-        match runs.last_mut() {
-            Some((_, last)) if *last + 1 == shard => *last = shard,
-            _ => runs.push((shard, shard)),
-        }
-    }
-    let shown = runs.iter().map(|(first, last)| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
-    });
-    let shown: Vec<_> = shown.collect();
-    if shown.is_empty() { "-".to_owned() } else { shown.join(",") }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,11 +60,5 @@ mod tests {
             let error = bad.parse::<GroupAt>().unwrap_err();
             assert!(error.contains(reason), "{bad}: {error}");
         }
-    }
-
-    #[test]
-    fn neighbours_are_shown_as_ranges() {
-        let of = |shards: &[u64]| ranges(shards.iter().copied().map(ShardId));
-        assert_eq!([of(&[]), of(&[3]), of(&[0, 1]), of(&[0, 1, 2, 4, 6, 7])], ["-", "3", "0-1", "0-2,4,6-7"]);
     }
 }

@@ -12,7 +12,6 @@ mod visit;
 
 use serde_json::json;
 
-pub(super) use self::groups::ranges;
 use self::groups::{GroupAt, encode};
 pub(super) use self::query::config_as_json;
 use super::client::CtrlersArgs;

@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::super::client::CtrlersArgs;
 use super::super::failure::{Code, Failure, outcome};
 use super::super::output::Output;
-use super::groups::ranges;
 use crate::client::{Client, Found, Which};
 use crate::machine::ctrler::Config;
+use crate::ops::text::ranges;
 use crate::types::{ConfigNum, GroupId, ShardId};
 
 const HEADER: [&str; 6] = ["GROUP", "STATE", "SHARDS", "WHICH", "PINNED", "ADDRESSES"];

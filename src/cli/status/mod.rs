@@ -7,9 +7,6 @@ mod gather;
 mod node;
 mod twins;
 
-use std::net::SocketAddr;
-use std::time::Duration;
-
 use serde::Serialize;
 
 pub(super) use self::gather::{Gathered, gather};
@@ -18,16 +15,10 @@ use self::node::{HEADER, SHARDS_HEADER};
 use self::twins::twins;
 use super::client::Reach;
 use super::failure::{Code, Failure};
-use super::nodes::dial;
 use super::output::{Output, note};
 use super::target::Target;
-use crate::env::Surroundings;
-use crate::proto::admin::admin_client::AdminClient;
-use crate::proto::admin::{Status, StatusRequest};
+pub(super) use crate::ops::rpc::{ANSWER_MAX, answer, ask, leader};
 use crate::types::ConfigNum;
-
-/// A node that has not answered within this time, or within `--timeout` if that is shorter, counts as offline.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StatusArgs {
@@ -48,38 +39,6 @@ struct Report<'a> {
     /// The number of the latest config, if there are controllers and they answer.
     config: Option<ConfigNum>,
     nodes: &'a [Node],
-}
-
-/// Asks the node at `address` for its status, once.
-pub(super) async fn ask(
-    address: SocketAddr,
-    within: Duration,
-    around: &Surroundings,
-) -> Result<Status, String> {
-    answer(address, within, around).await.map_err(|status| status.message().to_owned())
-}
-
-/// As [`ask`]. The error says whether there is a node that refuses to answer.
-pub(super) async fn answer(
-    address: SocketAddr,
-    within: Duration,
-    around: &Surroundings,
-) -> Result<Status, tonic::Status> {
-    crate::env::names::await_first_lookup(address).await;
-    let dialing = dial(address, around);
-    let asking = async move {
-        AdminClient::new(dialing.await?).get_status(StatusRequest {}).await.map(|answer| answer.into_inner())
-    };
-    let answer = around.clock.timeout(within, asking).await;
-    let late = || format!("no response within {}", humantime::format_duration(within));
-    let answer = answer.unwrap_or_else(|| Err(tonic::Status::deadline_exceeded(late())));
-    answer.map_err(|status| tonic::Status::new(status.code(), crate::errors::for_display(status.message())))
-}
-
-/// Returns the node that leads in the highest term.
-pub(super) fn leader<'a>(answers: impl Iterator<Item = &'a Status>) -> Option<u64> {
-    let leaders = answers.filter(|status| status.role == "leader");
-    leaders.max_by_key(|status| status.term).map(|status| status.node_id)
 }
 
 impl StatusArgs {

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use bytesize::ByteSize;
 use serde::Serialize;
 
-use super::super::placement::ranges;
 use crate::env::names::written;
 use crate::errors::ErrorCode;
+use crate::ops::text::ranges;
 use crate::proto::admin::{ShardStatus, Status};
 use crate::proto::raft::GroupIdentity;
 use crate::replica::Service;

@@ -1,0 +1,109 @@
+//! The list of node addresses by which a Raft group is reached.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+use eraft_base::addresses::{Addresses, AddressesError};
+use eraft_base::types::NodeId;
+use eraft_env::names::dialable;
+
+use crate::Error;
+
+/// The members of a group, as `HOST:PORT,HOST:PORT,…`, where the n-th address is node n. After membership changes the
+/// IDs can have gaps, and are written explicitly: `1=HOST:PORT,4=HOST:PORT,…`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cluster {
+    addresses: Addresses,
+    /// The IDs of the nodes, in the order of their addresses.
+    ids: Vec<NodeId>,
+}
+
+impl FromStr for Cluster {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        Self::parse(text).map_err(Error::invalid_input)
+    }
+}
+
+impl Cluster {
+    fn parse(text: &str) -> Result<Self, String> {
+        if !text.contains('=') {
+            let addresses: Addresses = text.parse().map_err(|error: AddressesError| error.to_string())?;
+            return Ok(addresses.into());
+        }
+        let mut nodes = BTreeMap::new();
+        for part in text.split(',') {
+            let (id, address) = part.split_once('=').ok_or_else(|| {
+                format!("{part:?} has no number, and others have one; write it like 1=HOST:PORT,4=HOST:PORT")
+            })?;
+            let id = id.trim().parse().ok().filter(|id| *id > 0).map(NodeId);
+            let id = id.ok_or_else(|| format!("{part:?} does not begin with a node's number, 1 or more"))?;
+            if nodes.insert(id, address.trim().to_owned()).is_some() {
+                return Err(format!("{id} is there twice"));
+            }
+        }
+        Self::numbered(nodes).map_err(|error| error.to_string())
+    }
+
+    /// Creates a list of nodes with these addresses.
+    pub fn numbered(nodes: BTreeMap<NodeId, String>) -> Result<Self, AddressesError> {
+        let (ids, addresses) = nodes.into_iter().unzip();
+        Ok(Self { addresses: Addresses::new(addresses)?, ids })
+    }
+
+    /// Returns the address of each node. Host names are resolved whenever a connection is opened.
+    pub fn nodes(&self) -> BTreeMap<NodeId, SocketAddr> {
+        self.ids.iter().copied().zip(dialable(&self.addresses)).collect()
+    }
+}
+
+impl From<Addresses> for Cluster {
+    fn from(addresses: Addresses) -> Self {
+        let ids = (1..).map(NodeId).take(addresses.as_slice().len()).collect();
+        Self { addresses, ids }
+    }
+}
+
+impl std::fmt::Display for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.ids.iter().copied().eq((1..=self.ids.len() as u64).map(NodeId)) {
+            return self.addresses.fmt(f);
+        }
+        let nodes = self.ids.iter().zip(self.addresses.as_slice());
+        let nodes: Vec<String> = nodes.map(|(id, address)| format!("{}={address}", id.0)).collect();
+        f.write_str(&nodes.join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clusters_are_lists_of_different_addresses() {
+        let cluster: Cluster = "127.0.0.1:1, [::1]:2".parse().unwrap();
+        assert_eq!(cluster.to_string(), "127.0.0.1:1,[::1]:2");
+        assert_eq!(cluster.nodes()[&NodeId(2)], "[::1]:2".parse().unwrap());
+    }
+
+    #[test]
+    fn a_cluster_whose_members_have_changed_names_their_numbers() {
+        let cluster: Cluster = "6=a:1, 2=b:1".parse().unwrap();
+        assert_eq!(cluster.to_string(), "2=b:1,6=a:1");
+        assert_eq!(cluster.nodes().into_keys().collect::<Vec<_>>(), [NodeId(2), NodeId(6)]);
+        assert_eq!("2=b:1,1=a:1".parse::<Cluster>().unwrap().to_string(), "a:1,b:1", "no number is missing");
+        for (bad, reason) in [
+            ("1=a:1,b:1", "\"b:1\" has no number"),
+            ("0=a:1", "1 or more"),
+            ("x=a:1", "a node's number"),
+            ("1=a:1,1=b:1", "n1 is there twice"),
+            ("1=a:1,2=a:1", "a:1 is there twice"),
+            ("1=a", "HOST:PORT"),
+        ] {
+            let error = bad.parse::<Cluster>().unwrap_err().message;
+            assert!(error.contains(reason), "{bad}: {error}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Describes which cluster an operation connects to, and how.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eraft_base::types::NodeId;
+use eraft_client::history::Recorder;
+use eraft_client::{Client, ClientOptions, Found, Which};
+use eraft_env::Surroundings;
+use eraft_env::trace::TraceId;
+
+use crate::Cluster;
+use crate::error::{Error, outcome};
+
+/// The name of a cluster whose nodes were started without one.
+pub const DEFAULT_CLUSTER_ID: &str = "eraft";
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The addresses of a cluster and the settings for requests to it. Sockets are opened only when an operation needs them.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Connection {
+    /// The controllers of a sharded cluster, or the nodes of a single group.
+    pub(crate) nodes: Cluster,
+    pub(crate) is_sharded: bool,
+    /// The expected cluster name. If it is set, nodes of other clusters are rejected.
+    pub cluster_id: Option<String>,
+    /// The timeout of each request, including retries. The default is 10 seconds.
+    pub timeout: Duration,
+    /// The trace ID of key-value requests. By default it is random.
+    pub trace: Option<TraceId>,
+    /// The clock, the randomness and the link, which holds the TLS settings.
+    pub surroundings: Surroundings,
+}
+
+impl Connection {
+    /// Connects to one Raft group: an unsharded cluster or, for a membership change, any group of a sharded cluster.
+    pub fn group(nodes: Cluster, surroundings: Surroundings) -> Self {
+        Self {
+            nodes,
+            is_sharded: false,
+            cluster_id: None,
+            timeout: DEFAULT_TIMEOUT,
+            trace: None,
+            surroundings,
+        }
+    }
+
+    /// Connects to a sharded cluster through its controllers.
+    pub fn sharded(ctrlers: Cluster, surroundings: Surroundings) -> Self {
+        Self { is_sharded: true, ..Self::group(ctrlers, surroundings) }
+    }
+
+    /// Creates a key-value client for the cluster. If there is a `recorder`, the client records its history.
+    pub fn client(&self, recorder: Option<Arc<Recorder>>) -> Client {
+        let around = self.surroundings.clone();
+        let trace = self.trace.unwrap_or_else(|| TraceId::drawn(around.draws.site("trace", 0).next()));
+        tracing::debug!(target: "eraft::client", %trace, "search the node logs for this trace ID");
+        let client = match self.is_sharded {
+            true => Client::sharded(self.options(), around, recorder),
+            false => Client::new(self.options(), around, recorder),
+        };
+        client.traced(trace)
+    }
+
+    /// Returns the Raft groups of the cluster: the controllers followed by the joined groups, or the only group.
+    #[doc(hidden)]
+    pub async fn groups(&self) -> Result<Vec<Cluster>, Error> {
+        let Some(ctrlers) = self.ctrlers() else { return Ok(vec![self.nodes.clone()]) };
+        let found = ctrlers.query(Which::Latest).await;
+        let Found { config, .. } = outcome("finding the groups", found, "check `eraft query`")?;
+        let groups = config.into_iter().flat_map(|config| config.groups.into_values().map(Cluster::from));
+        Ok(std::iter::once(self.nodes.clone()).chain(groups).collect())
+    }
+
+    /// Creates a client of the controllers, if the cluster is sharded.
+    #[doc(hidden)]
+    pub fn ctrlers(&self) -> Option<Client> {
+        self.is_sharded.then(|| Client::new(self.options(), self.surroundings.clone(), None))
+    }
+
+    pub(crate) fn options(&self) -> ClientOptions {
+        client_options(self.nodes.nodes(), self.expected_name(), self.timeout)
+    }
+
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.nodes.nodes().into_values().collect()
+    }
+
+    /// The cluster name for requests, in which an empty string matches any cluster.
+    pub(crate) fn expected_name(&self) -> String {
+        self.cluster_id.clone().unwrap_or_default()
+    }
+}
+
+/// Returns the options of a client whose requests, including retries, take at most `timeout`.
+pub fn client_options(
+    nodes: BTreeMap<NodeId, SocketAddr>,
+    cluster_id: String,
+    timeout: Duration,
+) -> ClientOptions {
+    let mut options = ClientOptions::new(nodes);
+    options.cluster_id = cluster_id;
+    options.deadline_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1);
+    options.attempt_ms = options.attempt_ms.min(options.deadline_ms);
+    options
+}

@@ -1,0 +1,28 @@
+//! Administrative operations on an eraft cluster. The `eraft` command line is a thin layer over this crate.
+//!
+//! | Module | Operations | Available in simulations |
+//! |---|---|---|
+//!
+//! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
+//! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
+//!
+//! The modules that are available in simulations (`--cfg madsim`) get time, randomness and connections only from the
+//! [`Surroundings`](eraft_env::Surroundings) of their connection.
+
+mod cluster;
+mod connection;
+mod error;
+mod report;
+#[doc(hidden)] // shared with the command line
+pub mod rpc;
+#[doc(hidden)] // shared with the command line
+pub mod text;
+
+pub use cluster::Cluster;
+pub use connection::Connection;
+#[doc(hidden)]
+pub use connection::{DEFAULT_CLUSTER_ID, client_options};
+#[doc(hidden)]
+pub use error::outcome;
+pub use error::{Error, ErrorKind};
+pub use report::{Event, Progress, Reporter, Stage};
