@@ -22,7 +22,6 @@ mod inspect;
 mod join;
 mod listening;
 mod live;
-mod loader;
 mod log;
 mod manual;
 mod member;

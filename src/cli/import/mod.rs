@@ -26,12 +26,11 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, Command};
 use tokio::sync::mpsc;
 
-use super::backup::progress_bar;
 use super::client::ClientArgs;
 use super::failure::{Code, Failure};
-use super::loader::Loader;
 use super::output::{Output, command_line, note};
 use super::values::{on_a_line, shown};
+use crate::ops::loader::Loader;
 use forms::{Event, Options};
 use limits::Sizes;
 use records::Record;
@@ -162,7 +161,8 @@ impl Import {
             return Err(Failure::usage("import: --escape requires --from redis or --from rdbtools"));
         }
         let (prefix, file, input) = self.open()?;
-        let loader = client.filter(|_| !self.dry_run).map(Loader::new).transpose()?;
+        let loader =
+            client.filter(|_| !self.dry_run).map(ClientArgs::connect).transpose()?.as_ref().map(Loader::new);
         let cluster_limits = match client {
             Some(client) => limits::of_cluster(client).await,
             None => Err("no cluster was given".to_owned()),
@@ -226,7 +226,7 @@ impl Run {
         let parser = tokio::task::spawn_blocking(move || {
             forms::read(input, &options, &mut |event| sender.blocking_send(event).is_ok())
         });
-        let bar = progress_bar(0);
+        let bar = indicatif::ProgressBar::new(0);
         let (mut errors, mut first) = (0, None::<Failure>);
         while let Some(event) = events.recv().await {
             let handled = self.handle(event).await;
@@ -265,17 +265,14 @@ impl Run {
             None => parser.await.map(drop).map_err(crashed),
         };
         // Writes that started before an input error are completed and counted.
-        let result = loader.finish().await.and(parsed);
+        let result = loader.finish().await.map_err(Failure::from).and(parsed);
         bar.finish_and_clear();
         match result {
             Ok(()) => loader.close().await,
             // Appending to the message would obscure a suggested command at its end.
             Err(failure) if self.read == 0 => return Err(failure),
             Err(failure) => {
-                return Err(Failure::new(
-                    failure.code,
-                    format!("{}; {}", failure.message, loader.progress()),
-                ));
+                return Err(Failure::new(failure.code, format!("{}; {}", failure.message, loader.counts())));
             }
         }
         Ok(())
@@ -313,7 +310,7 @@ impl Run {
             return Err(Failure::new(Code::Refused, format!("{place}key {}: {excess}", shown(&key))));
         }
         let Some(loader) = &mut self.loader else { return Ok(()) };
-        loader.put(key.into(), value.into(), place).await?;
+        loader.put_from(key.into(), value.into(), place).await?;
         if sizes.excess(self.accepted).is_some() {
             // The cluster may reject this record. Wait for the result, so that no later record is written in that case.
             loader.finish().await?;
@@ -330,7 +327,7 @@ impl Run {
         if *expiring > 0 {
             note(&format!("{expiring} keys had a TTL or lease in the source; they will not expire in eraft"));
         }
-        let written = self.loader.as_ref().map_or(0, Loader::written);
+        let written = self.loader.as_ref().map_or(0, |loader| loader.counts().written);
         if output.is_json() {
             return output.json(&serde_json::json!({
                 "read": read, "written": written, "left_out": left_out, "expiring": expiring,

@@ -13,7 +13,6 @@ mod visit;
 use serde_json::json;
 
 use self::groups::{GroupAt, encode};
-pub(super) use self::query::config_as_json;
 use super::client::CtrlersArgs;
 use super::failure::{Failure, outcome};
 use super::output::{Output, note};

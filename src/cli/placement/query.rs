@@ -1,14 +1,13 @@
 //! `query`: shows one shard config as a table or as JSON.
 
-use serde::Serialize;
-
 use super::super::client::CtrlersArgs;
 use super::super::failure::{Code, Failure, outcome};
 use super::super::output::Output;
 use crate::client::{Client, Found, Which};
 use crate::machine::ctrler::Config;
+use crate::ops::config_json::{Group, Report, groups};
 use crate::ops::text::ranges;
-use crate::types::{ConfigNum, GroupId, ShardId};
+use crate::types::ConfigNum;
 
 const HEADER: [&str; 6] = ["GROUP", "STATE", "SHARDS", "WHICH", "PINNED", "ADDRESSES"];
 
@@ -18,43 +17,6 @@ pub(in crate::cli) struct Query {
     num: Option<u64>,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
-}
-
-/// The JSON output. Fields may be added but are never renamed.
-#[derive(Serialize)]
-struct Report<'a> {
-    config: ConfigNum,
-    latest: ConfigNum,
-    oldest: ConfigNum,
-    shards: Vec<Shard>,
-    groups: Vec<Group<'a>>,
-}
-
-#[derive(Serialize)]
-struct Shard {
-    shard: ShardId,
-    group: Option<GroupId>,
-    /// The config that gave the shard to the group.
-    epoch: ConfigNum,
-    /// The previous owner, and the config since which it had the shard.
-    from: Option<From>,
-    pinned: bool,
-}
-
-#[derive(Serialize)]
-struct From {
-    group: GroupId,
-    epoch: ConfigNum,
-}
-
-#[derive(Serialize)]
-struct Group<'a> {
-    group: GroupId,
-    /// False if the group has left and others may still fetch shards from it.
-    joined: bool,
-    shards: Vec<ShardId>,
-    pinned: Vec<ShardId>,
-    addresses: &'a [String],
 }
 
 impl Query {
@@ -73,13 +35,8 @@ impl Query {
             title.push_str(", no group is joined");
         }
         output.line(&title)?;
-        output.rows(&HEADER, groups(&config).map(Group::row).collect())
+        output.rows(&HEADER, groups(&config).map(row).collect())
     }
-}
-
-/// The JSON output for `config` alone.
-pub(in crate::cli) fn config_as_json(config: &Config) -> serde_json::Value {
-    serde_json::json!(Report::new(config, config.num, config.num))
 }
 
 /// Queries a config, which must exist. Also returns the numbers of the latest config and of the oldest that is kept.
@@ -96,41 +53,13 @@ pub(super) async fn ask(
     Ok((config, latest, oldest))
 }
 
-/// Returns the joined groups, and then those that left and are still a source.
-fn groups(config: &Config) -> impl Iterator<Item = Group<'_>> {
-    let joined = config.groups.iter().map(|at| (true, at));
-    let left = config.left.iter().map(|at| (false, at));
-    joined.chain(left).map(|(joined, (group, addresses))| {
-        let pinned = |shard: &ShardId| config.placement(*shard).is_some_and(|placement| placement.pinned);
-        let shards: Vec<_> = config.shards_of(*group).collect();
-        let pinned = shards.iter().copied().filter(pinned).collect();
-        Group { group: *group, joined, shards, pinned, addresses: addresses.as_slice() }
-    })
-}
-
-impl Group<'_> {
-    fn row(self) -> Vec<String> {
-        vec![
-            self.group.to_string(),
-            if self.joined { "joined" } else { "left" }.to_owned(),
-            self.shards.len().to_string(),
-            ranges(self.shards),
-            ranges(self.pinned),
-            self.addresses.join(","),
-        ]
-    }
-}
-
-impl<'a> Report<'a> {
-    fn new(config: &'a Config, latest: ConfigNum, oldest: ConfigNum) -> Self {
-        let shards = config.placements().map(|(shard, placement)| Shard {
-            shard,
-            group: placement.owner,
-            epoch: placement.epoch,
-            from: placement.source.map(|source| From { group: source.group, epoch: source.epoch }),
-            pinned: placement.pinned,
-        });
-        let shards = shards.collect();
-        Self { config: config.num, latest, oldest, shards, groups: groups(config).collect() }
-    }
+fn row(group: Group<'_>) -> Vec<String> {
+    vec![
+        group.group.to_string(),
+        if group.joined { "joined" } else { "left" }.to_owned(),
+        group.shards.len().to_string(),
+        ranges(group.shards),
+        ranges(group.pinned),
+        group.addresses.join(","),
+    ]
 }

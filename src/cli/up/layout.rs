@@ -9,10 +9,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use super::super::backup::try_lock;
 use super::super::failure::{Code, Failure};
 use super::super::serve::node_directory;
 use super::super::values::Cluster;
+use crate::ops::backup::try_lock;
 use crate::replica::Service;
 use crate::types::{GroupId, NodeId};
 

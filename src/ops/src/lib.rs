@@ -2,6 +2,8 @@
 //!
 //! | Module | Operations | Available in simulations |
 //! |---|---|---|
+//! | [`backup`] | Save, list, verify, prune and restore backups | no |
+//! | [`loader`] | Write many keys concurrently | yes |
 //!
 //! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
 //! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
@@ -9,9 +11,14 @@
 //! The modules that are available in simulations (`--cfg madsim`) get time, randomness and connections only from the
 //! [`Surroundings`](eraft_env::Surroundings) of their connection.
 
+#[cfg(not(madsim))]
+pub mod backup;
 mod cluster;
+#[doc(hidden)] // shared with the command line
+pub mod config_json;
 mod connection;
 mod error;
+pub mod loader;
 mod report;
 #[doc(hidden)] // shared with the command line
 pub mod rpc;

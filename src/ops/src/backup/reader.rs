@@ -13,10 +13,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::super::failure::{Code, Failure};
 use super::frames::{self, Kind};
 use super::manifest::{FORMAT, Manifest, Part};
-use crate::proto::backup::{Chunk, Pair};
+use crate::error::{Error, ErrorKind};
+use eraft_proto::backup::{Chunk, Pair};
 
 /// The first bytes of a file.
 pub(super) const MAGIC: [u8; 8] = *b"ERAFTBK1";
@@ -27,17 +27,21 @@ const TRAILER_BYTES: u64 = 16;
 
 /// An open backup file with a valid manifest. The data frames are verified as they are read.
 #[derive(Clone, Debug)]
-pub(super) struct Backup {
+#[non_exhaustive]
+pub struct Backup {
+    /// The location of the file.
     pub path: PathBuf,
+    /// The description of the file's contents.
     pub manifest: Manifest,
+    /// The size of the file.
     pub file_bytes: u64,
     file: Arc<File>,
 }
 
 impl Backup {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path) -> Result<Self, Error> {
         let file = File::open(path)
-            .map_err(|error| Failure::from_io(format_args!("backup: {}", path.display()), &error))?;
+            .map_err(|error| Error::from_io(format_args!("backup: {}", path.display()), &error))?;
         let read = Self::read_manifest(&file);
         let (manifest, file_bytes) = read.map_err(|reason| damaged(path, &reason))?;
         Ok(Self { path: path.to_owned(), manifest, file_bytes, file: Arc::new(file) })
@@ -80,7 +84,8 @@ impl Backup {
         Ok((manifest, bytes))
     }
 
-    pub(super) fn name(&self) -> String {
+    /// The file name, without its directory.
+    pub fn name(&self) -> String {
         self.path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
     }
 
@@ -137,7 +142,7 @@ impl Changes {
 }
 
 impl Iterator for Changes {
-    type Item = Result<Pair, Failure>;
+    type Item = Result<Pair, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -158,6 +163,6 @@ impl Iterator for Changes {
 }
 
 /// Creates the error for an unusable backup. It names the file so that the user can choose another one.
-pub(super) fn damaged(path: &Path, reason: &str) -> Failure {
-    Failure::new(Code::Unhealthy, format!("backup: {} cannot be used: {reason}", path.display()))
+pub(super) fn damaged(path: &Path, reason: &str) -> Error {
+    Error::new(ErrorKind::Corrupt, format!("backup: {} cannot be used: {reason}", path.display()))
 }

@@ -1,17 +1,18 @@
 //! Writes many keys with concurrent requests, and keeps an exact count of the outcomes.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use super::client::ClientArgs;
-use super::failure::{Code, Failure, outcome};
-use super::values::shown;
-use crate::client::{Client, Outcome, Refused};
+use crate::Connection;
+use crate::error::{Error, ErrorKind, outcome};
+use crate::text::shown;
+use eraft_client::{Client, Outcome, Refused};
 
 /// The maximum number of writes in flight.
 const PUTS_MAX: usize = 256;
@@ -19,15 +20,43 @@ const PUTS_MAX: usize = 256;
 const BYTES_MAX: usize = 16 << 20;
 /// The number of clients. Each has its own sessions, and a session allows 64 writes in flight.
 const CLIENTS: usize = 4;
-/// The number of attempts for an unanswered write, each lasting up to `--timeout`. Repeating a put is harmless.
+/// The number of attempts for an unanswered write, each lasting up to the request timeout. Repeating a put is harmless.
 const TRIES: usize = 5;
 
 /// A completed write: its sequence number, key, size and result.
-type Completed = (u64, Bytes, usize, Result<(), Failure>);
+type Completed = (u64, Bytes, usize, Result<(), Error>);
 
-pub(super) struct Loader {
+/// The outcomes of a [`Loader`]'s writes. `Display` formats them for an error message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WriteCounts {
+    /// The number of acknowledged writes.
+    pub written: u64,
+    /// The number of acknowledged writes before the first one that failed or is still in flight.
+    pub written_in_order: u64,
+    /// The number of unacknowledged writes that may have taken effect.
+    pub unknown: u64,
+}
+
+impl fmt::Display for WriteCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { written, written_in_order, unknown } = *self;
+        match written.saturating_sub(written_in_order) {
+            0 if written == 1 => write!(f, "1 key was written before the error")?,
+            0 => write!(f, "{written} keys were written before the error")?,
+            later => write!(f, "{written} keys were written, {later} of them from later in the input")?,
+        }
+        if unknown > 0 {
+            write!(f, ", and {unknown} more may have been written")?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes keys with bounded concurrency. Writes make progress only while one of its methods is awaited.
+pub struct Loader {
     clients: Vec<Arc<Client>>,
-    in_flight: FuturesUnordered<LocalBoxFuture<'static, Completed>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Completed>>,
     /// The sequence numbers of the writes that are in flight or have failed.
     unacknowledged: BTreeSet<u64>,
     /// The keys and total size of the writes in flight.
@@ -37,13 +66,14 @@ pub(super) struct Loader {
     /// The number of failed writes that may have taken effect.
     unknown: u64,
     /// The earliest failed write that has not been reported yet.
-    failure: Option<(u64, Failure)>,
+    failure: Option<(u64, Error)>,
 }
 
 impl Loader {
-    pub(super) fn new(args: &ClientArgs) -> Result<Self, Failure> {
-        Ok(Self {
-            clients: (0..CLIENTS).map(|_| args.client(None).map(Arc::new)).collect::<Result<_, _>>()?,
+    /// Creates a loader for the cluster of `connection`.
+    pub fn new(connection: &Connection) -> Self {
+        Self {
+            clients: (0..CLIENTS).map(|_| Arc::new(connection.client(None))).collect(),
             in_flight: FuturesUnordered::new(),
             unacknowledged: BTreeSet::new(),
             keys: BTreeSet::new(),
@@ -51,18 +81,24 @@ impl Loader {
             started: 0,
             unknown: 0,
             failure: None,
-        })
+        }
     }
 
-    pub(super) fn client(&self) -> &Client {
+    #[cfg(not(madsim))]
+    pub(crate) fn client(&self) -> &Client {
         &self.clients[0]
     }
 
-    /// Starts writing `key` as soon as the concurrency limits allow. Writes to the same key are applied in order. If this
-    /// write fails, its error message starts with `place`.
+    /// Starts writing `key` as soon as the concurrency limits allow. Writes to the same key are applied in order.
     ///
     /// If an earlier write has failed, starts nothing and returns the error of [`Self::finish`].
-    pub(super) async fn put(&mut self, key: Bytes, value: Bytes, place: String) -> Result<(), Failure> {
+    pub async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
+        self.put_from(key, value, String::new()).await
+    }
+
+    /// Like [`Self::put`]. If this write fails, its error message starts with `place`.
+    #[doc(hidden)]
+    pub async fn put_from(&mut self, key: Bytes, value: Bytes, place: String) -> Result<(), Error> {
         while self.in_flight.len() >= PUTS_MAX || self.bytes >= BYTES_MAX || self.keys.contains(&key) {
             self.complete_one().await;
         }
@@ -79,44 +115,30 @@ impl Loader {
             let result = put(&client, &key, value, &place).await;
             (number, key, bytes, result)
         };
-        self.in_flight.push(write.boxed_local());
+        self.in_flight.push(write.boxed());
         Ok(())
     }
 
     /// Waits for every write in flight, even after one has failed, so that the counts are final. Returns the error of the
     /// earliest failed write.
-    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+    pub async fn finish(&mut self) -> Result<(), Error> {
         while !self.in_flight.is_empty() {
             self.complete_one().await;
         }
         self.failure.take().map_or(Ok(()), |(_, failure)| Err(failure))
     }
 
-    /// The number of acknowledged writes.
-    pub(super) fn written(&self) -> u64 {
-        self.started - self.unacknowledged.len() as u64
-    }
-
-    /// The number of acknowledged writes before the first one that failed or is still in flight.
-    pub(super) fn written_in_order(&self) -> u64 {
-        self.unacknowledged.first().copied().unwrap_or(self.started)
-    }
-
-    /// Describes the counts for an error message.
-    pub(super) fn progress(&self) -> String {
-        let mut text = match self.written() - self.written_in_order() {
-            0 if self.written() == 1 => "1 key was written before the error".to_owned(),
-            0 => format!("{} keys were written before the error", self.written()),
-            later => format!("{} keys were written, {later} of them from later in the input", self.written()),
-        };
-        let unknown = self.unknown + self.in_flight.len() as u64;
-        if unknown > 0 {
-            text += &format!(", and {unknown} more may have been written");
+    /// Returns the outcomes of the writes so far.
+    pub fn counts(&self) -> WriteCounts {
+        WriteCounts {
+            written: self.started - self.unacknowledged.len() as u64,
+            written_in_order: self.unacknowledged.first().copied().unwrap_or(self.started),
+            unknown: self.unknown + self.in_flight.len() as u64,
         }
-        text
     }
 
-    pub(super) async fn close(&self) {
+    /// Closes the loader's sessions, so that the cluster does not have to wait for them to expire.
+    pub async fn close(&mut self) {
         join_all(self.clients.iter().map(|client| client.close())).await;
     }
 
@@ -128,14 +150,14 @@ impl Loader {
             self.unacknowledged.remove(&number);
             return;
         };
-        self.unknown += u64::from(failure.code == Code::Unknown);
+        self.unknown += u64::from(failure.kind == ErrorKind::OutcomeUnknown);
         if self.failure.as_ref().is_none_or(|(earliest, _)| number < *earliest) {
             self.failure = Some((number, failure));
         }
     }
 }
 
-async fn put(client: &Client, key: &Bytes, value: Bytes, place: &str) -> Result<(), Failure> {
+async fn put(client: &Client, key: &Bytes, value: Bytes, place: &str) -> Result<(), Error> {
     let mut result = client.put(key.clone(), value.clone()).await;
     for _ in 1..TRIES {
         if matches!(result, Outcome::Ok(()) | Outcome::Refused(Refused { unavailable: false, .. })) {

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::iter::Peekable;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::super::failure::{Code, Failure};
 use super::manifest::{Manifest, Sum};
 use super::reader::{Backup, Changes, damaged};
 use super::time;
-use crate::machine::Content;
-use crate::proto::backup::Pair;
+use crate::error::{Error, ErrorKind};
+use eraft_machine::Content;
+use eraft_proto::backup::Pair;
 
 /// The file extension of backups.
 pub(super) const EXTENSION: &str = "eraft";
@@ -31,7 +32,7 @@ pub(super) struct Chain {
 
 impl Chain {
     /// Opens the backup at `path` and every backup that it depends on.
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path) -> Result<Self, Error> {
         let mut newest = Backup::open(path)?;
         let mut backups = Vec::new();
         while let Some(base) = newest.manifest.base.clone() {
@@ -62,7 +63,7 @@ impl Chain {
         self.backups.last().expect("a chain has a full backup")
     }
 
-    pub(super) fn shards(&self) -> impl Iterator<Item = u64> + use<> {
+    pub(super) fn shards(&self) -> Range<u64> {
         0..self.newest().manifest.parts_expected()
     }
 
@@ -87,7 +88,7 @@ pub(super) struct State {
 
 impl State {
     /// Consumes all changes to the smallest remaining key, and returns that key with its latest change.
-    fn first(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, Failure> {
+    fn first(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, Error> {
         let mut first: Option<Bytes> = None;
         for cursor in &mut self.cursors {
             if let Some(Err(failure)) = cursor.next_if(Result::is_err) {
@@ -99,7 +100,7 @@ impl State {
                 first = Some(pair.key.clone());
             }
         }
-        let is_first = |change: &Result<Pair, Failure>| matches!((change, &first), (Ok(pair), Some(first)) if pair.key == *first);
+        let is_first = |change: &Result<Pair, Error>| matches!((change, &first), (Ok(pair), Some(first)) if pair.key == *first);
         let mut newest = None;
         for cursor in &mut self.cursors {
             if let Some(change) = cursor.next_if(is_first) {
@@ -111,7 +112,7 @@ impl State {
 }
 
 impl Iterator for State {
-    type Item = Result<(Bytes, Bytes), Failure>;
+    type Item = Result<(Bytes, Bytes), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -175,9 +176,9 @@ fn saved_at(path: &Path) -> String {
 }
 
 /// Returns the backups in `directory`, oldest first.
-pub(super) fn backups(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn backups(directory: &Path) -> Result<Vec<PathBuf>, Error> {
     let failed =
-        |error: &std::io::Error| Failure::from_io(format_args!("backup: {}", directory.display()), error);
+        |error: &std::io::Error| Error::from_io(format_args!("backup: {}", directory.display()), error);
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory).map_err(|error| failed(&error))? {
         let path = entry.map_err(|error| failed(&error))?.path();
@@ -191,7 +192,7 @@ pub(super) fn backups(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Returns the latest backup in `path` if it is a directory, and `path` itself otherwise.
-pub(super) fn newest(path: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn newest(path: &Path) -> Result<PathBuf, Error> {
     if !path.is_dir() {
         return Ok(path.to_owned());
     }
@@ -200,7 +201,7 @@ pub(super) fn newest(path: &Path) -> Result<PathBuf, Failure> {
 
 /// Returns the latest backup of each chain in the directory `path`, or `path` itself if it is a file. Unreadable
 /// backups are included, so that the caller reports the error when it opens them.
-pub(super) fn ends(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn ends(path: &Path) -> Result<Vec<PathBuf>, Error> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
@@ -214,27 +215,27 @@ pub(super) fn ends(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if ends.is_empty() { Err(none(path)) } else { Ok(ends.into_values().collect()) }
 }
 
-fn none(directory: &Path) -> Failure {
+fn none(directory: &Path) -> Error {
     let message =
         format!("backup: {} contains no backups; create one with `eraft backup save`", directory.display());
-    Failure::new(Code::Refused, message)
+    Error::new(ErrorKind::Refused, message)
 }
 
 /// Locks `directory` against other saves and prunes until the returned file is closed.
-pub(super) fn lock(directory: &Path) -> Result<File, Failure> {
+pub(super) fn lock(directory: &Path) -> Result<File, Error> {
     let failed =
-        |error: &std::io::Error| Failure::from_io(format_args!("backup: {}", directory.display()), error);
+        |error: &std::io::Error| Error::from_io(format_args!("backup: {}", directory.display()), error);
     let opened = File::open(directory).map_err(|error| failed(&error))?;
     if try_lock(&opened).map_err(|error| failed(&error))? {
         return Ok(opened);
     }
     let message =
         format!("backup: {} is locked by another save or prune; try again later", directory.display());
-    Err(Failure::new(Code::Unavailable, message))
+    Err(Error::new(ErrorKind::Unavailable, message))
 }
 
 /// Locks `file` for as long as it is open. Returns false if another process has locked it.
-pub(in crate::cli) fn try_lock(file: &File) -> std::io::Result<bool> {
+pub fn try_lock(file: &File) -> std::io::Result<bool> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         Err(Errno::WOULDBLOCK) => Ok(false),
         // Some network file systems do not support locks.

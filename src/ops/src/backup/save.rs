@@ -1,4 +1,4 @@
-//! `backup save`: writes a full or incremental backup.
+//! Saves a full or incremental backup.
 //!
 //! Each shard is read once, from the group that serves it. A shard that migrates before it has been read is requested
 //! again from its new owner, and a later migration does not affect a shard that has been read. Changes are found by
@@ -12,15 +12,6 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use indicatif::ProgressBar;
-use serde_json::json;
-
-use super::super::client::ClientArgs;
-use super::super::failure::{Code, Failure, outcome};
-use super::super::output::{Output, note};
-use super::super::placement::config_as_json;
-use super::super::target::Target;
-use super::super::values::{Cluster, duration};
 use super::before::Before;
 use super::chain::{self, Chain, is_in_series, name_in_series};
 use super::difference::{Difference, Trouble};
@@ -29,40 +20,83 @@ use super::origin::{Origin, discontinuity};
 use super::reader::Backup;
 use super::rest::{self, Rest};
 use super::source::Source;
+use super::time;
 use super::writer::Writer;
-use super::{progress_bar, size, time};
-use crate::client::{Client, Which};
-use crate::env::Surroundings;
-use crate::proto::backup::{Opened, Range, ReadRequest};
-use crate::proto::ctrler::Registry;
-use crate::proto::raft::GroupIdentity;
-use crate::types::GroupId;
+use crate::config_json::config_as_json;
+use crate::error::{Error, ErrorKind, outcome};
+use crate::report::Meter;
+use crate::{Cluster, Connection, Reporter, Stage};
+use eraft_base::types::GroupId;
+use eraft_client::{Client, Which};
+use eraft_env::timers::Moment;
+use eraft_proto::backup::{Opened, Range, ReadRequest};
+use eraft_proto::ctrler::Registry;
+use eraft_proto::raft::GroupIdentity;
 
 /// The maximum number of incremental backups per chain. Each costs the next save an open file and a few hundred KiB of
 /// memory.
 const INCREMENTS_MAX: usize = 200;
-/// A save fails after this many rounds without progress, but not before `--timeout` has elapsed.
+/// A save fails after this many rounds without progress, but not before the request timeout has elapsed.
 const IDLE_ROUNDS_MAX: u32 = 5;
 /// The maximum number of attempts to resume the stream of an unsharded cluster.
 const RESUMED_MAX: u32 = 20;
 /// The delay after a round in which no shard could be read.
 const PAUSE: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Debug, clap::Args)]
-pub(in crate::cli) struct Save {
-    /// A backup directory, or the name of a new file ending in .eraft.
-    path: PathBuf,
-    /// Save a full backup instead of only the changes since the last backup in the directory.
-    #[arg(long)]
-    full: bool,
-    /// Save a full backup if the last full backup is older than this.
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
-    full_every: Duration,
-    /// Save a full backup even though the directory holds backups of a different cluster, for example after a restore.
-    #[arg(long)]
-    new_cluster: bool,
-    #[command(flatten)]
-    client: ClientArgs,
+/// The options of [`save`]. They apply only to a save into a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SaveOptions {
+    /// Whether to save a full backup even if an incremental backup is possible.
+    pub full: bool,
+    /// A full backup is saved if the last full backup is older than this. The default is 7 days.
+    pub full_every: Duration,
+    /// Whether to save a full backup even though the directory holds backups of a different cluster.
+    pub new_cluster: bool,
+}
+
+impl Default for SaveOptions {
+    fn default() -> Self {
+        Self { full: false, full_every: Duration::from_secs(7 * 24 * 3600), new_cluster: false }
+    }
+}
+
+/// The result of [`save`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Saved {
+    /// The new backup file.
+    pub path: PathBuf,
+    /// The description of the file's contents.
+    pub manifest: Manifest,
+    /// The size of the file.
+    pub file_bytes: u64,
+    /// The total size of the keys and values received from the nodes.
+    pub received_bytes: u64,
+    /// The duration of the save.
+    pub elapsed: Duration,
+}
+
+/// Backs up a running cluster. The backup contains every write that was acknowledged before the call.
+///
+/// If `path` ends in `.eraft`, it names a new file for a standalone full backup. Otherwise it is a backup directory,
+/// which is created if necessary. After the first backup in a directory, only changes are saved.
+pub async fn save(
+    connection: &Connection,
+    path: &Path,
+    options: &SaveOptions,
+    reporter: &Reporter,
+) -> Result<Saved, Error> {
+    Save { connection, path, options, reporter, begun: connection.surroundings.clock.now() }.run().await
+}
+
+/// The arguments and the start time of one call to [`save`].
+struct Save<'a> {
+    connection: &'a Connection,
+    path: &'a Path,
+    options: &'a SaveOptions,
+    reporter: &'a Reporter,
+    begun: Moment,
 }
 
 /// A group and the shards to request from it. An unsharded cluster has no group ID and no shards.
@@ -77,44 +111,40 @@ struct Owner {
     recorded: Option<GroupIdentity>,
 }
 
-impl Save {
-    pub(in crate::cli) async fn run(self, output: Output) -> Result<(), Failure> {
-        let around = self.client.reach.surroundings()?;
-        let begun = around.clock.now();
+impl Save<'_> {
+    async fn run(self) -> Result<Saved, Error> {
+        let around = &self.connection.surroundings;
         if !self.is_directory() {
             if self.path.exists() {
                 let message =
                     format!("backup: {} already exists; choose a new file name", self.path.display());
-                return Err(Failure::usage(message));
+                return Err(Error::invalid_input(message));
             }
-            let saved =
-                self.save(&self.path, None, None, around.clock.wall_ms(), &around).await.map_err(plain)?;
-            return report(&self.path, &saved, around.clock.now().since(begun), output);
+            return self.save(self.path, None, None, around.clock.wall_ms()).await.map_err(plain);
         }
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
-        made.map_err(|error| Failure::from_io(format_args!("backup: {}", self.path.display()), &error))?;
-        let _lock = chain::lock(&self.path)?;
-        let mut series = chain::backups(&self.path)?;
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(self.path);
+        made.map_err(|error| Error::from_io(format_args!("backup: {}", self.path.display()), &error))?;
+        let _lock = chain::lock(self.path)?;
+        let mut series = chain::backups(self.path)?;
         series.retain(|path| is_in_series(path));
-        let base = series.last().and_then(|latest| Self::base(latest));
+        let base = series.last().and_then(|latest| self.base(latest));
         // Any readable manifest identifies the directory's cluster, even if its chain is corrupt.
         let previous = series.iter().rev().find_map(|path| Backup::open(path).ok());
         let last_ms = previous.as_ref().map_or(0, |previous| previous.manifest.saved_ms);
-        let previous = previous.as_ref().filter(|_| !self.new_cluster);
+        let previous = previous.as_ref().filter(|_| !self.options.new_cluster);
         // Keep file names in chronological order even if the clock was set back.
         let saved_ms = around.clock.wall_ms().max(last_ms + 1);
         let base = base.filter(|base| self.should_extend(base, saved_ms));
         let path = self.path.join(name_in_series(saved_ms, base.is_some()));
-        let saved = match self.save(&path, base.as_ref(), previous, saved_ms, &around).await {
+        let saved = match self.save(&path, base.as_ref(), previous, saved_ms).await {
             Err(Trouble::Base(failure)) => {
-                note(&format!("{}; saving a full backup instead", failure.message));
+                self.reporter.warn(&format!("{}; saving a full backup instead", failure.message));
                 let path = self.path.join(name_in_series(saved_ms, false));
-                self.save(&path, None, previous, saved_ms, &around).await.map(|saved| (path, saved))
+                self.save(&path, None, previous, saved_ms).await
             }
-            saved => saved.map(|saved| (path, saved)),
+            saved => saved,
         };
-        let (path, saved) = saved.map_err(plain)?;
-        report(&path, &saved, around.clock.now().since(begun), output)
+        saved.map_err(plain)
     }
 
     fn is_directory(&self) -> bool {
@@ -122,15 +152,22 @@ impl Save {
     }
 
     /// Opens the chain that ends at `latest`. An unusable chain is reported but must not prevent the next backup.
-    fn base(latest: &Path) -> Option<Chain> {
+    fn base(&self, latest: &Path) -> Option<Chain> {
         let opened = Chain::open(latest);
-        opened.inspect_err(|failure| note(&format!("{}; saving a full backup instead", failure.message))).ok()
+        opened
+            .inspect_err(|failure| {
+                self.reporter.warn(&format!("{}; saving a full backup instead", failure.message))
+            })
+            .ok()
     }
 
     /// Whether the next backup should be an incremental backup on top of `base`.
     fn should_extend(&self, base: &Chain, saved_ms: u64) -> bool {
         let age = Duration::from_millis(saved_ms.saturating_sub(base.backups[0].manifest.saved_ms));
-        !self.full && !self.new_cluster && age < self.full_every && base.backups.len() <= INCREMENTS_MAX
+        !self.options.full
+            && !self.options.new_cluster
+            && age < self.options.full_every
+            && base.backups.len() <= INCREMENTS_MAX
     }
 
     /// Saves to the new file `path`. A full backup resumes from the partial file of an interrupted save, if there is
@@ -141,25 +178,24 @@ impl Save {
         base: Option<&Chain>,
         previous: Option<&Backup>,
         saved_ms: u64,
-        around: &Surroundings,
     ) -> Result<Saved, Trouble> {
         if let Some(base) = base {
-            rest::remove_all(&self.path);
-            return self.save_once(path, &Before::Base(base), previous, saved_ms, around).await;
+            rest::remove_all(self.path);
+            return self.save_once(path, &Before::Base(base), previous, saved_ms).await;
         }
         for _ in 0..RESUMED_MAX {
             let rest = Rest::take(path, path != self.path);
             let before = rest.as_ref().map_or(Before::Nothing, Before::Rest);
-            let saved = self.save_once(path, &before, previous, saved_ms, around).await;
+            let saved = self.save_once(path, &before, previous, saved_ms).await;
             match saved {
-                Err(Trouble::Halfway(reason)) => note(&format!("backup: {reason}; resuming")),
+                Err(Trouble::Halfway(reason)) => self.reporter.warn(&format!("backup: {reason}; resuming")),
                 Err(Trouble::Base(failure)) => {
-                    note(&format!("{}; restarting the save from scratch", failure.message));
+                    self.reporter.warn(&format!("{}; restarting the save from scratch", failure.message));
                     rest.into_iter().for_each(Rest::remove);
                 }
                 // There may not be enough disk space for both files.
-                Err(Trouble::Here(failure)) if rest.is_some() && failure.code == Code::Unhealthy => {
-                    note(&format!("{}; restarting the save from scratch", failure.message));
+                Err(Trouble::Here(failure)) if rest.is_some() && failure.kind == ErrorKind::WriteFailed => {
+                    self.reporter.warn(&format!("{}; restarting the save from scratch", failure.message));
                     rest.into_iter().for_each(Rest::remove);
                 }
                 saved => {
@@ -180,14 +216,8 @@ impl Save {
         before: &Before<'_>,
         previous: Option<&Backup>,
         saved_ms: u64,
-        around: &Surroundings,
     ) -> Result<Saved, Trouble> {
-        let ctrlers = match &self.client.target {
-            Target::Ctrlers(ctrlers) => {
-                Some(Client::new(self.client.reach.options(ctrlers.nodes()), around.clone(), None))
-            }
-            Target::Group(_) => None,
-        };
+        let (around, ctrlers) = (&self.connection.surroundings, self.connection.ctrlers());
         let shards = match &ctrlers {
             Some(ctrlers) => Some(latest(ctrlers).await?.shards.len() as u64),
             None => None,
@@ -198,7 +228,6 @@ impl Save {
         if base.is_none() {
             writer.keep_partial();
         }
-        let bar = progress_bar(0);
         let mut copy = Copy {
             writer,
             before,
@@ -206,8 +235,7 @@ impl Save {
             missing: (0..shards.unwrap_or(1)).collect(),
             previous,
             origin: Origin { shards, ..Origin::default() },
-            received: 0,
-            bar,
+            meter: self.reporter.start(Stage::Saving, 0),
         };
         let mut config = None;
         let (mut idle_rounds, mut since) = (0, around.clock.now());
@@ -230,7 +258,7 @@ impl Save {
             };
             let (before, mut why) = (copy.missing.len(), None);
             for owner in owners {
-                match self.copy(&mut copy, owner, around).await {
+                match self.copy(&mut copy, owner).await {
                     Err(Trouble::Lost(reason)) => why = why.or(Some(reason)),
                     done => done?,
                 }
@@ -240,16 +268,14 @@ impl Save {
                 continue;
             }
             idle_rounds += 1;
-            if idle_rounds >= IDLE_ROUNDS_MAX && around.clock.now().since(since) >= self.client.reach.timeout
-            {
+            if idle_rounds >= IDLE_ROUNDS_MAX && around.clock.now().since(since) >= self.connection.timeout {
                 let why = why.unwrap_or_else(|| "they are migrating to another group".to_owned());
                 let message =
                     format!("backup: cannot read {} shards: {why}; try again later", copy.missing.len());
-                return Err(Failure::new(Code::Unavailable, message).into());
+                return Err(Error::new(ErrorKind::Unavailable, message).into());
             }
             around.clock.sleep(PAUSE).await;
         }
-        copy.bar.finish_and_clear();
         let id = around.draws.draw("backup", saved_ms, 0).bits();
         let manifest = Manifest {
             format: FORMAT,
@@ -265,37 +291,39 @@ impl Save {
             parts: Vec::new(),
         };
         let (manifest, file_bytes) = copy.writer.finish(manifest)?;
-        Ok(Saved { manifest, file_bytes, received: copy.received })
+        let (received_bytes, elapsed) =
+            (copy.meter.progress.received_bytes, around.clock.now().since(self.begun));
+        Ok(Saved { path: path.to_owned(), manifest, file_bytes, received_bytes, elapsed })
     }
 
     fn one_group(&self) -> Owner {
-        let nodes = match &self.client.target {
-            Target::Ctrlers(cluster) | Target::Group(cluster) => cluster.nodes().into_values().collect(),
-        };
+        let nodes = self.connection.addresses();
         Owner { group: None, nodes, shards: Vec::new(), is_previous: false, recorded: None }
     }
 
     /// Copies the missing shards of one group from a single snapshot.
-    async fn copy(&self, copy: &mut Copy<'_>, owner: Owner, around: &Surroundings) -> Result<(), Trouble> {
+    async fn copy(&self, copy: &mut Copy<'_>, owner: Owner) -> Result<(), Trouble> {
         let Owner { group, nodes, mut shards, is_previous, recorded } = owner;
         shards.retain(|shard| copy.missing.contains(shard));
         if group.is_some() && shards.is_empty() {
             return Ok(());
         }
-        let cluster_id = self.client.reach.cluster_id.clone().unwrap_or_default();
+        let cluster_id = self.connection.expected_name();
         let is_wanted = |range: &&Range| group.is_none() || shards.contains(&range.shard);
         let known: Vec<Range> = copy.known.iter().filter(is_wanted).cloned().collect();
         let request = ReadRequest { cluster_id, shards, known };
-        let source = match Source::open(nodes, &request, self.client.reach.timeout, around).await {
-            // The group may have left the cluster, in which case its shards have a new owner.
-            Err(failure) if is_previous || group.is_some() && failure.code == Code::Unavailable => {
-                return Err(Trouble::Lost(failure.message));
-            }
-            source => source?,
-        };
+        let source =
+            match Source::open(nodes, &request, self.connection.timeout, &self.connection.surroundings).await
+            {
+                // The group may have left the cluster, in which case its shards have a new owner.
+                Err(failure) if is_previous || group.is_some() && failure.kind == ErrorKind::Unavailable => {
+                    return Err(Trouble::Lost(failure.message));
+                }
+                source => source?,
+            };
         if group.is_none() && source.opened.shards.is_empty() {
             let message = "backup: refused: these nodes are part of a sharded cluster; pass the addresses of its controllers with --ctrlers";
-            return Err(Failure::new(Code::Refused, message).into());
+            return Err(Error::new(ErrorKind::Refused, message).into());
         }
         let found = source.opened.identities.unwrap_or_default().of_group();
         if let Some(recorded) = recorded.filter(|recorded| !found.is_exactly(*recorded)) {
@@ -331,19 +359,17 @@ struct Copy<'a> {
     previous: Option<&'a Backup>,
     /// The origin of the data that has been read so far.
     origin: Origin,
-    /// The total size of the keys and values received from the nodes.
-    received: u64,
-    bar: ProgressBar,
+    meter: Meter,
 }
 
 impl Copy<'_> {
     /// Records the origin of a newly opened stream, and rejects the stream if it comes from the wrong cluster.
-    fn check_origin(&mut self, opened: &Opened, group: Option<u64>) -> Result<(), Failure> {
+    fn check_origin(&mut self, opened: &Opened, group: Option<u64>) -> Result<(), Error> {
         self.origin.add(group, opened).map_err(|evidence| {
             let message = format!(
                 "backup: the groups belong to different clusters ({evidence}); check their addresses with `eraft status`"
             );
-            Failure::new(Code::Refused, message)
+            Error::new(ErrorKind::Refused, message)
         })?;
         let Some(previous) = self.previous else { return Ok(()) };
         let Some(evidence) = discontinuity(&Origin::of(&previous.manifest), &self.origin) else {
@@ -355,7 +381,7 @@ impl Copy<'_> {
              one, restore it first and then save once with --new-cluster",
             previous.path.display()
         );
-        Err(Failure::new(Code::Refused, message))
+        Err(Error::new(ErrorKind::Refused, message))
     }
 
     /// Writes the shards streamed by `source`. `known` holds the ranges that were sent in the request.
@@ -365,7 +391,7 @@ impl Copy<'_> {
         group: Option<u64>,
         known: &[Range],
     ) -> Result<(), Trouble> {
-        self.bar.inc_length(source.opened.keys);
+        self.meter.progress.total_keys += source.opened.keys;
         for shard in source.opened.shards.clone() {
             if !self.missing.contains(&shard) {
                 return Err(Trouble::Lost(format!("the node sent shard {shard}, which was not requested")));
@@ -381,7 +407,7 @@ impl Copy<'_> {
                 for pair in chunk.pairs {
                     part.add(pair.key, pair.value.unwrap_or_default())?;
                 }
-                self.received += part.content.bytes - before.bytes;
+                self.meter.progress.received_bytes += part.content.bytes - before.bytes;
                 if chunk.known != 0 {
                     let place = usize::try_from(chunk.known - 1).unwrap_or(usize::MAX);
                     let range = known.get(place).filter(|range| range.shard == shard);
@@ -392,8 +418,7 @@ impl Copy<'_> {
                     let last = last.filter(|last| last.shard == shard);
                     part.same(last.map(|last| &last.up_to), &range.up_to)?;
                 }
-                self.bar.inc(part.content.keys - before.keys);
-                self.bar.set_message(size(self.received));
+                self.meter.advance(part.content.keys - before.keys);
                 if chunk.last {
                     break;
                 }
@@ -407,7 +432,7 @@ impl Copy<'_> {
 
 /// Returns the groups to ask for the shards in `missing`: first the current owners, then the previous owners.
 fn owners(
-    config: &crate::machine::ctrler::Config,
+    config: &eraft_machine::ctrler::Config,
     registry: &Registry,
     missing: &BTreeSet<u64>,
 ) -> Vec<Owner> {
@@ -433,51 +458,22 @@ fn owners(
     asked.into_iter().filter_map(owner).collect()
 }
 
-async fn latest(ctrlers: &Client) -> Result<crate::machine::ctrler::Config, Failure> {
+async fn latest(ctrlers: &Client) -> Result<eraft_machine::ctrler::Config, Error> {
     let found = outcome("backup: querying the controllers", ctrlers.query(Which::Latest).await, "ask")?;
     let joined = found.config.filter(|config| !config.groups.is_empty());
     joined.ok_or_else(|| {
-        Failure::new(
-            Code::Refused,
+        Error::new(
+            ErrorKind::Refused,
             "backup: refused: no group has joined the cluster, so there is no data to save",
         )
     })
 }
 
-fn plain(trouble: Trouble) -> Failure {
+fn plain(trouble: Trouble) -> Error {
     match trouble {
         Trouble::Lost(reason) | Trouble::Halfway(reason) => {
-            Failure::new(Code::Unavailable, format!("backup: {reason}"))
+            Error::new(ErrorKind::Unavailable, format!("backup: {reason}"))
         }
         Trouble::Base(failure) | Trouble::Here(failure) => failure,
     }
-}
-
-/// A completed backup.
-struct Saved {
-    manifest: Manifest,
-    file_bytes: u64,
-    /// The total size of the keys and values received from the nodes.
-    received: u64,
-}
-
-fn report(path: &Path, saved: &Saved, took: Duration, output: Output) -> Result<(), Failure> {
-    let Saved { manifest, file_bytes, received } = saved;
-    if output.is_json() {
-        return output.json(&json!({
-            "file": path, "kind": manifest.kind(), "keys": manifest.keys(), "bytes": manifest.bytes(),
-            "changes": manifest.changes(), "received_bytes": received, "file_bytes": file_bytes,
-            "seconds": took.as_secs_f64(),
-        }));
-    }
-    output.line(&format!(
-        "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s",
-        path.display(),
-        manifest.kind(),
-        manifest.keys(),
-        manifest.changes(),
-        size(*received),
-        size(*file_bytes),
-        took.as_secs_f64()
-    ))
 }

@@ -2,19 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Content;
+use eraft_machine::Content;
 
 /// The format version that this program writes, which is also the highest that it reads.
 pub(super) const FORMAT: u32 = 1;
 
-/// The last frame of a file. Fields may be added but are never renamed.
+/// Describes a backup. It is stored as JSON in the last frame of the file. Fields may be added but are never renamed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub format: u32,
+#[non_exhaustive]
+pub struct Manifest {
+    pub(super) format: u32,
     /// A random ID by which an incremental backup identifies its base.
     pub id: String,
     /// The base of an incremental backup, or `None` for a full backup.
-    pub base: Option<Base>,
+    pub(super) base: Option<Base>,
     /// The time at which the save started, in UTC.
     pub saved_at: String,
     /// The same time in milliseconds since the Unix epoch.
@@ -25,13 +26,13 @@ pub(super) struct Manifest {
     pub cluster_id: String,
     /// The random IDs and recovery epochs of the source. Earlier versions wrote none.
     #[serde(default)]
-    pub identities: Identities,
+    pub(super) identities: Identities,
     /// The number of shards, or `None` for an unsharded cluster.
     pub shards: Option<u64>,
     /// The controllers' configuration at the end of the save, in the format of `eraft query -o json`.
-    pub config: Option<serde_json::Value>,
+    pub(super) config: Option<serde_json::Value>,
     /// One part per shard, in file order.
-    pub parts: Vec<Part>,
+    pub(super) parts: Vec<Part>,
 }
 
 /// The identities of the cluster and of the groups that a backup was read from.
@@ -106,19 +107,23 @@ impl Manifest {
         self.parts.iter().find(|part| part.shard == shard)
     }
 
-    pub(super) fn keys(&self) -> u64 {
+    /// The number of keys that a restore writes, including those stored in earlier files of the chain.
+    pub fn keys(&self) -> u64 {
         self.parts.iter().map(|part| part.state.keys).sum()
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    /// The total size of the keys and values that a restore writes.
+    pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.state.bytes).sum()
     }
 
-    pub(super) fn changes(&self) -> u64 {
+    /// The number of keys that this file sets or deletes.
+    pub fn changes(&self) -> u64 {
         self.parts.iter().map(|part| part.changes).sum()
     }
 
-    pub(super) fn kind(&self) -> &'static str {
+    /// Returns `"full"` for a full backup and `"increment"` for an incremental backup.
+    pub fn kind(&self) -> &'static str {
         if self.base.is_some() { "increment" } else { "full" }
     }
 

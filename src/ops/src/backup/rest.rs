@@ -10,12 +10,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::super::failure::Failure;
 use super::chain::try_lock;
 use super::frames::{self, Kind};
 use super::reader::{MAGIC, damaged};
 use super::writer::{directory_of, hidden};
-use crate::proto::backup::{Chunk, Pair};
+use crate::error::Error;
+use eraft_proto::backup::{Chunk, Pair};
 
 /// The file name suffix of partial files.
 const UNFINISHED: &str = ".eraft.partial";
@@ -133,7 +133,7 @@ pub(super) struct RestPairs {
 }
 
 impl Iterator for RestPairs {
-    type Item = Result<(Bytes, Bytes), Failure>;
+    type Item = Result<(Bytes, Bytes), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {

@@ -7,16 +7,17 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use prost::Message as _;
 
-use super::super::failure::{Code, Failure, is_refusal};
-use super::super::nodes::dial;
-use crate::env::frames::Joiner;
-use crate::env::link::Frames;
-use crate::env::names::{one_dialable, written};
-use crate::env::{Surroundings, incoming};
-use crate::proto::backup::backup_client::BackupClient;
-use crate::proto::backup::piece::Content;
-use crate::proto::backup::{Chunk, Opened, Piece, ReadRequest};
-use crate::service::backup_checksum;
+use crate::error::{Error, ErrorKind};
+use crate::rpc::dial;
+use crate::rpc::is_refusal;
+use eraft_env::frames::Joiner;
+use eraft_env::link::Frames;
+use eraft_env::names::{one_dialable, written};
+use eraft_env::{Surroundings, incoming};
+use eraft_node::service::backup_checksum;
+use eraft_proto::backup::backup_client::BackupClient;
+use eraft_proto::backup::piece::Content;
+use eraft_proto::backup::{Chunk, Opened, Piece, ReadRequest};
 
 /// The time to wait for a node's response before trying the next node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -42,7 +43,7 @@ impl Source {
         request: &ReadRequest,
         patience: Duration,
         around: &Surroundings,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let until = around.clock.now().after(patience);
         let sending_ms = request.encoded_len() * 1_000 / REQUEST_BYTES_PER_S_MIN;
         let answer_max = ANSWER_MAX + Duration::from_millis(sending_ms as u64);
@@ -74,7 +75,7 @@ impl Source {
                         nodes.pop_back();
                     }
                     if nodes.is_empty() {
-                        return Err(Failure::new(Code::Refused, format!("backup: refused by {last}")));
+                        return Err(Error::new(ErrorKind::Refused, format!("backup: refused by {last}")));
                     }
                 }
                 None => last = format!("{} did not respond", written(node)),
@@ -90,7 +91,7 @@ impl Source {
         let message = format!(
             "backup: timed out reading keys from the leader (last error: {last}); check `eraft status` or increase --timeout"
         );
-        Err(Failure::new(Code::Unavailable, message))
+        Err(Error::new(ErrorKind::Unavailable, message))
     }
 
     /// Sends the request to one node. If the node is not the leader, the inner error holds the leader's address, or is

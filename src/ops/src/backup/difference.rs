@@ -7,10 +7,10 @@ use std::iter::Peekable;
 
 use bytes::Bytes;
 
-use super::super::failure::Failure;
 use super::before::{Before, Pairs};
 use super::writer::Writer;
-use crate::machine::Content;
+use crate::error::Error;
+use eraft_machine::Content;
 
 /// The reason why a save attempt failed.
 #[derive(Debug)]
@@ -18,15 +18,15 @@ pub(super) enum Trouble {
     /// The stream from the cluster failed. The missing shards can be requested again.
     Lost(String),
     /// The local data that the cluster is compared against is corrupt.
-    Base(Failure),
+    Base(Error),
     /// The stream of an unsharded cluster failed partway. The save can resume from the data that is already on disk.
     Halfway(String),
     /// Any other error.
-    Here(Failure),
+    Here(Error),
 }
 
-impl From<Failure> for Trouble {
-    fn from(failure: Failure) -> Self {
+impl From<Error> for Trouble {
+    fn from(failure: Error) -> Self {
         Self::Here(failure)
     }
 }
@@ -119,7 +119,7 @@ mod tests {
         for is_increment in [false, true] {
             let mut writer = Writer::create(&directory.path().join("new.eraft")).unwrap();
             writer.begin(0);
-            let before: Pairs = Box::new(["a", "b", "c", "d"].map(pair).into_iter().map(Ok::<_, Failure>));
+            let before: Pairs = Box::new(["a", "b", "c", "d"].map(pair).into_iter().map(Ok::<_, Error>));
             let (before, content) = (Some(before.peekable()), Content::default());
             let mut part = Difference { writer: &mut writer, before, is_increment, content, last: None };
             // The ranges end at b and d, and b was deleted.

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
-use super::super::failure::{Code, Failure};
 use super::before::Before;
 use super::chain::{self, Chain};
 use super::difference::Difference;
@@ -16,7 +15,8 @@ use super::manifest::{Base, FORMAT, Manifest};
 use super::rest::{self, Rest};
 use super::retention::{self, Plan};
 use super::writer::Writer;
-use crate::machine::Content;
+use crate::{Error, ErrorKind, Reporter};
+use eraft_machine::Content;
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -75,7 +75,7 @@ fn finish(writer: Writer, number: u64, base: Option<&Chain>, shards: &[Keys]) {
     writer.finish(manifest(number, base, shards)).unwrap();
 }
 
-fn load(path: &Path) -> Result<Vec<Keys>, Failure> {
+fn load(path: &Path) -> Result<Vec<Keys>, Error> {
     let chain = Chain::open(path)?;
     let pair = |(key, value): (Bytes, Bytes)| (key.to_vec(), value.to_vec());
     chain.shards().map(|shard| chain.state(shard).map(|read| read.map(pair)).collect()).collect()
@@ -135,7 +135,7 @@ proptest! {
         if cut { bytes.truncate(at) } else { bytes[at] ^= 1 << bit };
         fs::write(damaged, bytes).unwrap();
         let failure = load(&increment).unwrap_err();
-        prop_assert_eq!(failure.code, Code::Unhealthy);
+        prop_assert_eq!(failure.kind, ErrorKind::Corrupt);
         prop_assert!(failure.message.contains(&damaged.display().to_string()), "{}", failure.message);
     }
 
@@ -144,7 +144,7 @@ proptest! {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("1.eraft");
         fs::write(&path, [&b"ERAFTBK1"[..], &middle, &at.to_le_bytes(), b"ERAFTEND"].concat()).unwrap();
-        prop_assert_eq!(load(&path).unwrap_err().code, Code::Unhealthy);
+        prop_assert_eq!(load(&path).unwrap_err().kind, ErrorKind::Corrupt);
     }
 }
 
@@ -189,7 +189,7 @@ fn what_is_needed_stays() {
     let increment = save(4, Some(&full));
     let newest = save(5, Some(&increment));
     let since = |ms| std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms);
-    let removed = |ms| retention::plan(directory.path(), since(ms)).unwrap().remove;
+    let removed = |ms| retention::plan(directory.path(), since(ms), &Reporter::default()).unwrap().remove;
     assert_eq!(removed(1), [] as [PathBuf; 0]);
     assert_eq!(removed(2), [] as [PathBuf; 0]);
     assert_eq!(removed(3), [old.clone(), old_increment.clone()]);
@@ -200,7 +200,8 @@ fn what_is_needed_stays() {
     );
     // An unreadable backup is kept because its age and contents are unknown. Other backups are still deleted.
     fs::write(&old, "damaged").unwrap();
-    let Plan { remove: removed, failures, .. } = retention::plan(directory.path(), since(1_000)).unwrap();
+    let Plan { remove: removed, failures, .. } =
+        retention::plan(directory.path(), since(1_000), &Reporter::default()).unwrap();
     assert_eq!(removed, [old_increment]);
     assert!(failures.len() == 1 && failures[0].message.contains(old.to_str().unwrap()), "{failures:?}");
 }
@@ -220,7 +221,7 @@ fn corrupt_data(path: &Path) {
 }
 
 fn plan_with_all_expired(directory: &Path) -> Plan {
-    retention::plan(directory, std::time::SystemTime::now()).unwrap()
+    retention::plan(directory, std::time::SystemTime::now(), &Reporter::default()).unwrap()
 }
 
 #[test]
@@ -313,7 +314,7 @@ fn a_file_that_another_save_writes_is_left_alone() {
         let path = directory.path().join(name);
         let mut writer = Writer::create(&path).unwrap();
         write(&mut writer, 0, &Before::Nothing, &keys);
-        assert_eq!(Writer::create(&path).err().map(|failure| failure.code), Some(Code::Unavailable));
+        assert_eq!(Writer::create(&path).err().map(|failure| failure.kind), Some(ErrorKind::Unavailable));
         assert!(Rest::take(&path, false).is_none());
         assert!(Rest::take(&directory.path().join("2.eraft"), true).is_none());
         rest::remove_all(directory.path());
@@ -324,8 +325,8 @@ fn a_file_that_another_save_writes_is_left_alone() {
 
 #[test]
 fn origin_reads_the_configuration_number_from_the_manifest() {
-    let mut config = crate::machine::ctrler::Config::empty(2);
+    let mut config = eraft_machine::ctrler::Config::empty(2);
     config.num.0 = 7;
-    let config = Some(super::super::placement::config_as_json(&config));
+    let config = Some(crate::config_json::config_as_json(&config));
     assert_eq!(super::origin::Origin::of(&Manifest { config, ..manifest(1, None, &[]) }).config, Some(7));
 }

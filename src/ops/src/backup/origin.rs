@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use super::super::values::shown;
 use super::manifest::{GroupEpoch, Identities, Manifest};
-use crate::proto::backup::Opened;
-use crate::replica::cluster_name;
+use crate::text::shown;
+use eraft_node::replica::cluster_name;
+use eraft_proto::backup::Opened;
 
 /// The cluster that data was read from, and how far its history had advanced.
 #[derive(Clone, Debug, Default)]
@@ -151,7 +151,7 @@ mod tests {
 
     /// The origin of a stream of group 100, which has the ID 7, in the cluster `cluster`.
     fn opened(name: &str, cluster: u64, epoch: u64) -> Opened {
-        use crate::proto::raft::{GroupIdentity, Identities};
+        use eraft_proto::raft::{GroupIdentity, Identities};
         let group = Some(GroupIdentity { id: 7, epoch, nonce: epoch });
         let cluster = (cluster != 0).then_some(GroupIdentity { id: cluster, epoch: 0, nonce: 0 });
         Opened {

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::super::failure::Failure;
 use super::chain::{self, Chain};
-use super::keep::verify;
+use super::keep::verify_chain;
 use super::origin::{Origin, discontinuity};
 use super::reader::Backup;
+use crate::{Error, Reporter};
 
 /// The result of applying the retention period to a directory.
 #[derive(Debug, Default)]
@@ -21,11 +21,11 @@ pub(super) struct Plan {
     /// Expired backups, other than the latest one, that remain because no verified backup supersedes them.
     pub spared: Vec<PathBuf>,
     /// The files that are unreadable or corrupt. These are never deleted while their age is unknown.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<Error>,
 }
 
 /// Plans the deletion of the backups in `directory` that were saved before `oldest`.
-pub(super) fn plan(directory: &Path, oldest: SystemTime) -> Result<Plan, Failure> {
+pub(super) fn plan(directory: &Path, oldest: SystemTime, reporter: &Reporter) -> Result<Plan, Error> {
     let mut plan = Plan::default();
     let mut remaining = Remaining::default();
     let mut bases = BTreeSet::new();
@@ -45,7 +45,7 @@ pub(super) fn plan(directory: &Path, oldest: SystemTime) -> Result<Plan, Failure
         let is_base = bases.contains(&backup.name());
         let is_expired = UNIX_EPOCH + Duration::from_millis(backup.manifest.saved_ms) < oldest;
         if !std::mem::take(&mut is_latest) && is_expired && !is_base && !is_implied_base {
-            remaining.verify(&mut plan.failures);
+            remaining.verify(&mut plan.failures, reporter);
             if remaining.supersedes(&backup) {
                 plan.remove.push(path);
                 continue;
@@ -59,7 +59,7 @@ pub(super) fn plan(directory: &Path, oldest: SystemTime) -> Result<Plan, Failure
     }
     // Reading every backup is expensive, so a run that finds nothing to delete skips it.
     if !plan.remove.is_empty() || !plan.spared.is_empty() {
-        remaining.verify(&mut plan.failures);
+        remaining.verify(&mut plan.failures, reporter);
     }
     plan.remove.reverse();
     let mut reported = BTreeSet::new();
@@ -77,17 +77,17 @@ struct Remaining {
 }
 
 impl Remaining {
-    fn verify(&mut self, failures: &mut Vec<Failure>) {
+    fn verify(&mut self, failures: &mut Vec<Error>, reporter: &Reporter) {
         for path in std::mem::take(&mut self.unverified) {
             let verified = Chain::open(&path).and_then(|mut chain| {
-                let mut verified = verify(&chain);
+                let mut verified = verify_chain(&chain, reporter);
                 if chain.backups.len() > 1
                     && let Err(failure) = verified
                 {
                     // The full backup is still restorable if only an incremental backup is corrupt.
                     failures.push(failure);
                     chain.backups.truncate(1);
-                    verified = verify(&chain);
+                    verified = verify_chain(&chain, reporter);
                 }
                 verified.map(|()| chain)
             });

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 
-use super::super::failure::Failure;
 use super::chain::Chain;
 use super::rest::Rest;
-use crate::machine::Content;
-use crate::proto::backup::Range;
+use crate::error::Error;
+use eraft_machine::Content;
+use eraft_proto::backup::Range;
 
 /// The maximum number of ranges in a request.
 const RANGES_MAX: usize = 32 << 10;
@@ -21,7 +21,7 @@ const RANGE_BYTES: usize = 40;
 const SIZE_MIN: u64 = 64 << 10;
 
 /// The key-value pairs of a shard, in key order.
-pub(super) type Pairs = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Failure>> + Send>;
+pub(super) type Pairs = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Error>> + Send>;
 
 /// The local data that a save compares the cluster against.
 pub(super) enum Before<'a> {
@@ -48,7 +48,7 @@ impl Before<'_> {
     }
 
     /// Splits the first `shards` shards into key ranges and hashes each range.
-    pub(super) fn ranges(&self, shards: u64) -> Result<Vec<Range>, Failure> {
+    pub(super) fn ranges(&self, shards: u64) -> Result<Vec<Range>, Error> {
         let mut ranges = Ranges::default();
         for shard in 0..shards {
             for pair in self.pairs(shard).into_iter().flatten() {

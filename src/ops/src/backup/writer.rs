@@ -9,13 +9,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::super::failure::{Code, Failure};
 use super::chain::try_lock;
 use super::frames::{self, Kind};
 use super::manifest::{Manifest, Part, Sum};
 use super::reader::{END, MAGIC};
-use crate::machine::Content;
-use crate::proto::backup::{Chunk, Pair};
+use crate::error::{Error, ErrorKind};
+use eraft_machine::Content;
+use eraft_proto::backup::{Chunk, Pair};
 
 /// A frame is written once its keys and values reach this size.
 const FRAME_BYTES: usize = 256 << 10;
@@ -50,7 +50,7 @@ struct Open {
 
 impl Writer {
     /// Creates the temporary file for `path`. Fails if another process is writing it.
-    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn create(path: &Path) -> Result<Self, Error> {
         let temporary = hidden(path, "");
         let mut options = OpenOptions::new();
         let opened = options.write(true).create(true).truncate(false).mode(FILE_MODE).open(&temporary);
@@ -61,7 +61,7 @@ impl Writer {
         };
         if !is_own().map_err(|error| failed(&temporary, &error))? {
             let message = format!("backup: another save is writing {}; try again later", path.display());
-            return Err(Failure::new(Code::Unavailable, message));
+            return Err(Error::new(ErrorKind::Unavailable, message));
         }
         file.set_len(0).map_err(|error| failed(&temporary, &error))?;
         let (offset, parts, open) = (MAGIC.len() as u64, Vec::new(), Open::default());
@@ -87,14 +87,14 @@ impl Writer {
     }
 
     /// Adds a new value to the current part, or a deletion if `value` is `None`. Keys must be added in order.
-    pub(super) fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Failure> {
+    pub(super) fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
         self.open.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
         self.open.pairs.push(Pair { key, value });
         if self.open.bytes >= FRAME_BYTES { self.write_chunk(false) } else { Ok(()) }
     }
 
     /// Completes the current part. `state` is the digest of the shard at log index `index` of `group`.
-    pub(super) fn end(&mut self, group: Option<u64>, index: u64, state: Content) -> Result<(), Failure> {
+    pub(super) fn end(&mut self, group: Option<u64>, index: u64, state: Content) -> Result<(), Error> {
         self.write_chunk(true)?;
         let Open { shard, begin, changes, checksum, .. } = std::mem::take(&mut self.open);
         let checksum = format!("{:016x}", checksum.digest());
@@ -104,7 +104,7 @@ impl Writer {
     }
 
     /// Discards the current part.
-    pub(super) fn abandon(&mut self) -> Result<(), Failure> {
+    pub(super) fn abandon(&mut self) -> Result<(), Error> {
         let begin = std::mem::take(&mut self.open).begin;
         if begin == 0 {
             return Ok(()); // no part has been started
@@ -116,10 +116,11 @@ impl Writer {
 
     /// Adds the parts to `manifest`, writes it, and makes the file durable under its final name. Returns the manifest
     /// and the file size.
-    pub(super) fn finish(mut self, manifest: Manifest) -> Result<(Manifest, u64), Failure> {
+    pub(super) fn finish(mut self, manifest: Manifest) -> Result<(Manifest, u64), Error> {
         let manifest = Manifest { parts: std::mem::take(&mut self.parts), ..manifest };
-        let json = serde_json::to_vec(&manifest)
-            .map_err(|error| Failure::new(Code::Internal, format!("cannot encode the manifest: {error}")))?;
+        let json = serde_json::to_vec(&manifest).map_err(|error| {
+            Error::new(ErrorKind::Internal, format!("cannot encode the manifest: {error}"))
+        })?;
         let at = self.offset;
         self.write_frame(Kind::Manifest, &json)?;
         let trailer = [at.to_le_bytes(), END].concat();
@@ -136,7 +137,7 @@ impl Writer {
         Ok((manifest, self.offset + trailer.len() as u64))
     }
 
-    fn write_chunk(&mut self, last: bool) -> Result<(), Failure> {
+    fn write_chunk(&mut self, last: bool) -> Result<(), Error> {
         let pairs = std::mem::take(&mut self.open.pairs);
         self.open.bytes = 0;
         let (shard, before) = (self.open.shard, self.open.changes);
@@ -149,7 +150,7 @@ impl Writer {
         Ok(())
     }
 
-    fn write_frame(&mut self, kind: Kind, content: &[u8]) -> Result<u64, Failure> {
+    fn write_frame(&mut self, kind: Kind, content: &[u8]) -> Result<u64, Error> {
         let packed = frames::pack(kind, content, self.offset);
         let (frame, checksum) = packed.map_err(|error| failed(&self.temporary, &error))?;
         self.write(&frame)?;
@@ -157,7 +158,7 @@ impl Writer {
         Ok(checksum)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.file.write_all(bytes).map_err(|error| {
             self.keeps_partial = false; // the disk may be full
             failed(&self.temporary, &error)
@@ -193,6 +194,6 @@ pub(super) fn directory_of(path: &Path) -> &Path {
     }
 }
 
-fn failed(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Code::Unhealthy, format!("backup: cannot write {}: {error}", path.display()))
+fn failed(path: &Path, error: &io::Error) -> Error {
+    Error::new(ErrorKind::WriteFailed, format!("backup: cannot write {}: {error}", path.display()))
 }

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
-    /// An encoded [`Chunk`](crate::proto::backup::Chunk).
+    /// An encoded [`Chunk`](eraft_proto::backup::Chunk).
     Chunk = 1,
     /// The manifest, as JSON.
     Manifest = 2,

@@ -1,0 +1,279 @@
+//! The `backup` commands: arguments and output. [`crate::ops::backup`] does the work.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use serde_json::json;
+
+use super::client::{ClientArgs, signals};
+use super::failure::Failure;
+use super::operations::reporter;
+use super::output::{Output, command_line, note};
+use super::values::duration;
+use crate::ops::Error;
+use crate::ops::backup::{
+    self, Listing, PruneOptions, Pruned, RestoreError, RestoreOptions, Restored, SaveOptions, Saved, Verified,
+};
+use crate::types::ShardId;
+
+const HEADER: [&str; 7] = ["FILE", "KIND", "SAVED", "KEYS", "CHANGED", "SIZE", "CLUSTER"];
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(super) enum Backup {
+    /// Back up a running cluster. After the first backup in a directory, only changes are saved.
+    #[command(after_help = "Examples:
+  eraft backup save /backup                      add a backup to this directory
+  eraft backup save /backup --full               force a full backup
+  eraft backup save before-upgrade.eraft         save a standalone full backup
+
+The backup contains every write that was acknowledged before the command started. Each group is read from a
+consistent snapshot. The file gets its final name only after it is complete and fsynced. A directory that holds
+backups of a different cluster is refused.")]
+    Save(Save),
+    /// List the backups in a directory.
+    #[command(after_help = "Examples:
+  eraft backup list /backup
+  eraft backup list /backup -o json | jq .parts      JSON output has one manifest per line")]
+    List(List),
+    /// Verify the checksums of backups. No cluster is needed.
+    #[command(after_help = "Examples:
+  eraft backup verify /backup                    verify every backup
+  eraft backup verify /backup/20260102T030405.678Z-full.eraft
+
+Exits with code 5 and names the file if a backup is corrupt or incomplete.")]
+    Verify(Verify),
+    /// Restore a backup into a new cluster with any number of nodes, groups and shards.
+    #[command(after_help = "Examples:
+  eraft backup restore /backup                   restore the latest backup
+  eraft backup restore /backup/20260102T030405.678Z-increment.eraft
+
+The backup is verified before any key is written. The cluster must be empty unless --into-existing is given.")]
+    Restore(Restore),
+    /// Delete expired backups from a directory.
+    #[command(after_help = "Examples:
+  eraft backup prune /backup                     keep the last 7 days and the files they depend on
+  eraft backup prune /backup --keep 30d --dry-run
+
+A backup is deleted only if a newer backup of the same cluster remains and passes verification, so the latest
+restorable backup is always kept. Exits with code 5 if a remaining backup is corrupt.")]
+    Prune(Prune),
+}
+
+impl Backup {
+    pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+        match self {
+            Self::Save(save) => save.run(output).await,
+            Self::List(list) => list.run(output),
+            Self::Verify(verify) => verify.run(output),
+            Self::Restore(restore) => restore.run(output).await,
+            Self::Prune(prune) => prune.run(output),
+        }
+    }
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Save {
+    /// A backup directory, or the name of a new file ending in .eraft.
+    path: PathBuf,
+    /// Save a full backup instead of only the changes since the last backup in the directory.
+    #[arg(long)]
+    full: bool,
+    /// Save a full backup if the last full backup is older than this.
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
+    full_every: Duration,
+    /// Save a full backup even though the directory holds backups of a different cluster, for example after a restore.
+    #[arg(long)]
+    new_cluster: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct List {
+    /// A backup directory or a single backup file.
+    path: PathBuf,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Verify {
+    /// A backup directory, or a single backup file, which is verified together with the files it depends on.
+    path: PathBuf,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Prune {
+    /// The backup directory.
+    path: PathBuf,
+    /// Retention period. Newer backups, and the files they depend on, are kept.
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
+    keep: Duration,
+    /// Show which files would be deleted, without deleting them.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Restore {
+    /// A backup file, or a directory to restore the latest backup from.
+    path: PathBuf,
+    /// Restore into a cluster that already has keys. Keys in the backup are overwritten, and other keys are kept.
+    #[arg(long)]
+    into_existing: bool,
+    /// Skip the first N keys, to resume an interrupted restore of the same backup.
+    #[arg(long, value_name = "N", default_value = "0")]
+    skip: u64,
+    /// Restore only the keys of this shard, after it has lost its data. May be repeated.
+    #[arg(long = "shard", value_name = "SHARD", requires = "into_existing", conflicts_with = "skip")]
+    shards: Vec<u64>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl Save {
+    async fn run(self, output: Output) -> Result<(), Failure> {
+        let mut options = SaveOptions::default();
+        options.full = self.full;
+        options.full_every = self.full_every;
+        options.new_cluster = self.new_cluster;
+        let Saved { path, manifest, file_bytes, received_bytes, elapsed, .. } =
+            backup::save(&self.client.connect()?, &self.path, &options, &reporter()).await?;
+        if output.is_json() {
+            return output.json(&json!({
+                "file": path, "kind": manifest.kind(), "keys": manifest.keys(), "bytes": manifest.bytes(),
+                "changes": manifest.changes(), "received_bytes": received_bytes, "file_bytes": file_bytes,
+                "seconds": elapsed.as_secs_f64(),
+            }));
+        }
+        output.line(&format!(
+            "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s",
+            path.display(),
+            manifest.kind(),
+            manifest.keys(),
+            manifest.changes(),
+            size(received_bytes),
+            size(file_bytes),
+            elapsed.as_secs_f64()
+        ))
+    }
+}
+
+impl List {
+    fn run(self, output: Output) -> Result<(), Failure> {
+        let Listing { backups, errors, .. } = backup::list(&self.path)?;
+        Self::print(&backups, output)?;
+        report_errors(errors)
+    }
+
+    fn print(backups: &[backup::Backup], output: Output) -> Result<(), Failure> {
+        if output.is_json() {
+            for backup in backups {
+                let mut json = json!(backup.manifest);
+                json["file"] = json!(backup.path);
+                json["file_bytes"] = json!(backup.file_bytes);
+                output.json(&json)?;
+            }
+            return Ok(());
+        }
+        let row = |backup: &backup::Backup| {
+            let manifest = &backup.manifest;
+            vec![
+                backup.name(),
+                manifest.kind().to_owned(),
+                manifest.saved_at.clone(),
+                manifest.keys().to_string(),
+                manifest.changes().to_string(),
+                size(backup.file_bytes),
+                manifest.cluster_id.clone(),
+            ]
+        };
+        output.rows(&HEADER, backups.iter().map(row).collect())
+    }
+}
+
+impl Verify {
+    fn run(self, output: Output) -> Result<(), Failure> {
+        let Verified { files, keys, errors, .. } = backup::verify(&self.path, &reporter())?;
+        if output.is_json() {
+            output.json(&json!({ "verified": files, "keys": keys }))?;
+        } else if files > 0 {
+            let ok = if errors.is_empty() { "OK: " } else { "" };
+            let keys = format!("{keys} keys in total in the latest backup of each chain");
+            output.line(&format!("{ok}{files} files are intact, with {keys}"))?;
+        }
+        report_errors(errors)
+    }
+}
+
+impl Prune {
+    fn run(self, output: Output) -> Result<(), Failure> {
+        let mut options = PruneOptions::default();
+        options.keep = self.keep;
+        options.dry_run = self.dry_run;
+        let Pruned { removed, spared, errors, .. } = backup::prune(&self.path, &options, &reporter())?;
+        if output.is_json() {
+            output.json(&json!({ "removed": removed, "spared": spared, "dry_run": self.dry_run }))?;
+            return report_errors(errors);
+        }
+        for path in &removed {
+            let action = if self.dry_run { "would remove" } else { "removed" };
+            output.line(&format!("{action} {}", path.display()))?;
+        }
+        for path in &spared {
+            let reason = "it has expired, but no newer backup of the same cluster is restorable";
+            output.line(&format!("kept {}: {reason}", path.display()))?;
+        }
+        report_errors(errors)
+    }
+}
+
+impl Restore {
+    async fn run(self, output: Output) -> Result<(), Failure> {
+        let mut options = RestoreOptions::default();
+        options.into_existing = self.into_existing;
+        options.skip = self.skip;
+        options.shards = self.shards.iter().copied().map(ShardId).collect();
+        let restore =
+            backup::Restore::prepare(&self.client.connect()?, &self.path, &options, &reporter()).await?;
+        let mut signals = signals()?;
+        let interrupted = async {
+            signals.next().await;
+        };
+        let Restored { path, keys, bytes, total_keys, total_bytes, .. } =
+            restore.run_until(interrupted).await.map_err(|error| self.with_resume_command(error))?;
+        if output.is_json() {
+            return output.json(
+                &json!({ "file": path, "keys": total_keys, "bytes": total_bytes, "skipped": self.skip }),
+            );
+        }
+        let skipped =
+            if self.skip == 0 { String::new() } else { format!("; skipped the first {}", self.skip) };
+        output.line(&format!("restored {keys} keys, {}, from {}{skipped}", size(bytes), path.display()))
+    }
+
+    /// Converts `error` to a failure that ends with the command for resuming the restore.
+    fn with_resume_command(&self, error: RestoreError) -> Failure {
+        let path = command_line([&*error.path.to_string_lossy()]);
+        let flags = match error.resume.skip {
+            0 => {
+                let shards = self.shards.iter().map(|shard| format!(" --shard {shard}"));
+                "--into-existing".to_owned() + &shards.collect::<String>()
+            }
+            skip => format!("--skip {skip}"),
+        };
+        let message = format!("{error}; to resume, run: eraft backup restore {path} {flags}");
+        Failure::new(Failure::from(error.cause).code, message)
+    }
+}
+
+/// Prints all errors but the last, which becomes the failure of the command.
+fn report_errors(mut errors: Vec<Error>) -> Result<(), Failure> {
+    let Some(last) = errors.pop() else { return Ok(()) };
+    errors.iter().for_each(|error| note(&error.message));
+    Err(last.into())
+}
+
+/// Formats a byte count in human-readable units.
+fn size(bytes: u64) -> String {
+    ByteSize(bytes).to_string()
+}

@@ -1,0 +1,309 @@
+//! Restores a backup into a cluster.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use eraft_base::types::ShardId;
+use eraft_client::Client;
+use eraft_machine::ctrler::Config;
+use eraft_proto::admin::StatusRequest;
+
+use super::chain::{self, Chain, State};
+use super::keep::verify_chain;
+use super::origin::{Origin, discontinuity};
+use super::reader::Backup;
+use crate::loader::{Loader, WriteCounts};
+use crate::rpc::{ANSWER_MAX, ask_each};
+use crate::text::{command_line, shown};
+use crate::{Connection, Error, ErrorKind, Reporter, Stage, outcome};
+
+/// The maximum number of shards loaded concurrently. Loading several keeps all groups of the new cluster busy.
+const SHARDS_AT_ONCE_MAX: usize = 8;
+/// The maximum number of open file cursors. Each uses a few hundred KiB of memory.
+const PLACES_MAX: usize = 256;
+
+/// The options of a [`Restore`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// Whether the cluster may already have keys. Keys in the backup are overwritten, and other keys are kept.
+    pub into_existing: bool,
+    /// The number of leading keys to skip. See [`RestoreError::resume`].
+    pub skip: u64,
+    /// If not empty, only the keys of these shards are restored. This cannot be combined with `skip`.
+    pub shards: Vec<ShardId>,
+}
+
+/// The result of a [`Restore`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Restored {
+    /// The backup file that was restored.
+    pub path: PathBuf,
+    /// The number of keys that this restore wrote.
+    pub keys: u64,
+    /// The total size of the keys and values that this restore wrote.
+    pub bytes: u64,
+    /// Like `keys`, but including the skipped keys.
+    pub total_keys: u64,
+    /// Like `bytes`, but including the skipped keys.
+    pub total_bytes: u64,
+}
+
+/// A restore stopped before all keys were written.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("restore: {cause}; {counts}")]
+#[non_exhaustive]
+pub struct RestoreError {
+    /// The reason why the restore stopped.
+    pub cause: Error,
+    /// The outcomes of the writes up to then.
+    pub counts: WriteCounts,
+    /// The backup file that was being restored.
+    pub path: PathBuf,
+    /// The options that resume the restore of `path`.
+    pub resume: RestoreOptions,
+}
+
+/// A restore that has passed all checks and has not written any key yet.
+#[must_use = "no key is written until the restore is run"]
+pub struct Restore {
+    chain: Chain,
+    loader: Loader,
+    /// Maps keys to shards, if only some shards are restored.
+    config: Option<Arc<Config>>,
+    options: RestoreOptions,
+    reporter: Reporter,
+}
+
+impl Restore {
+    /// Verifies the backup file `path`, or the latest backup in the directory `path`, and checks that the cluster is
+    /// empty unless `options` allow otherwise. The cluster may have any number of nodes, groups and shards.
+    pub async fn prepare(
+        connection: &Connection,
+        path: &Path,
+        options: &RestoreOptions,
+        reporter: &Reporter,
+    ) -> Result<Self, Error> {
+        if options.skip > 0 && !options.shards.is_empty() {
+            return Err(Error::invalid_input("restore: --skip cannot be combined with --shard"));
+        }
+        let chain = Chain::open(&chain::newest(path)?)?;
+        let manifest = &chain.newest().manifest;
+        if options.skip > manifest.keys() {
+            let message =
+                format!("restore: --skip {}: the backup has only {} keys", options.skip, manifest.keys());
+            return Err(Error::invalid_input(message));
+        }
+        verify_chain(&chain, reporter)?;
+        let checks = Checks { connection, path, options, reporter };
+        if path.is_dir() {
+            checks.check_latest(chain.newest())?;
+        }
+        let loader = Loader::new(connection);
+        checks.check_destination(loader.client(), &manifest.cluster_id).await?;
+        let config = checks.config(loader.client()).await?;
+        Ok(Self { chain, loader, config, options: options.clone(), reporter: reporter.clone() })
+    }
+
+    /// Writes the keys to the cluster.
+    pub async fn run(self) -> Result<Restored, RestoreError> {
+        self.run_until(std::future::pending()).await
+    }
+
+    /// Like [`Self::run`], but stops with [`ErrorKind::OutcomeUnknown`] as soon as `cancel` completes.
+    pub async fn run_until(self, cancel: impl Future<Output = ()>) -> Result<Restored, RestoreError> {
+        let Self { chain, mut loader, config, options, reporter } = self;
+        let Backup { path, manifest, .. } = chain.newest();
+        let is_wanted =
+            |key: &Bytes| config.as_ref().is_none_or(|config| options.shards.contains(&config.shard_of(key)));
+        let mut meter = reporter.start(Stage::Restoring, manifest.keys());
+        meter.advance(options.skip);
+        let skip = usize::try_from(options.skip).unwrap_or(usize::MAX);
+        let mut bytes = 0;
+        let loading = async {
+            // `Iterator::skip` would discard read errors along with the skipped keys.
+            for (number, pair) in Interleaved::new(&chain).enumerate() {
+                let (key, value) = pair?;
+                if number < skip {
+                    continue;
+                }
+                if is_wanted(&key) {
+                    bytes += (key.len() + value.len()) as u64;
+                    loader.put(key, value).await?;
+                }
+                meter.advance(1);
+            }
+            loader.finish().await
+        };
+        let loaded = tokio::select! {
+            biased;
+            () = cancel => Err(Error::new(ErrorKind::OutcomeUnknown, "interrupted")),
+            loaded = loading => loaded,
+        };
+        drop(meter);
+        let (path, counts) = (path.clone(), loader.counts());
+        let total_keys = options.skip + counts.written_in_order;
+        if let Err(cause) = loaded {
+            // Keys after the failed one may already have been written, so the cluster may not be empty.
+            let skip = if config.is_some() { 0 } else { total_keys };
+            let resume = RestoreOptions { into_existing: skip == 0, skip, shards: options.shards };
+            return Err(RestoreError { cause, counts, path, resume });
+        }
+        loader.close().await;
+        let total_bytes = if config.is_none() { manifest.bytes() } else { bytes };
+        Ok(Restored { path, keys: counts.written, bytes, total_keys, total_bytes })
+    }
+}
+
+/// The checks that run before any key is written.
+struct Checks<'a> {
+    connection: &'a Connection,
+    path: &'a Path,
+    options: &'a RestoreOptions,
+    reporter: &'a Reporter,
+}
+
+impl Checks<'_> {
+    /// Checks that `latest`, the latest backup in the directory, does not hide the backup that the user probably wants.
+    fn check_latest(&self, latest: &Backup) -> Result<(), Error> {
+        let paths = chain::backups(self.path)?;
+        let mut earlier = paths.iter().rev().filter_map(|path| Backup::open(path).ok());
+        let Some(earlier) = earlier.find(|backup| backup.path != latest.path && backup.manifest.keys() > 0)
+        else {
+            return Ok(());
+        };
+        let is_empty = latest.manifest.keys() == 0;
+        let evidence = discontinuity(&Origin::of(&earlier.manifest), &Origin::of(&latest.manifest));
+        let problem = match &evidence {
+            Some(evidence) => {
+                format!("has {} keys and is from a different cluster ({evidence})", latest.manifest.keys())
+            }
+            None if is_empty => "has no keys".to_owned(),
+            None => return Ok(()),
+        };
+        let message = format!(
+            "restore: the latest backup, {}, {problem}; to restore the {} keys of the earlier backup, run: {}",
+            latest.path.display(),
+            earlier.manifest.keys(),
+            command_line(["eraft", "backup", "restore", &earlier.path.to_string_lossy()])
+        );
+        if is_empty && evidence.is_some() {
+            return Err(Error::new(ErrorKind::Refused, message));
+        }
+        self.reporter.warn(&message);
+        Ok(())
+    }
+
+    /// Checks that the cluster is empty for a new restore, and not empty for a resumed one.
+    async fn check_destination(&self, client: &Client, saved_name: &str) -> Result<(), Error> {
+        if self.options.into_existing && self.options.skip == 0 {
+            return Ok(());
+        }
+        let found = client.scan("".into(), None, 1).await;
+        let is_empty = outcome("restore", found, "scan")?.pairs.is_empty();
+        let message = match (is_empty, self.options.skip) {
+            (true, 0) => {
+                self.compare_names(saved_name).await;
+                return Ok(());
+            }
+            (false, 1..) => return Ok(()),
+            (true, 1..) => {
+                "restore: refused: --skip resumes an interrupted restore, but the cluster has no keys; run the command \
+                 without --skip"
+            }
+            (false, 0) => {
+                "restore: refused: the cluster has keys; restore into an empty cluster, or add --into-existing to \
+                 overwrite the keys that are also in the backup"
+            }
+        };
+        Err(Error::new(ErrorKind::Refused, message))
+    }
+
+    /// Returns the configuration that maps keys to shards, or `None` if all shards are restored.
+    async fn config(&self, client: &Client) -> Result<Option<Arc<Config>>, Error> {
+        if self.options.shards.is_empty() {
+            return Ok(None);
+        }
+        let config = outcome("restore --shard", client.config().await, "ask")?;
+        match self.options.shards.iter().find(|shard| config.placement(**shard).is_none()) {
+            Some(shard) => {
+                let last = config.shards.len() - 1;
+                Err(Error::invalid_input(format!(
+                    "--shard {shard}: no such shard; the cluster has shards 0 to {last}"
+                )))
+            }
+            None => Ok(Some(config)),
+        }
+    }
+
+    /// Warns if the destination cluster has the same name as the `saved` cluster.
+    async fn compare_names(&self, saved: &str) {
+        let names =
+            ask_each(self.connection.addresses(), ANSWER_MAX, &self.connection.surroundings, |mut node| {
+                Box::pin(async move { Ok(node.get_status(StatusRequest {}).await?.into_inner().cluster_id) })
+            });
+        let names = names.await;
+        if names.iter().any(|(_, name)| name.as_ref().is_ok_and(|name| name == saved)) {
+            self.reporter.warn(&format!(
+                "the new cluster has the same name as the backed-up cluster, {}, so it will accept the old cluster's nodes \
+                 and clients; give it a different --cluster-id if any of them may return",
+                shown(saved.as_bytes())
+            ));
+        }
+    }
+}
+
+/// Returns the number of shards to load concurrently for a chain of `files` files. This determines the key order that
+/// [`RestoreOptions::skip`] relies on.
+fn shards_at_once(files: usize) -> usize {
+    (PLACES_MAX / files).clamp(1, SHARDS_AT_ONCE_MAX)
+}
+
+/// Iterates over the pairs of all shards, alternating between several shards in a deterministic order.
+struct Interleaved<'a> {
+    chain: &'a Chain,
+    shards: Range<u64>,
+    open: Vec<State>,
+    turn: usize,
+}
+
+impl<'a> Interleaved<'a> {
+    fn new(chain: &'a Chain) -> Self {
+        Self { chain, shards: chain.shards(), open: Vec::new(), turn: 0 }
+    }
+}
+
+impl Iterator for Interleaved<'_> {
+    type Item = <State as Iterator>::Item;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            while self.open.len() < shards_at_once(self.chain.backups.len())
+                && let Some(shard) = self.shards.next()
+            {
+                self.open.push(self.chain.state(shard));
+            }
+            if self.open.is_empty() {
+                return None;
+            }
+            self.turn = (self.turn + 1) % self.open.len();
+            match self.open[self.turn].next() {
+                Some(pair) => return Some(pair),
+                None => drop(self.open.remove(self.turn)),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_increments_need_no_more_memory() {
+        assert_eq!([1, 32, 64, 201, 1_000].map(shards_at_once), [8, 8, 4, 1, 1]);
+    }
+}
