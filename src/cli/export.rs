@@ -1,15 +1,13 @@
 //! `export`: prints keys and values as JSON Lines.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use serde::{Serialize, Serializer};
 
 use super::client::ClientArgs;
 use super::failure::{Code, Failure, outcome};
 use super::output::{Output, note};
 use super::values::argument;
 use crate::client::Page;
+use crate::ops::import::Line;
 
 /// The maximum number of pairs per request.
 const PAGE_PAIRS_MAX: usize = 1 << 10;
@@ -24,23 +22,6 @@ pub(super) struct Export {
     key_hex: bool,
     #[command(flatten)]
     client: ClientArgs,
-}
-
-/// One line of output.
-#[derive(Serialize)]
-pub(super) struct Line<'a> {
-    #[serde(serialize_with = "text")]
-    pub key: &'a [u8],
-    #[serde(serialize_with = "text")]
-    pub value: &'a [u8],
-}
-
-/// Serializes valid UTF-8 as a string and other bytes as `{"base64":"/wA="}`, so the two forms cannot be confused.
-fn text<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => serializer.serialize_str(text),
-        Err(_) => serializer.collect_map([("base64", BASE64.encode(bytes))]),
-    }
 }
 
 impl Export {

@@ -3,6 +3,7 @@
 //! | Module | Operations | Available in simulations |
 //! |---|---|---|
 //! | [`backup`] | Save, list, verify, prune and restore backups | no |
+//! | [`import`] | Import keys from eraft, etcd or Redis dumps | no |
 //! | [`loader`] | Write many keys concurrently | yes |
 //!
 //! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
@@ -18,6 +19,8 @@ mod cluster;
 pub mod config_json;
 mod connection;
 mod error;
+#[cfg(not(madsim))]
+pub mod import;
 pub mod loader;
 mod report;
 #[doc(hidden)] // shared with the command line

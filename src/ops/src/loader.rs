@@ -97,8 +97,7 @@ impl Loader {
     }
 
     /// Like [`Self::put`]. If this write fails, its error message starts with `place`.
-    #[doc(hidden)]
-    pub async fn put_from(&mut self, key: Bytes, value: Bytes, place: String) -> Result<(), Error> {
+    pub(crate) async fn put_from(&mut self, key: Bytes, value: Bytes, place: String) -> Result<(), Error> {
         while self.in_flight.len() >= PUTS_MAX || self.bytes >= BYTES_MAX || self.keys.contains(&key) {
             self.complete_one().await;
         }

@@ -3,14 +3,13 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::export::Line;
 use super::forms::{Event, Options, read};
 use super::records::Record;
-use super::{Escape, Form};
+use super::{Escape, Format, Line};
 
 const PAIR: &str = "{\"key\":\"a\",\"value\":\"1\"}\n";
 
-fn options(form: Form) -> Options {
+fn options(form: Format) -> Options {
     Options {
         form,
         escape: None,
@@ -41,18 +40,18 @@ fn parse(options: &Options, input: impl std::io::Read) -> Result<Vec<Record>, St
     results.collect()
 }
 
-fn records(form: Form, text: &[u8]) -> Result<Vec<Record>, String> {
+fn records(form: Format, text: &[u8]) -> Result<Vec<Record>, String> {
     parse(&options(form), text)
 }
 
 #[track_caller]
-fn assert_rejected(form: Form, text: impl AsRef<[u8]>, words: &[&str]) {
+fn assert_rejected(form: Format, text: impl AsRef<[u8]>, words: &[&str]) {
     let error = records(form, text.as_ref()).unwrap_err();
     assert!(words.iter().all(|word| error.contains(word)), "{error}");
 }
 
 /// Returns the line, key and value of each record. A value that is not a string is shown as its type in brackets.
-fn told(form: Form, text: &str) -> Vec<(u64, String, String)> {
+fn told(form: Format, text: &str) -> Vec<(u64, String, String)> {
     let text_of = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     let records = records(form, text.as_bytes()).unwrap().into_iter();
     let value = |value: Result<_, _>| value.map_or_else(|kind| format!("[{kind}]"), text_of);
@@ -70,14 +69,14 @@ proptest! {
     ) {
         let line = |(key, value): &(Vec<u8>, Vec<u8>)| serde_json::to_string(&Line { key, value }).unwrap() + "\n";
         let text: String = pairs.iter().map(line).collect();
-        let read = parse(&Options { allow_empty: true, ..options(Form::Eraft) }, text.as_bytes()).unwrap();
+        let read = parse(&Options { allow_empty: true, ..options(Format::Eraft) }, text.as_bytes()).unwrap();
         let expected = (1..).zip(pairs).map(|(line, (key, value))| Record { line, key, value: Ok(value), expires: false });
         prop_assert_eq!(read, expected.collect::<Vec<_>>());
     }
 
     #[test]
     fn no_bytes_make_it_panic(text in vec(any::<u8>(), 0..60), json in "[\\[{\"key:1,}\\]]{0,20}") {
-        for form in [Form::Eraft, Form::Etcd, Form::Redis, Form::Rdbtools] {
+        for form in [Format::Eraft, Format::Etcd, Format::Redis, Format::Rdbtools] {
             let options = Options { keep_going: true, ..options(form) };
             events(&options, &text[..]);
             events(&options, json.as_bytes());
@@ -92,7 +91,7 @@ proptest! {
         let record = |line| Record { line, key: b"k".to_vec(), value: Ok(value.clone().into_bytes()), expires: false };
         let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            prop_assert_eq!(records(Form::Eraft, &bytes).unwrap(), (1..=5).map(record).collect::<Vec<_>>());
+            prop_assert_eq!(records(Format::Eraft, &bytes).unwrap(), (1..=5).map(record).collect::<Vec<_>>());
         }
     }
 
@@ -100,7 +99,7 @@ proptest! {
     fn raw_escape_preserves_every_byte(key in vec(any::<u8>(), 0..9), value in vec(any::<u8>(), 0..9)) {
         let raw = |bytes: &[u8]| serde_json::json!(bytes.iter().copied().map(char::from).collect::<String>());
         let dump = format!("[{{\r\n{}:{}}}]", raw(&key), raw(&value));
-        let read = parse(&Options { escape: Some(Escape::Raw), ..options(Form::Rdbtools) }, dump.as_bytes());
+        let read = parse(&Options { escape: Some(Escape::Raw), ..options(Format::Rdbtools) }, dump.as_bytes());
         prop_assert_eq!(read.unwrap(), [Record { line: 2, key, value: Ok(value), expires: false }]);
     }
 }
@@ -109,16 +108,16 @@ proptest! {
 fn the_forms_of_others_are_read() {
     let etcd = r#"{"header":{"revision":5},"kvs":[{"key":"YQ==","create_revision":2,"value":"MQ=="},
         {"key":"Yg==","version":1,"lease":7}],"count":2}"#;
-    assert_eq!(told(Form::Etcd, etcd), [at(1, "a", "1"), at(2, "b", "")]);
-    assert!(records(Form::Etcd, etcd.as_bytes()).unwrap()[1].expires);
-    assert_eq!(told(Form::Etcd, r#"{"header":{"revision":5}}"#), []);
+    assert_eq!(told(Format::Etcd, etcd), [at(1, "a", "1"), at(2, "b", "")]);
+    assert!(records(Format::Etcd, etcd.as_bytes()).unwrap()[1].expires);
+    assert_eq!(told(Format::Etcd, r#"{"header":{"revision":5}}"#), []);
     let dump = r#"{"db":0,"key":"a","ttl":-1,"type":"string","value":"1","size":1}
         {"db":0,"key":"l","ttl":-1,"type":"list","value":["x"],"size":1}"#;
-    assert_eq!(told(Form::Redis, dump), [at(1, "a", "1"), at(2, "l", "[list]")]);
+    assert_eq!(told(Format::Redis, dump), [at(1, "a", "1"), at(2, "l", "[list]")]);
     let array = r#"[{"db":0,"key":"h","type":"hash","hash":{"f":"v"}},{"db":0,"key":"a","type":"string","value":"1"}]"#;
-    assert_eq!(told(Form::Redis, array), [at(1, "h", "[hash]"), at(1, "a", "1")]);
+    assert_eq!(told(Format::Redis, array), [at(1, "h", "[hash]"), at(1, "a", "1")]);
     assert_eq!(
-        told(Form::Rdbtools, r#"[{"a":"1","n":2,"l":["x"]}]"#),
+        told(Format::Rdbtools, r#"[{"a":"1","n":2,"l":["x"]}]"#),
         [at(1, "a", "1"), at(1, "n", "2"), at(1, "l", "[list or set]")]
     );
 }
@@ -134,43 +133,47 @@ fn a_mistake_is_told_with_its_line() {
         ("{\"key\":\"b\",", "EOF"),
         ("b", "expected value"),
     ] {
-        let error = told(Form::Eraft, &format!("{first}{second}"));
+        let error = told(Format::Eraft, &format!("{first}{second}"));
         assert!(error.contains(reason) && error.contains("line 2"), "{second}: {error}");
     }
     assert!(
         told(
-            Form::Redis,
+            Format::Redis,
             r#"{"db":0,"key":"a","type":"string","value":"1"} {"db":1,"key":"a","type":"none"}"#
         )
         .contains("one database at a time")
     );
-    assert!(told(Form::Rdbtools, r#"[{"a":"1"},{"b":"1"}]"#).contains("--db"));
-    assert!(told(Form::Etcd, r#"{"key":"a","value":"1"}"#).contains("not output of `etcdctl"));
+    assert!(told(Format::Rdbtools, r#"[{"a":"1"},{"b":"1"}]"#).contains("--db"));
+    assert!(told(Format::Etcd, r#"{"key":"a","value":"1"}"#).contains("not output of `etcdctl"));
 }
 
 #[test]
 fn parser_rejects_malformed_text_instead_of_replacing_it() {
-    assert_rejected(Form::Eraft, b"{\"key\":\"latin\",\"value\":\"\xe9\"}", &["key \"latin\"", "UTF-8"]);
-    assert_rejected(Form::Eraft, b"\xff\xfe{\0\"\0\x00\xdc\"\0", &["invalid UTF-16"]);
-    assert_rejected(Form::Eraft, b"\xff\xfe{\0\"", &["middle of a character"]);
-    assert_rejected(Form::Eraft, r#"{"key":"a","value":"1","key":"b"}"#, &["\"key\" occurs twice"]);
+    assert_rejected(Format::Eraft, b"{\"key\":\"latin\",\"value\":\"\xe9\"}", &["key \"latin\"", "UTF-8"]);
+    assert_rejected(Format::Eraft, b"\xff\xfe{\0\"\0\x00\xdc\"\0", &["invalid UTF-16"]);
+    assert_rejected(Format::Eraft, b"\xff\xfe{\0\"", &["middle of a character"]);
+    assert_rejected(Format::Eraft, r#"{"key":"a","value":"1","key":"b"}"#, &["\"key\" occurs twice"]);
 }
 
 #[test]
 fn parser_rejects_redis_strings_that_the_dump_tool_may_have_altered() {
     let redis =
         |key: &str, value: &str| format!(r#"{{"db":0,"key":"{key}","type":"string","value":"{value}"}}"#);
-    assert_rejected(Form::Redis, redis("id\\ufffd", "v"), &["key \"id\u{fffd}\"", "U+FFFD", "--escape raw"]);
-    assert_rejected(Form::Redis, redis("blob", "\\ufffd"), &["key \"blob\"", "the value contains U+FFFD"]);
-    assert_rejected(Form::Rdbtools, r#"[{"blob":"a\\xC0"}]"#, &["key \"blob\"", "\\xNN"]);
-    assert_rejected(Form::Rdbtools, r#"[{"id\\x00":"v"}]"#, &["key \"id\\x00\"", "\\xNN"]);
-    assert_rejected(Form::Rdbtools, r#"[{"raw":"caf\u00c3\u00a9"}]"#, &["key \"raw\"", "--escape raw"]);
-    assert_eq!(told(Form::Rdbtools, r#"[{"caf\u00e9":"C:\\x64"}]"#), [at(1, "café", "C:\\x64")]);
+    assert_rejected(
+        Format::Redis,
+        redis("id\\ufffd", "v"),
+        &["key \"id\u{fffd}\"", "U+FFFD", "--escape raw"],
+    );
+    assert_rejected(Format::Redis, redis("blob", "\\ufffd"), &["key \"blob\"", "the value contains U+FFFD"]);
+    assert_rejected(Format::Rdbtools, r#"[{"blob":"a\\xC0"}]"#, &["key \"blob\"", "\\xNN"]);
+    assert_rejected(Format::Rdbtools, r#"[{"id\\x00":"v"}]"#, &["key \"id\\x00\"", "\\xNN"]);
+    assert_rejected(Format::Rdbtools, r#"[{"raw":"caf\u00c3\u00a9"}]"#, &["key \"raw\"", "--escape raw"]);
+    assert_eq!(told(Format::Rdbtools, r#"[{"caf\u00e9":"C:\\x64"}]"#), [at(1, "café", "C:\\x64")]);
 }
 
 #[test]
 fn escape_none_accepts_literal_text_but_not_merged_keys() {
-    let literal = Options { escape: Some(Escape::None), ..options(Form::Rdbtools) };
+    let literal = Options { escape: Some(Escape::None), ..options(Format::Rdbtools) };
     assert_eq!(parse(&literal, &br#"[{"k":"\\xC0"}]"#[..]).unwrap()[0].value, Ok(b"\\xC0".to_vec()));
     let error = parse(&literal, &br#"[{"\\xC0":"1","\\xC0":"2"}]"#[..]).unwrap_err();
     assert!(error.contains("merged distinct binary keys"), "{error}");
@@ -180,34 +183,34 @@ fn escape_none_accepts_literal_text_but_not_merged_keys() {
 fn parser_decodes_base64_from_redis_dump_only_if_the_size_proves_it() {
     let dump =
         |size| format!(r#"{{"db":0,"key":"k","ttl":-1,"type":"string","value":"YWJj\n","size":{size}}}"#);
-    assert_eq!(told(Form::Redis, &dump(3)), [at(1, "k", "abc")]);
-    assert_eq!(told(Form::Redis, &dump(5)), [at(1, "k", "YWJj\n")]);
+    assert_eq!(told(Format::Redis, &dump(3)), [at(1, "k", "abc")]);
+    assert_eq!(told(Format::Redis, &dump(5)), [at(1, "k", "YWJj\n")]);
 }
 
 #[test]
 fn parser_rejects_a_partial_etcd_dump_unless_its_next_page_follows() {
     let page = |rest: &str| format!(r#"{{"header":{{}},"kvs":[{{"key":"YQ==","value":"MQ=="}}],{rest}}}"#);
     let first = page(r#""more":true,"count":2"#);
-    assert_rejected(Form::Etcd, &first, &["1 of 2 keys", "--allow-partial"]);
-    assert_rejected(Form::Etcd, page(r#""more":true"#), &["partial"]);
-    assert_rejected(Form::Etcd, page(r#""count":"3""#), &["1 of 3 keys"]);
-    assert_rejected(Form::Etcd, r#"{"header":{},"count":4}"#, &["0 of 4 keys"]);
-    assert_rejected(Form::Etcd, page(r#""more":true,"count":9"#) + &page(r#""count":1"#), &["1 of 9 keys"]);
-    assert_eq!(told(Form::Etcd, &(first.clone() + &page(r#""count":1"#))).len(), 2);
-    assert!(parse(&Options { allow_partial: true, ..options(Form::Etcd) }, first.as_bytes()).is_ok());
+    assert_rejected(Format::Etcd, &first, &["1 of 2 keys", "--allow-partial"]);
+    assert_rejected(Format::Etcd, page(r#""more":true"#), &["partial"]);
+    assert_rejected(Format::Etcd, page(r#""count":"3""#), &["1 of 3 keys"]);
+    assert_rejected(Format::Etcd, r#"{"header":{},"count":4}"#, &["0 of 4 keys"]);
+    assert_rejected(Format::Etcd, page(r#""more":true,"count":9"#) + &page(r#""count":1"#), &["1 of 9 keys"]);
+    assert_eq!(told(Format::Etcd, &(first.clone() + &page(r#""count":1"#))).len(), 2);
+    assert!(parse(&Options { allow_partial: true, ..options(Format::Etcd) }, first.as_bytes()).is_ok());
 }
 
 #[test]
 fn parser_emits_no_record_of_a_keys_only_etcd_dump() {
     let dump = |last: &str| format!(r#"{{"kvs":[{{"key":"YQ=="}},{{"key":"Yg=="{last}}}],"count":2}}"#);
-    let found = events(&options(Form::Etcd), dump("").as_bytes());
+    let found = events(&options(Format::Etcd), dump("").as_bytes());
     assert!(matches!(&found[..], [Event::Invalid(error)] if error.contains("--keys-only")), "{found:?}");
-    assert_eq!(told(Form::Etcd, &dump(r#","value":"MQ==""#)), [at(1, "a", ""), at(1, "b", "1")]);
+    assert_eq!(told(Format::Etcd, &dump(r#","value":"MQ==""#)), [at(1, "a", ""), at(1, "b", "1")]);
 }
 
 #[test]
 fn parser_rejects_empty_input() {
-    for form in [Form::Eraft, Form::Etcd, Form::Redis, Form::Rdbtools] {
+    for form in [Format::Eraft, Format::Etcd, Format::Redis, Format::Rdbtools] {
         for text in ["", " \r\n", "\u{feff}"] {
             assert_rejected(form, text, &["the input is empty", "--allow-empty"]);
         }
@@ -231,15 +234,19 @@ fn parser_names_a_file_of_the_wrong_kind_and_the_command_that_works() {
         (br#"[{"key":"a","flags":0,"value":"MQ=="}]"#, ["consul kv export", "jq"]),
         (br#"{"key":"a","value":"MQ==","encoding":"base64"}"#, ["\"encoding\"", "{\"base64\""]),
     ] {
-        assert_rejected(Form::Eraft, input, &words);
+        assert_rejected(Format::Eraft, input, &words);
     }
-    assert_rejected(Form::Rdbtools, r#"[{"db":0,"key":"a","type":"string","value":"1"}]"#, &["--from redis"]);
-    assert_rejected(Form::Etcd, r#"{"header":{},"members":[]}"#, &["not output of `etcdctl get"]);
+    assert_rejected(
+        Format::Rdbtools,
+        r#"[{"db":0,"key":"a","type":"string","value":"1"}]"#,
+        &["--from redis"],
+    );
+    assert_rejected(Format::Etcd, r#"{"header":{},"members":[]}"#, &["not output of `etcdctl get"]);
 }
 
 #[test]
 fn parser_reports_a_harmless_unknown_field_once() {
-    let found = events(&options(Form::Eraft), r#"{"key":"a","value":"1","note":[1]}"#.repeat(2).as_bytes());
+    let found = events(&options(Format::Eraft), r#"{"key":"a","value":"1","note":[1]}"#.repeat(2).as_bytes());
     assert!(
         matches!(&found[..], [Event::IgnoredField(name), Event::Record(_), Event::Record(_)] if name == "\"note\"")
     );
@@ -249,12 +256,12 @@ fn parser_reports_a_harmless_unknown_field_once() {
 fn parser_limits_the_size_of_a_record_but_not_of_a_line() {
     use std::io::Read as _;
     let endless = br#"{"key":"huge","value":""#.chain(std::io::repeat(b'x'));
-    let error = parse(&Options { keep_going: true, ..options(Form::Eraft) }, endless).unwrap_err();
+    let error = parse(&Options { keep_going: true, ..options(Format::Eraft) }, endless).unwrap_err();
     assert!(error.contains("key \"huge\"") && error.contains("exceeds the limit of 4.0 KiB"), "{error}");
     let kvs = vec![r#"{"key":"YQ==","value":"MQ=="}"#; 1_000].join(",");
-    assert_eq!(told(Form::Etcd, &format!(r#"{{"kvs":[{kvs}]}}"#)).len(), 1_000);
+    assert_eq!(told(Format::Etcd, &format!(r#"{{"kvs":[{kvs}]}}"#)).len(), 1_000);
     let list = vec!["\"element\""; 1_000].join(",");
-    assert_eq!(told(Form::Rdbtools, &format!(r#"[{{"l":[{list}]}}]"#)), [at(1, "l", "[list or set]")]);
+    assert_eq!(told(Format::Rdbtools, &format!(r#"[{{"l":[{list}]}}]"#)), [at(1, "l", "[list or set]")]);
 }
 
 #[test]
@@ -266,7 +273,7 @@ fn parser_errors_are_short_and_free_of_control_characters() {
         format!(r#"{{"key":"k","value":{{"hex":"{text}x"}}}}"#),
         format!(r#"{{"key":"k","value":"v","hex{text}":1}}"#),
     ] {
-        let error = records(Form::Eraft, input.as_bytes()).unwrap_err();
+        let error = records(Format::Eraft, input.as_bytes()).unwrap_err();
         assert!(error.len() < 500 && !error.contains(char::is_control), "{error:?}");
     }
 }
@@ -276,7 +283,7 @@ fn parser_finds_further_errors_when_asked_to_keep_going() {
     let text = format!(
         "{{\"key\":\"b\"}}\n{PAIR}{{\"key\":\"open\n{PAIR}oops\n{{\"key\":1,\"value\":\"\"}}\n{PAIR}"
     );
-    let found = events(&Options { keep_going: true, ..options(Form::Eraft) }, text.as_bytes());
+    let found = events(&Options { keep_going: true, ..options(Format::Eraft) }, text.as_bytes());
     let summary = found.iter().map(|event| match event {
         Event::Invalid(error) => &error[..6],
         _ => "ok",

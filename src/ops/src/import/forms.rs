@@ -6,10 +6,10 @@ use std::io::{BufRead, BufReader, Read};
 
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Unexpected, Visitor};
 
-use super::super::values::{on_a_line, shown};
 use super::json::{Field, FieldSeed, Position, Tracked};
 use super::records::{self, Fields, Record};
-use super::{Escape, Form, input, strings};
+use super::{Escape, Format, input, strings};
+use crate::text::{on_a_line, shown};
 
 /// The maximum number of fields in a record.
 const FIELDS_MAX: usize = 256;
@@ -24,7 +24,7 @@ const EXCERPT_CHARS: usize = 200;
 const CHECK_FROM: &str = "check that --from matches the tool that wrote the file";
 
 pub(super) struct Options {
-    pub form: Form,
+    pub form: Format,
     pub escape: Option<Escape>,
     pub allow_empty: bool,
     pub allow_partial: bool,
@@ -95,9 +95,9 @@ struct State {
 impl Parser<'_, '_> {
     fn parse(&mut self, mut input: Tracked<'_, impl BufRead>) -> Result<(), Stopped> {
         let shape = match self.options.form {
-            Form::Eraft | Form::Redis => Shape::Records,
-            Form::Etcd => Shape::Response,
-            Form::Rdbtools => Shape::Databases,
+            Format::Eraft | Format::Redis => Shape::Records,
+            Format::Etcd => Shape::Response,
+            Format::Rdbtools => Shape::Databases,
         };
         let mut is_empty = true;
         while let Some((first, line)) = input.next_value().map_err(|error| self.fatal(&error.to_string()))? {
@@ -208,7 +208,7 @@ impl Parser<'_, '_> {
                 }
             }
         }
-        if form == Form::Etcd && !self.state.has_values && !self.options.allow_partial {
+        if form == Format::Etcd && !self.state.has_values && !self.options.allow_partial {
             self.state.valueless.push(record);
             return if self.state.valueless.len() < VALUELESS_MAX { Ok(()) } else { self.check_values() };
         }
@@ -221,10 +221,10 @@ impl Parser<'_, '_> {
     /// Rejects keys from a second Redis database, which could overwrite keys of the same name from the first.
     fn check_database(&mut self, fields: &Fields) -> Result<(), Stopped> {
         let (database, problem) = match (self.options.form, fields.get("db")) {
-            (Form::Rdbtools, _) => (self.state.databases, "select one with `rdb --db`"),
-            (Form::Redis, None) => (0, "import one database at a time"),
-            (Form::Redis, Some(Field::Integer(database))) => (*database, "import one database at a time"),
-            (Form::Redis, Some(_)) => return Err(self.fatal("the field `db` must be an integer")),
+            (Format::Rdbtools, _) => (self.state.databases, "select one with `rdb --db`"),
+            (Format::Redis, None) => (0, "import one database at a time"),
+            (Format::Redis, Some(Field::Integer(database))) => (*database, "import one database at a time"),
+            (Format::Redis, Some(_)) => return Err(self.fatal("the field `db` must be an integer")),
             _ => return Ok(()),
         };
         if *self.state.database.get_or_insert(database) == database {
@@ -265,7 +265,7 @@ impl Parser<'_, '_> {
 
     /// Parses a field value. Redis collections are discarded as they are read, so they may exceed the size limit.
     fn field<'de, A: MapAccess<'de>>(&self, map: &mut A) -> Result<Field, A::Error> {
-        let is_redis = matches!(self.options.form, Form::Redis | Form::Rdbtools);
+        let is_redis = matches!(self.options.form, Format::Redis | Format::Rdbtools);
         map.next_value_seed(FieldSeed(is_redis.then_some(self.position)))
     }
 
@@ -276,7 +276,7 @@ impl Parser<'_, '_> {
         while let Some(name) = map.next_key::<String>()? {
             if ["header", "kvs"].contains(&&name[..])
                 && !fields.contains_key("key")
-                && self.options.form != Form::Etcd
+                && self.options.form != Format::Etcd
             {
                 let file = &self.options.file;
                 let problem = format!("this is output of etcdctl; run: eraft import {file} --from etcd");

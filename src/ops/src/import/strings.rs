@@ -5,9 +5,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::super::values::parse_hex;
 use super::json::Field;
-use super::{Escape, Form};
+use super::{Escape, Format};
+use crate::text::parse_hex;
 
 /// Explains how to produce a Redis dump that preserves every byte.
 const EXACT_DUMP: &str = "for exact bytes, use redis-rdb-tools: `rdb --command json --escape raw --db 0 dump.rdb | eraft \
@@ -38,7 +38,7 @@ fn base64(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Decodes a Redis string. Some tools print integers without quotes.
-pub(super) fn redis(field: Field, form: Form, escape: Option<Escape>) -> Result<Vec<u8>, String> {
+pub(super) fn redis(field: Field, form: Format, escape: Option<Escape>) -> Result<Vec<u8>, String> {
     let text = match field {
         Field::Text(text) => text,
         Field::Integer(number) => number.to_string(),
@@ -58,8 +58,8 @@ pub(super) fn redis(field: Field, form: Form, escape: Option<Escape>) -> Result<
 }
 
 /// Describes the sign, if any, that the dump tool altered binary data to produce `text`.
-pub(super) fn ambiguity(text: &str, form: Form) -> Option<&'static str> {
-    if form != Form::Rdbtools {
+pub(super) fn ambiguity(text: &str, form: Format) -> Option<&'static str> {
+    if form != Format::Rdbtools {
         let is_lossy = text.contains(char::REPLACEMENT_CHARACTER);
         return is_lossy
             .then_some("contains U+FFFD, which dump tools substitute for bytes that are not UTF-8");

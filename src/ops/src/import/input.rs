@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use super::Form;
+use super::Format;
 
 /// The number of leading bytes that are examined to identify a file.
 const HEAD_BYTES: u64 = 512;
@@ -13,7 +13,7 @@ pub(super) const BOM: &[u8] = b"\xef\xbb\xbf";
 /// Returns `input` as UTF-8, or an error if it is not JSON in the given form. Suggested commands refer to it as `file`.
 pub(super) fn open<'a>(
     mut input: impl Read + 'a,
-    form: Form,
+    form: Format,
     file: &str,
 ) -> Result<Box<dyn Read + 'a>, String> {
     let head = read_head(&mut input)?;
@@ -47,7 +47,7 @@ fn read_head(input: &mut impl Read) -> Result<Vec<u8>, String> {
 }
 
 /// Recognizes a binary file by its signature, and explains how to import its contents.
-fn identify_binary(head: &[u8], form: Form, file: &str) -> Option<String> {
+fn identify_binary(head: &[u8], form: Format, file: &str) -> Option<String> {
     let import = format!("eraft import -{}", form.flag());
     let convert = |kind: &str, tool: &str| Some(format!("this is {kind}; run: {tool} {file} | {import}"));
     match head {
@@ -77,7 +77,7 @@ fn identify_binary(head: &[u8], form: Form, file: &str) -> Option<String> {
 }
 
 /// Recognizes text that is not JSON, or JSON that the parser for `form` would misread.
-fn identify_text(head: &[u8], form: Form, file: &str) -> Option<String> {
+fn identify_text(head: &[u8], form: Format, file: &str) -> Option<String> {
     let text = String::from_utf8_lossy(head);
     if text.is_empty() || text.starts_with(['{', '[']) {
         // In the output of redis-rdb-tools, each key starts a new line. Any other array of objects would be misread as
@@ -86,9 +86,13 @@ fn identify_text(head: &[u8], form: Form, file: &str) -> Option<String> {
         let compact: String = text.split_whitespace().collect();
         let has = |field: &str| compact.contains(&format!("\"{field}\":"));
         let is_records = compact.starts_with("[{\"db\":") || compact.starts_with("[{\"key\":");
-        if form == Form::Rdbtools && !is_rdbtools && is_records && has("key") && (has("type") || has("value"))
+        if form == Format::Rdbtools
+            && !is_rdbtools
+            && is_records
+            && has("key")
+            && (has("type") || has("value"))
         {
-            let form = if has("type") { Form::Redis } else { Form::Eraft };
+            let form = if has("type") { Format::Redis } else { Format::Eraft };
             return Some(format!(
                 "this is an array of records, not output of redis-rdb-tools; run: eraft import {file}{}",
                 form.flag()

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::super::values::shown;
 use super::json::Field;
-use super::{Escape, Form, strings};
+use super::{Escape, Format, strings};
+use crate::text::shown;
 
 /// The fields of a JSON object.
 pub(super) type Fields = BTreeMap<String, Field>;
@@ -27,17 +27,17 @@ const REDIS_FIELDS: [&str; 10] =
 const REDIS_TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 
 /// Whether `name` is a field of the records in `form`.
-pub(super) fn is_known(name: &str, form: Form) -> bool {
+pub(super) fn is_known(name: &str, form: Format) -> bool {
     match form {
-        Form::Eraft | Form::Rdbtools => ["key", "value"].contains(&name),
-        Form::Etcd => ETCD_FIELDS.contains(&name),
-        Form::Redis => REDIS_FIELDS.contains(&name),
+        Format::Eraft | Format::Rdbtools => ["key", "value"].contains(&name),
+        Format::Etcd => ETCD_FIELDS.contains(&name),
+        Format::Redis => REDIS_FIELDS.contains(&name),
     }
 }
 
 /// Returns an error message if a field shows that the input is not in `form`, so that ignoring the field would store the
 /// wrong bytes. Suggested commands refer to the input as `file`.
-pub(super) fn foreign_field(fields: &Fields, form: Form, file: &str) -> Option<String> {
+pub(super) fn foreign_field(fields: &Fields, form: Format, file: &str) -> Option<String> {
     let text = |name: &str| match fields.get(name) {
         Some(Field::Text(text)) => text.to_ascii_lowercase(),
         _ => String::new(),
@@ -48,7 +48,7 @@ pub(super) fn foreign_field(fields: &Fields, form: Form, file: &str) -> Option<S
             "encoding" if is_encoding(&text(name)) => ("an encoded value", None),
             name if is_known(name, form) => return None,
             "create_revision" | "mod_revision" | "createRevision" | "modRevision" | "lease"
-                if form != Form::Etcd =>
+                if form != Format::Etcd =>
             {
                 (
                     "a record from etcd, whose keys and values are base64",
@@ -58,20 +58,20 @@ pub(super) fn foreign_field(fields: &Fields, form: Form, file: &str) -> Option<S
                     ),
                 )
             }
-            "flags" if form == Form::Eraft => (
+            "flags" if form == Format::Eraft => (
                 "output of `consul kv export`, whose values are base64",
                 Some(format!(
                     "run: jq -c '.[] | {{key, value: {{base64: .value}}}}' {file} | eraft import -"
                 )),
             ),
             "db" | "ttl" | "expiration" | "type"
-                if form == Form::Eraft && (name != "type" || REDIS_TYPES.contains(&&text(name)[..])) =>
+                if form == Format::Eraft && (name != "type" || REDIS_TYPES.contains(&&text(name)[..])) =>
             {
                 ("a Redis dump", Some(format!("run `eraft import {file} --from redis`, or remove the field")))
             }
             name if is_encoding(&name.to_ascii_lowercase()) => ("an encoded value", None),
             // etcd omits empty values, so a value under another name would be imported as empty.
-            _ if form == Form::Etcd && !fields.contains_key("value") => (
+            _ if form == Format::Etcd && !fields.contains_key("value") => (
                 "a format other than etcd's",
                 Some("use the unmodified output of `etcdctl get -w json`".to_owned()),
             ),
@@ -87,14 +87,14 @@ pub(super) fn foreign_field(fields: &Fields, form: Form, file: &str) -> Option<S
 /// Converts the fields of an object in `form`. The error names the key if there is one.
 pub(super) fn convert(
     mut fields: Fields,
-    form: Form,
+    form: Format,
     escape: Option<Escape>,
     line: u64,
 ) -> Result<Record, String> {
     let decode = |field| match form {
-        Form::Eraft => strings::eraft(field),
-        Form::Etcd => strings::etcd(field),
-        Form::Redis | Form::Rdbtools => strings::redis(field, form, escape),
+        Format::Eraft => strings::eraft(field),
+        Format::Etcd => strings::etcd(field),
+        Format::Redis | Format::Rdbtools => strings::redis(field, form, escape),
     };
     let key = fields.remove("key").ok_or("missing field `key`; for another tool's format, use --from")?;
     let value = fields.remove("value");
@@ -109,13 +109,15 @@ pub(super) fn convert(
         _ => String::new(),
     };
     let kind = match (form, fields.remove("type"), &value) {
-        (Form::Redis, Some(Field::Text(kind)), _) => Some(kind).filter(|kind| kind != "string"),
-        (Form::Redis, ..) => {
+        (Format::Redis, Some(Field::Text(kind)), _) => Some(kind).filter(|kind| kind != "string"),
+        (Format::Redis, ..) => {
             let key = shown(spelled.as_bytes());
             return Err(format!("key {key}: missing field `type`; if this is not a Redis dump, omit --from"));
         }
-        (Form::Rdbtools, _, Some(Field::Array)) => Some("list or set".to_owned()),
-        (Form::Rdbtools, _, Some(Field::Object | Field::Tagged(..))) => Some("hash or sorted set".to_owned()),
+        (Format::Rdbtools, _, Some(Field::Array)) => Some("list or set".to_owned()),
+        (Format::Rdbtools, _, Some(Field::Object | Field::Tagged(..))) => {
+            Some("hash or sorted set".to_owned())
+        }
         _ => None,
     };
     if let Some(kind) = kind {
@@ -128,7 +130,7 @@ pub(super) fn convert(
     })?;
     let base64 = match (&value, fields.get("size")) {
         (Some(Field::Text(text)), Some(Field::Integer(size)))
-            if form == Form::Redis && fields.contains_key("ttl") =>
+            if form == Format::Redis && fields.contains_key("ttl") =>
         {
             strings::redis_dump_base64(text, *size)
         }
@@ -139,7 +141,7 @@ pub(super) fn convert(
         (None, Some(value)) => {
             decode(value).map_err(|problem| format!("key {}: the value {problem}", shown(&key)))?
         }
-        (None, None) if form == Form::Etcd => Vec::new(),
+        (None, None) if form == Format::Etcd => Vec::new(),
         (None, None) => return Err(format!("key {}: missing field `value`", shown(&key))),
     };
     Ok(Record { line, key, value: Ok(value), expires })

@@ -1,12 +1,13 @@
 //! The key and value size limits that records are checked against before they are sent.
 
-use super::super::client::ClientArgs;
-use super::super::nodes::ask_each;
-use super::super::status::ANSWER_MAX;
-use super::super::target::Target;
-use super::super::values::byte_count;
-use crate::machine::kv::{KEY_BYTES_CEILING, KvLimits, VALUE_BYTES_CEILING};
-use crate::proto::admin::SettingsRequest;
+use std::pin::pin;
+
+use eraft_machine::kv::{KEY_BYTES_CEILING, KvLimits, VALUE_BYTES_CEILING};
+use eraft_proto::admin::SettingsRequest;
+
+use crate::Connection;
+use crate::rpc::{ANSWER_MAX, ask_each};
+use crate::text::byte_count;
 
 /// The sizes of a key and a value in bytes, or upper bounds for them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,16 +35,14 @@ impl Sizes {
 }
 
 /// Reads the limits from the nodes that store keys. Returns the lowest, because any of these nodes may become a leader.
-pub(super) async fn of_cluster(client: &ClientArgs) -> Result<Sizes, String> {
-    let around = client.reach.surroundings().map_err(|failure| failure.message)?;
-    let groups =
-        tokio::time::timeout(ANSWER_MAX, client.reach.connection(&client.target, around.clone()).groups())
-            .await;
-    let groups = groups.map_err(|_| "the controllers did not respond")?.map_err(|failure| failure.message)?;
-    let controllers = usize::from(matches!(client.target, Target::Ctrlers(_)));
+pub(super) async fn of_cluster(connection: &Connection) -> Result<Sizes, String> {
+    let around = &connection.surroundings;
+    let groups = around.clock.within(ANSWER_MAX, pin!(connection.groups())).await;
+    let groups = groups.ok_or("the controllers did not respond")?.map_err(|error| error.message)?;
+    let controllers = usize::from(connection.is_sharded);
     let nodes = groups.iter().skip(controllers).flat_map(|group| group.nodes().into_values()).collect();
-    let cluster_id = client.reach.cluster_id.clone().unwrap_or_default();
-    let answers = ask_each(nodes, ANSWER_MAX, &around, |mut node| {
+    let cluster_id = connection.expected_name();
+    let answers = ask_each(nodes, ANSWER_MAX, around, |mut node| {
         let request = SettingsRequest { cluster_id: cluster_id.clone(), ..SettingsRequest::default() };
         Box::pin(async move { Ok(node.settings(request).await?.into_inner().settings) })
     });
