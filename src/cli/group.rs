@@ -17,6 +17,7 @@ use crate::addresses::ADDRESSES_MAX;
 use crate::env::Surroundings;
 use crate::env::names::one_dialable;
 use crate::env::timers::Moment;
+pub(super) use crate::ops::status::{behind, expected};
 use crate::proto::admin::admin_client::AdminClient;
 use crate::proto::admin::change_reply::Outcome;
 use crate::proto::admin::{ChangeRequest, MemberStatus, Status};
@@ -284,31 +285,6 @@ pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     )
 }
 
-/// Says that the operator still has to start a member, and gives the command for it.
-pub(super) fn expected(member: &MemberStatus, status: &Status) -> String {
-    let (node, address) = (NodeId(member.id), &member.address);
-    let there = status.members.iter().find(|known| known.id == status.node_id);
-    let there = there.map(|known| known.address.as_str()).unwrap_or_default();
-    let service = match status.service.split_once(' ') {
-        Some((_, group)) => format!("shard --gid {group} --ctrlers {}", status.ctrlers.join(",")),
-        None if status.service.is_empty() => "kv".to_owned(),
-        None => status.service.clone(),
-    };
-    let cluster = match status.cluster_id.as_str() {
-        super::serve::DEFAULT_CLUSTER_ID => String::new(),
-        name => format!(" --cluster-id {name}"),
-    };
-    format!(
-        "waiting for {node} at {address}; start it on that host: eraft serve {service} --join \
-         {there}{cluster} --db DIR"
-    )
-}
-
-/// Returns the number of entries that a member lacks.
-pub(super) fn behind(member: &MemberStatus, leader: &Status) -> u64 {
-    leader.log_last.saturating_sub(member.matched)
-}
-
 /// The names of these nodes, for people.
 pub(super) fn names(ids: &[u64]) -> String {
     ids.iter().map(|id| NodeId(*id).to_string()).collect::<Vec<_>>().join(", ")
@@ -351,24 +327,5 @@ mod tests {
         let waiting = Status { notice: "waits for n3".to_owned(), ..status(1, "waiting") };
         assert_eq!(leaderless(&[Ok(waiting), down()]), "the group is not bootstrapped yet: waits for n3");
         assert!(leaderless(&[down()]).contains("error from one node: connection refused"));
-    }
-
-    #[test]
-    fn who_is_expected_is_told_with_the_command_that_starts_it() {
-        let of = |service: &str| {
-            let ctrlers = vec!["c1:5001".to_owned(), "c2:5001".to_owned()];
-            let status = Status {
-                service: service.to_owned(),
-                ctrlers,
-                cluster_id: "mine".to_owned(),
-                ..status(1, "leader")
-            };
-            expected(&status.members[2], &status)
-        };
-        let kv = "waiting for n3 at db3:5001; start it on that host: eraft serve kv --join db1:5001 --cluster-id mine --db DIR";
-        assert_eq!(of("kv"), kv);
-        assert!(
-            of("shard 100").contains("eraft serve shard --gid 100 --ctrlers c1:5001,c2:5001 --join db1:5001")
-        );
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::failure::{Code, Failure};
+use crate::ops::status::identity_of;
 use crate::proto::admin::Status;
 use crate::proto::raft::GroupIdentity;
 use crate::types::NodeId;
@@ -24,10 +25,6 @@ struct Pinned {
     identity: GroupIdentity,
     /// The IDs and addresses of the members seen so far. They identify a group that has no ID yet.
     members: BTreeSet<(u64, String)>,
-}
-
-fn identity_of(status: &Status) -> GroupIdentity {
-    status.identities.unwrap_or_default().of_group()
 }
 
 /// Describes the node of `status` and its group.

@@ -6,15 +6,15 @@ use tokio::sync::{mpsc, oneshot};
 use super::super::client::GroupArgs;
 use super::super::drain::Drain;
 use super::super::failure::{Code, Failure};
-use super::super::inspect::cluster_of;
 use super::super::member::Transfer;
 use super::super::placement::make;
-use super::super::status::gather;
 use super::super::target::Target;
 use super::super::values::to_hex;
 use super::At;
 use crate::client::Client;
 use crate::env::Surroundings;
+use crate::ops::inspect::cluster_of;
+use crate::ops::status::gather;
 use crate::proto::ctrler::Move;
 use crate::proto::ctrler::change::Change;
 use crate::types::{GroupId, NodeId};
@@ -100,7 +100,7 @@ impl Actor {
 
     /// The members of a group, for a command to them.
     async fn nodes_of(&self, group: Option<GroupId>) -> Result<GroupArgs, Failure> {
-        let found = gather(&self.at.target, &self.at.reach, &self.around).await;
+        let found = gather(&self.at.reach.connection(&self.at.target, self.around.clone())).await;
         let cluster = cluster_of(&found, group).and_then(|cluster| cluster.parse().ok());
         let cluster = cluster.ok_or_else(|| Failure::new(Code::Refused, "there is no such group"))?;
         Ok(GroupArgs { cluster, reach: self.at.reach.clone() })

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::super::status::Node;
 use crate::client::{Client, Found, Outcome, Which};
 use crate::env::timers::Moment;
 use crate::machine::ctrler::Config;
+use crate::ops::status::Node;
 use crate::ops::text::ranges;
 use crate::types::{ConfigNum, GroupId, ShardId};
 

@@ -22,12 +22,11 @@ pub(super) use self::node::of_node;
 use self::view::View;
 use super::client::{Reach, signals};
 use super::failure::{Code, Failure};
-use super::inspect::{Patience, Verdict, check};
 use super::output::Output;
-use super::status::{Gathered, Node, gather};
 use super::target::Target;
-use crate::client::Client;
 use crate::env::Surroundings;
+use crate::ops::inspect::{TransientFilter, Verdict, check};
+use crate::ops::status::{ClusterStatus, Node, gather};
 
 /// The pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -99,21 +98,18 @@ impl Dashboard {
 
 /// Looks at the cluster for as long as there may be pages, and gives each view of it to `latest`.
 async fn look_again_and_again(at: At, around: Surroundings, latest: watch::Sender<Arc<str>>) {
-    let (mut patience, mut load, mut configs) = (Patience::default(), Load::default(), Configs::default());
-    let ctrlers = match &at.target {
-        Target::Ctrlers(ctrlers) => {
-            Some(Client::new(at.reach.options(ctrlers.nodes()), around.clone(), None))
-        }
-        Target::Group(_) => None,
-    };
+    let (mut transients, mut load, mut configs) =
+        (TransientFilter::default(), Load::default(), Configs::default());
+    let connection = at.reach.connection(&at.target, around.clone());
+    let ctrlers = connection.ctrlers();
     loop {
-        let found = gather(&at.target, &at.reach, &around).await;
+        let found = gather(&connection).await;
         let (now, now_ms) = (around.clock.now(), around.clock.wall_ms());
         load.take(&found.nodes, now, now_ms);
         if let (Some(config), Some(ctrlers)) = (&found.config, &ctrlers) {
             configs.follow(config, ctrlers, now_ms).await;
         }
-        let (findings, _) = patience.judge(check(&found), now, PATIENCE);
+        let (findings, _) = transients.filter(check(&found), now, PATIENCE);
         let verdict = Verdict::new(&found, findings);
         latest.send_replace(text_of(&found, &verdict, &load.points, &configs.steps, now_ms).into());
         around.clock.sleep(LOOK_EVERY).await;
@@ -122,7 +118,7 @@ async fn look_again_and_again(at: At, around: Surroundings, latest: watch::Sende
 
 /// The message to pages about what was `found` at `at_ms`.
 fn text_of(
-    found: &Gathered,
+    found: &ClusterStatus,
     verdict: &Verdict,
     load: &VecDeque<Point>,
     configs: &VecDeque<Step>,

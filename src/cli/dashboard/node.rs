@@ -13,12 +13,12 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
-use super::super::inspect::{Verdict, check_node};
-use super::super::status::{Gathered, Node};
 use super::history::Load;
 use super::server::{files, page, with_headers};
 use super::{LOOK_EVERY, text_of};
 use crate::env::timers::Clock;
+use crate::ops::inspect::{Verdict, check_node};
+use crate::ops::status::{ClusterStatus, Node};
 use crate::process::admin::{INDEX, Watch};
 use crate::replica::Service;
 use crate::types::NodeId;
@@ -51,7 +51,7 @@ impl Own {
             self.watch.status().await.ok_or_else(|| "the node is still starting or has stopped".to_owned());
         let commit = status.as_ref().map_or(0, |status| status.commit);
         let nodes = vec![Node::new(self.service, self.id, self.address, status, commit)];
-        let found = Gathered { config: None, without_config: None, nodes };
+        let found = ClusterStatus::new(None, nodes);
         let now_ms = self.clock.wall_ms();
         load.take(&found.nodes, self.clock.now(), now_ms);
         text_of(&found, &Verdict::new(&found, check_node(&found)), &load.points, &VecDeque::new(), now_ms)

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::Serialize;
 
-use super::super::inspect::Verdict;
-use super::super::status::{Gathered, Node};
 use super::history::{Point, Step};
+use crate::ops::inspect::Verdict;
+use crate::ops::status::{ClusterStatus, Node};
 use crate::proto::admin::{ShardStatus, Status};
 use crate::types::{GroupId, ShardId};
 
@@ -100,7 +100,7 @@ impl Member {
     }
 }
 
-pub(super) fn groups(found: &Gathered) -> Vec<Group> {
+pub(super) fn groups(found: &ClusterStatus) -> Vec<Group> {
     let mut groups: Vec<Group> = Vec::new();
     for node in &found.nodes {
         match groups.last_mut().filter(|group| group.group == node.group) {
@@ -117,7 +117,7 @@ pub(super) fn groups(found: &Gathered) -> Vec<Group> {
 }
 
 /// The shards, with what the leaders of the groups say about them.
-pub(super) fn shards(found: &Gathered) -> Vec<Shard> {
+pub(super) fn shards(found: &ClusterStatus) -> Vec<Shard> {
     let Some(config) = &found.config else { return Vec::new() };
     let leads = |status: &&Status| status.role == "leader";
     let leaders =
@@ -128,7 +128,7 @@ pub(super) fn shards(found: &Gathered) -> Vec<Shard> {
             told.entry((leader.group, shard.shard)).or_default().push(shard);
         }
     }
-    let requests = super::super::inspect::requests(found);
+    let requests = crate::ops::inspect::requests(found);
     let of = |group: Option<GroupId>, shard: ShardId, states: &[&str]| {
         let all = told.get(&(group?.0, shard.0))?;
         // A group that was restored from old disks may also list obsolete tenures.
@@ -177,7 +177,7 @@ mod tests {
         let status = Status { role: "leader".into(), group: group.0, shards: held, ..Status::default() };
         let nodes =
             vec![Node::new(Service::Shard(group), NodeId(1), address.parse().unwrap(), Ok(status), 0)];
-        let found = Gathered { config: join.apply(&Config::empty(1)).ok(), without_config: None, nodes };
+        let found = ClusterStatus::new(join.apply(&Config::empty(1)).ok(), nodes);
         assert_eq!(shards(&found)[0].state.as_deref(), Some("Serving"));
     }
 }

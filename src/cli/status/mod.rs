@@ -1,23 +1,19 @@
 //! `status`: shows the status of every node, including those that are offline.
 //!
-//! For a sharded cluster it shows the controllers and then the groups of the latest config, including those that left
-//! and still have shards to give away.
+//! For a sharded cluster it shows the controllers and then the groups of the latest config, including those that have left
+//! and may still hold shards.
 
-mod gather;
-mod node;
-mod twins;
+mod rows;
 
 use serde::Serialize;
 
-pub(super) use self::gather::{Gathered, gather};
-pub(super) use self::node::Node;
-use self::node::{HEADER, SHARDS_HEADER};
-use self::twins::twins;
+use self::rows::{HEADER, SHARDS_HEADER, node_row, notice, shard_rows};
 use super::client::Reach;
 use super::failure::{Code, Failure};
 use super::output::{Output, note};
 use super::target::Target;
 pub(super) use crate::ops::rpc::{ANSWER_MAX, answer, ask, leader};
+use crate::ops::status::{Node, gather, split_brain};
 use crate::types::ConfigNum;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -34,22 +30,22 @@ pub(super) struct StatusArgs {
 /// The JSON output. Fields may be added but are never renamed.
 #[derive(Serialize)]
 struct Report<'a> {
-    /// The node that leads the one group, or the controllers.
+    /// The leader of the controllers, or of the only group.
     leader: Option<u64>,
-    /// The number of the latest config, if there are controllers and they answer.
+    /// The number of the latest config, if there are controllers and they respond.
     config: Option<ConfigNum>,
     nodes: &'a [Node],
 }
 
 impl StatusArgs {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let found = gather(&self.target, &self.reach, &self.reach.surroundings()?).await;
+        let found = gather(&self.reach.connect(&self.target)?).await;
         let config = found.config.as_ref().map(|config| config.num);
         self.print(&Report { leader: found.leader(), config, nodes: &found.nodes }, output)?;
-        if let Some(reason) = &found.without_config {
+        if let Some(reason) = &found.config_error {
             return Err(Failure::new(Code::Unavailable, format!("status: {reason}")));
         }
-        match found.silence() {
+        match found.total_outage() {
             Some(first) => Err(Failure::new(Code::Unavailable, format!("status: no node responds; {first}"))),
             None => Ok(()),
         }
@@ -68,16 +64,16 @@ impl StatusArgs {
         if let Some(config) = report.config {
             output.line(&format!("config {config}"))?;
         }
-        output.rows(&HEADER[..columns], report.nodes.iter().map(Node::row).map(cut).collect())?;
+        output.rows(&HEADER[..columns], report.nodes.iter().map(node_row).map(cut).collect())?;
         // Notices go to standard error, because scripts may read the table.
         report
             .nodes
             .iter()
-            .filter_map(Node::notice)
-            .chain(twins(report.nodes))
+            .filter_map(notice)
+            .chain(split_brain(report.nodes))
             .for_each(|notice| note(&notice));
         match self.list_shards {
-            true => output.rows(&SHARDS_HEADER, report.nodes.iter().flat_map(Node::shard_rows).collect()),
+            true => output.rows(&SHARDS_HEADER, report.nodes.iter().flat_map(shard_rows).collect()),
             false => Ok(()),
         }
     }

@@ -5,6 +5,7 @@
 //! | [`backup`] | Save, list, verify, prune and restore backups | no |
 //! | [`import`] | Import keys from eraft, etcd or Redis dumps | no |
 //! | [`loader`] | Write many keys concurrently | yes |
+//! | [`status`], [`inspect`] | Query all nodes and diagnose problems | yes |
 //!
 //! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
 //! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
@@ -21,10 +22,12 @@ mod connection;
 mod error;
 #[cfg(not(madsim))]
 pub mod import;
+pub mod inspect;
 pub mod loader;
 mod report;
 #[doc(hidden)] // shared with the command line
 pub mod rpc;
+pub mod status;
 #[doc(hidden)] // shared with the command line
 pub mod text;
 

@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytesize::ByteSize;
 
-use super::super::status::Gathered;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::RaftGroup;
-use crate::machine::ctrler::{Config, Placement};
-use crate::ops::text::ranges;
-use crate::proto::admin::{ShardStatus, Status};
-use crate::types::{GroupId, ShardId};
+use crate::status::ClusterStatus;
+use crate::text::ranges;
+use eraft_base::types::{GroupId, ShardId};
+use eraft_machine::ctrler::{Config, Placement};
+use eraft_proto::admin::{ShardStatus, Status};
 
-pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
-    if let Some(reason) = &found.without_config {
+pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Finding> {
+    if let Some(reason) = &found.config_error {
         let (what, why) = ("cannot read the config from the controllers", reason.clone());
         let remedy = "restore the controllers first; the shard groups were not checked";
         return vec![Finding::new(Critical, "config", what, why, remedy).if_lasting("")];
@@ -43,8 +43,8 @@ pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Vec<Finding> 
             let what = format!("group {id} is at config {}, but the latest is {}", leader.config, config.num);
             let why = "the group does not know yet which shards to serve or hand over";
             let remedy = "check that its leader can reach the controllers, and read the leader's log";
-            let standstill = format!("{id} {}", leader.config);
-            all.push(Finding::new(Warning, "config", what, why, remedy).if_lasting(standstill));
+            let progress = format!("{id} {}", leader.config);
+            all.push(Finding::new(Warning, "config", what, why, remedy).if_lasting(progress));
         }
     }
     all

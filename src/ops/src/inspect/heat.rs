@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::super::status::{Gathered, Node};
 use super::finding::Finding;
 use super::finding::Severity::Advice;
 use super::groups::{RaftGroup, placement};
-use crate::types::{GroupId, ShardId};
+use crate::status::{ClusterStatus, Node};
+use eraft_base::types::{GroupId, ShardId};
 
 /// Below this many client requests per minute, the load is not worth balancing.
 const REQUESTS_MIN: u64 = 6_000;
@@ -16,7 +16,7 @@ const TIMES_MIN: u64 = 2;
 const PART_MIN: f64 = 0.1;
 
 /// Returns the client requests for each shard in the last minute, summed over all nodes.
-pub(in crate::cli) fn requests(found: &Gathered) -> BTreeMap<ShardId, u64> {
+pub fn requests(found: &ClusterStatus) -> BTreeMap<ShardId, u64> {
     let mut all = BTreeMap::new();
     for shard in found.nodes.iter().filter_map(Node::status).flat_map(|status| &status.shards) {
         *all.entry(ShardId(shard.shard)).or_default() += shard.requests;
@@ -24,7 +24,7 @@ pub(in crate::cli) fn requests(found: &Gathered) -> BTreeMap<ShardId, u64> {
     all
 }
 
-pub(super) fn check(found: &Gathered, groups: &[RaftGroup<'_>]) -> Option<Finding> {
+pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Option<Finding> {
     let (config, requests) = (found.config.as_ref()?, requests(found));
     let mut of_groups: BTreeMap<GroupId, Vec<(ShardId, u64)>> =
         config.groups.keys().map(|group| (*group, Vec::new())).collect();

@@ -1,18 +1,18 @@
 //! Checks that only one identity and epoch of a group is live, and reports fenced nodes.
 
-use super::super::status::Node;
 use super::finding::Finding;
 use super::finding::Severity::{Critical, Warning};
 use super::groups::{RaftGroup, listed};
-use crate::proto::fencing::Relation;
-use crate::proto::raft::GroupIdentity;
-use crate::types::NodeId;
+use crate::status::{Node, identity_of};
+use eraft_base::types::NodeId;
+use eraft_proto::fencing::Relation;
+use eraft_proto::raft::GroupIdentity;
 
 /// The nodes of `group` that may serve, by identity. The latest epoch comes first.
 fn live_identities(group: &RaftGroup<'_>) -> Vec<(GroupIdentity, Vec<String>)> {
     let mut found: Vec<(GroupIdentity, Vec<String>)> = Vec::new();
     for (node, status) in group.answers() {
-        let identity = status.identities.unwrap_or_default().of_group();
+        let identity = identity_of(status);
         let name = format!("{} at {}", NodeId(node.id), node.address);
         // A member that has not applied its group's ID yet is on the same branch as the others.
         let is_same = |known: GroupIdentity| known.relation_to(identity) == Relation::Same;

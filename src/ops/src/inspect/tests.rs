@@ -1,12 +1,11 @@
-//! Each check finds what it is for, and nothing in a healthy cluster.
+//! Tests that each check detects its condition and reports nothing in a healthy cluster.
 
-use super::finding::Severity;
 use super::*;
-use crate::cli::status::Node;
-use crate::machine::ctrler::{Change, Config};
-use crate::proto::admin::{MemberStatus, Process, ShardStatus, Status};
-use crate::replica::Service;
-use crate::types::{GroupId, NodeId, ShardId};
+use crate::status::Node;
+use eraft_base::types::{GroupId, NodeId, ShardId};
+use eraft_machine::ctrler::{Change, Config};
+use eraft_node::replica::Service;
+use eraft_proto::admin::{MemberStatus, Process, ShardStatus, Status};
 
 const ENTRIES: u64 = 100;
 
@@ -48,16 +47,16 @@ fn nodes(service: Service, count: u64, change: impl Fn(u64, &mut Option<Status>)
     (1..=count).map(node).collect()
 }
 
-fn kv(change: impl Fn(u64, &mut Status)) -> Gathered {
+fn kv(change: impl Fn(u64, &mut Status)) -> ClusterStatus {
     gathered(nodes(Service::Kv, 3, |id, status| change(id, status.as_mut().unwrap())))
 }
 
-fn gathered(nodes: Vec<Node>) -> Gathered {
-    Gathered { config: None, without_config: None, nodes }
+fn gathered(nodes: Vec<Node>) -> ClusterStatus {
+    ClusterStatus { config: None, config_error: None, nodes }
 }
 
 /// A cluster with the groups 100 and 101, of which 101 has taken over shard 0. `change` alters the answers of the groups.
-fn sharded(change: impl Fn(u64, u64, &mut Option<Status>)) -> Gathered {
+fn sharded(change: impl Fn(u64, u64, &mut Option<Status>)) -> ClusterStatus {
     let join = [100, 101].map(|id| (GroupId(id), format!("127.0.0.1:{id}1").parse().unwrap()));
     let config = Change::Join(join.into()).apply(&Config::empty(4)).unwrap();
     let config = Change::Move { shard: ShardId(0), group: GroupId(101) }.apply(&config).unwrap();
@@ -71,16 +70,16 @@ fn sharded(change: impl Fn(u64, u64, &mut Option<Status>)) -> Gathered {
             shards.filter(|shard| shard.epoch == 0).for_each(|shard| shard.epoch = group - 99);
         }));
     }
-    Gathered { config: Some(config), without_config: None, nodes: all }
+    ClusterStatus { config: Some(config), config_error: None, nodes: all }
 }
 
 /// The names of the checks that find something.
-fn names(found: &Gathered) -> Vec<&'static str> {
+fn names(found: &ClusterStatus) -> Vec<&'static str> {
     check(found).iter().map(|finding| finding.check).collect()
 }
 
 /// The only finding of a cluster.
-fn only(found: &Gathered) -> Finding {
+fn only(found: &ClusterStatus) -> Finding {
     let mut all = check(found);
     assert_eq!(all.len(), 1, "{all:?}");
     all.remove(0)
@@ -123,7 +122,7 @@ fn a_group_without_a_majority_or_a_leader_is_critical() {
     assert_eq!((finding.check, finding.severity), ("majority", Severity::Critical));
     assert!(finding.what.contains("needs 2 of 3 members, and n2 and n3 are unavailable"), "{finding:?}");
     let finding = only(&kv(|_, status| (status.role, status.leader) = ("pre-candidate".to_owned(), 0)));
-    assert!(finding.check == "leader" && finding.standstill.is_some(), "an election may be under way");
+    assert!(finding.check == "leader" && finding.progress.is_some(), "an election may be under way");
     let new = only(&kv(|_, status| {
         let waiting =
             Status { role: "waiting".to_owned(), notice: "waits for n3".to_owned(), ..Status::default() };
@@ -186,7 +185,7 @@ fn members_that_are_behind_cut_off_or_unfinished_are_found() {
         only(&gathered(nodes(Service::Kv, 3, status)))
     };
     assert!(lag(90).what.contains("is stalled at entry 90, 10 behind"));
-    assert_ne!(lag(90).standstill, lag(91).standstill, "it goes on");
+    assert_ne!(lag(90).progress, lag(91).progress, "it goes on");
     assert_eq!(names(&kv(|_, status| status.members[1].answers = false)), ["reach"]);
     assert_eq!(names(&change("awaited")), ["awaited"]);
     assert_eq!(names(&change("joining")), ["changing"]);
@@ -266,7 +265,7 @@ fn a_shard_that_does_not_arrive_names_the_group_that_has_it() {
     };
     let stuck = only(&found(true));
     assert_eq!(stuck.what, "shard 0 of group 101 is stuck in Pulling");
-    assert!(stuck.severity == Severity::Critical && stuck.standstill.is_some(), "{stuck:?}");
+    assert!(stuck.severity == Severity::Critical && stuck.progress.is_some(), "{stuck:?}");
     let progress =
         "is not served until the data has arrived (12.0 MiB of 96.0 MiB copied); the source, group 100";
     assert!(stuck.why.contains(progress), "{stuck:?}");
@@ -296,7 +295,7 @@ fn a_shard_that_does_not_arrive_names_the_group_that_has_it() {
 }
 
 /// Two groups of which the first one gave shard 0 to the second one, where these are its states.
-fn states(there: &[&str], here: &[&str]) -> Gathered {
+fn states(there: &[&str], here: &[&str]) -> ClusterStatus {
     sharded(|group, id, status| {
         let states = if group == 100 { there } else { here };
         let shard = |state: &&str| ShardStatus { state: (*state).to_owned(), ..ShardStatus::default() };
@@ -335,7 +334,7 @@ fn shards_on_disks_that_are_older_than_they_were_are_found() {
 
 /// A cluster in which shard 0 went from group 100 to 101 in config 2, and then to each of `moves`. `tenures` are its
 /// entries in the status of the groups, as `(group, epoch, state)`.
-fn after_moves(moves: &[u64], tenures: &[(u64, u64, &str)]) -> Gathered {
+fn after_moves(moves: &[u64], tenures: &[(u64, u64, &str)]) -> ClusterStatus {
     let mut found = sharded(|group, _, status| {
         let status = status.as_mut().unwrap();
         status.config += moves.len() as u64;
@@ -451,13 +450,13 @@ fn groups_that_are_behind_or_missing_are_found() {
     let mut none = gathered(nodes(Service::Ctrler, 3, |_, _| {}));
     none.config = Some(Config::empty(10));
     assert_eq!(names(&none), ["joined"]);
-    (none.config, none.without_config) = (None, Some("no answer".to_owned()));
+    (none.config, none.config_error) = (None, Some("no answer".to_owned()));
     assert_eq!(names(&none), ["config"]);
 }
 
 fn at_epoch(status: &mut Status, epoch: u64) {
-    let group = Some(crate::proto::raft::GroupIdentity { id: 7, epoch, nonce: epoch });
-    status.identities = Some(crate::proto::raft::Identities { group, cluster: group });
+    let group = Some(eraft_proto::raft::GroupIdentity { id: 7, epoch, nonce: epoch });
+    status.identities = Some(eraft_proto::raft::Identities { group, cluster: group });
 }
 
 #[test]
@@ -474,7 +473,7 @@ fn check_reports_two_live_epochs_as_critical_with_the_steps() {
 fn check_reports_fenced_nodes_and_does_not_advise_another_recovery() {
     let found = check(&kv(|_, status| {
         (status.role, status.leader) = ("fenced".to_owned(), 0);
-        status.fenced_by = Some(crate::proto::raft::GroupIdentity { id: 7, epoch: 1, nonce: 1 });
+        status.fenced_by = Some(eraft_proto::raft::GroupIdentity { id: 7, epoch: 1, nonce: 1 });
     }));
     let [finding] = &found[..] else { panic!("{found:?}") };
     assert_eq!((finding.check, finding.severity), ("fenced", Severity::Critical));

@@ -5,26 +5,29 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::env::timers::Moment;
+use eraft_env::timers::Moment;
 
 /// How soon an operator has to act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(in crate::cli) enum Severity {
-    /// Something is not served, or data is in danger.
+#[non_exhaustive]
+pub enum Severity {
+    /// Data is unavailable or at risk.
     Critical,
-    /// All is served, and will not be for long, or not after one more failure.
+    /// The cluster is serving, but may stop soon or after one more failure.
     Warning,
-    /// It could be better.
+    /// A possible improvement.
     Advice,
 }
 
 impl Severity {
-    pub(in crate::cli) fn needs_somebody(self) -> bool {
+    /// Whether an operator has to act.
+    pub fn needs_action(self) -> bool {
         self != Severity::Advice
     }
 
-    pub(in crate::cli) fn in_words(self) -> &'static str {
+    /// The name of the severity, in lower case.
+    pub fn as_str(self) -> &'static str {
         match self {
             Severity::Critical => "critical",
             Severity::Warning => "warning",
@@ -33,25 +36,27 @@ impl Severity {
     }
 }
 
-/// Something that an operator should know. Its fields are the JSON output: they may grow and are never renamed.
+/// A problem or a possible improvement. Serialized fields may be added but are never renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(in crate::cli) struct Finding {
-    /// The name of the check, for programs.
+#[non_exhaustive]
+pub struct Finding {
+    /// The stable name of the check that produced the finding.
     pub check: &'static str,
+    /// How urgent the finding is.
     pub severity: Severity,
-    /// What is the case, in one sentence.
+    /// The condition, in one sentence.
     pub what: String,
-    /// Why it matters, or where it comes from.
+    /// The consequence or the cause.
     pub why: String,
-    /// What to do.
+    /// The suggested fix.
     pub remedy: String,
-    /// The command for it, to be pasted into a shell.
+    /// A shell command that applies the fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// Set if the finding may be transient. It is then reported only after this text has stayed the same for a while,
     /// so the text must identify the subject and its progress.
     #[serde(skip)]
-    pub standstill: Option<String>,
+    pub(super) progress: Option<String>,
 }
 
 impl Finding {
@@ -63,50 +68,45 @@ impl Finding {
         remedy: impl Into<String>,
     ) -> Self {
         let (what, why, remedy) = (what.into(), why.into(), remedy.into());
-        Self { check, severity, what, why, remedy, command: None, standstill: None }
+        Self { check, severity, what, why, remedy, command: None, progress: None }
     }
 
-    /// Adds the command that does what the remedy says.
+    /// Adds the shell command that applies the remedy.
     pub(super) fn command(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
     }
 
-    /// Reports the finding only if it persists; see [`Finding::standstill`].
-    pub(super) fn if_lasting(self, standstill: impl Into<String>) -> Self {
-        Self { standstill: Some(standstill.into()), ..self }
+    /// Reports the finding only if it persists; see [`Finding::progress`].
+    pub(super) fn if_lasting(self, progress: impl Into<String>) -> Self {
+        Self { progress: Some(progress.into()), ..self }
     }
 }
 
 /// Separates transient findings from persistent ones across repeated checks of a cluster.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Patience {
-    /// When each standstill was seen first.
+pub struct TransientFilter {
+    /// The time at which each transient finding was first seen with its current progress.
     since: BTreeMap<(&'static str, String), Moment>,
 }
 
-impl Patience {
+impl TransientFilter {
     /// Takes the findings at `now`. Returns the reportable ones, most severe first, and whether others are pending
     /// because they have not yet lasted for `enough`.
-    pub(in crate::cli) fn judge(
-        &mut self,
-        found: Vec<Finding>,
-        now: Moment,
-        enough: Duration,
-    ) -> (Vec<Finding>, bool) {
+    pub fn filter(&mut self, found: Vec<Finding>, now: Moment, enough: Duration) -> (Vec<Finding>, bool) {
         let mut since = BTreeMap::new();
         let all = found.len();
-        let counts = |finding: &Finding| {
-            let Some(standstill) = &finding.standstill else { return true };
-            let key = (finding.check, standstill.clone());
+        let is_reportable = |finding: &Finding| {
+            let Some(progress) = &finding.progress else { return true };
+            let key = (finding.check, progress.clone());
             let first = self.since.get(&key).copied().unwrap_or(now);
             since.insert(key, first);
             now.since(first) >= enough
         };
-        let mut counting: Vec<Finding> = found.into_iter().filter(counts).collect();
+        let mut reportable: Vec<Finding> = found.into_iter().filter(is_reportable).collect();
         self.since = since;
-        counting.sort_by_key(|finding| finding.severity);
-        let may_come = counting.len() < all;
-        (counting, may_come)
+        reportable.sort_by_key(|finding| finding.severity);
+        let is_pending = reportable.len() < all;
+        (reportable, is_pending)
     }
 }
 
@@ -119,19 +119,19 @@ mod tests {
         let at = |seconds| Moment(Duration::from_secs(seconds));
         let enough = Duration::from_secs(5);
         let find = |bytes: u64| {
-            let shard = Finding::new(Severity::Warning, "shard", "it is on its way", "", "");
+            let shard = Finding::new(Severity::Warning, "shard", "it is migrating", "", "");
             let disk = Finding::new(Severity::Critical, "disk", "it is full", "", "");
             vec![shard.if_lasting(format!("3 {bytes}")), disk]
         };
-        let mut patience = Patience::default();
+        let mut transients = TransientFilter::default();
         let mut checks = |bytes, seconds| {
-            let (counting, may_come) = patience.judge(find(bytes), at(seconds), enough);
-            (counting.iter().map(|finding| finding.check).collect::<Vec<_>>(), may_come)
+            let (reportable, is_pending) = transients.filter(find(bytes), at(seconds), enough);
+            (reportable.iter().map(|finding| finding.check).collect::<Vec<_>>(), is_pending)
         };
         assert_eq!(checks(10, 0), (vec!["disk"], true));
-        assert_eq!(checks(20, 5), (vec!["disk"], true), "more of it has arrived");
+        assert_eq!(checks(20, 5), (vec!["disk"], true), "the migration has progressed");
         assert_eq!(checks(20, 9), (vec!["disk"], true));
-        assert_eq!(checks(20, 10), (vec!["disk", "shard"], false), "the worst first");
+        assert_eq!(checks(20, 10), (vec!["disk", "shard"], false), "most severe first");
         assert_eq!(checks(30, 11), (vec!["disk"], true));
     }
 }

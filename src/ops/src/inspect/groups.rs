@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use super::super::output::command_line;
-use super::super::serve::DEFAULT_CLUSTER_ID;
-use super::super::status::{Gathered, Node};
-use super::super::values::Cluster;
-use crate::proto::admin::{MemberStatus, Status};
-use crate::types::{GroupId, NodeId};
+use crate::Cluster;
+use crate::DEFAULT_CLUSTER_ID;
+use crate::status::{ClusterStatus, Node};
+use crate::text::command_line;
+use eraft_base::types::{GroupId, NodeId};
+use eraft_proto::admin::{MemberStatus, Status};
 
 /// The nodes of one Raft group.
 pub(super) struct RaftGroup<'a> {
     pub service: &'static str,
-    /// Its number, if it is a group of shards.
+    /// The group ID, if it is a shard group.
     pub id: Option<GroupId>,
-    /// Whether it has left the cluster, and is only known because shards came from there.
+    /// Whether the group has left the cluster, and is listed only as the previous owner of shards.
     pub has_left: bool,
     pub nodes: Vec<&'a Node>,
-    /// Where the controllers are, if there are any: the value of `--ctrlers`.
+    /// The controller addresses in the format of `--ctrlers`, or an empty string in an unsharded cluster.
     pub(super) ctrlers: String,
 }
 
 /// The groups of a cluster, in the order of their nodes.
-pub(super) fn groups(found: &Gathered) -> Vec<RaftGroup<'_>> {
+pub(super) fn groups(found: &ClusterStatus) -> Vec<RaftGroup<'_>> {
     let mut groups: Vec<RaftGroup<'_>> = Vec::new();
     for node in &found.nodes {
         match groups.last_mut().filter(|group| group.id == node.group) {
@@ -42,7 +42,7 @@ pub(super) fn groups(found: &Gathered) -> Vec<RaftGroup<'_>> {
     groups
 }
 
-/// Lists things for people: `a`, `a and b`, `a, b and c`.
+/// Formats a list for a sentence: `a`, `a and b`, `a, b and c`.
 pub(super) fn listed(names: impl IntoIterator<Item = impl ToString>) -> String {
     let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     match (names.pop(), names.is_empty()) {
@@ -52,7 +52,7 @@ pub(super) fn listed(names: impl IntoIterator<Item = impl ToString>) -> String {
     }
 }
 
-/// A command to the controllers at `ctrlers`.
+/// Formats an `eraft` command for the controllers at `ctrlers`.
 pub(super) fn placement(words: &[&str], ctrlers: &str) -> String {
     command_line(std::iter::once("eraft").chain(words.iter().copied()).chain(["--ctrlers", ctrlers]))
 }
@@ -67,7 +67,7 @@ impl<'a> RaftGroup<'a> {
         }
     }
 
-    /// Names some of its nodes.
+    /// Names the nodes `ids` together with their group.
     pub(super) fn of(&self, ids: &[u64]) -> String {
         let names = listed(ids.iter().map(|id| NodeId(*id)));
         match (self.id, self.service) {
@@ -78,13 +78,13 @@ impl<'a> RaftGroup<'a> {
         }
     }
 
-    /// The answers of the nodes that have joined the group and are not fenced.
+    /// The statuses of the nodes that have joined the group and are not fenced.
     pub(super) fn answers(&self) -> impl Iterator<Item = (&'a Node, &'a Status)> {
         let answers = self.nodes.iter().filter_map(|node| Some((*node, node.status()?)));
         answers.filter(|(_, status)| status.role != "waiting" && status.fenced_by.is_none())
     }
 
-    /// The answer of the node that leads in the highest term.
+    /// The status of the leader with the highest term.
     pub(super) fn leader(&self) -> Option<&'a Status> {
         let leaders = self.answers().map(|(_, status)| status).filter(|status| status.role == "leader");
         leaders.max_by_key(|status| status.term)
@@ -97,7 +97,7 @@ impl<'a> RaftGroup<'a> {
         latest.map_or(&[], |status| &status.members)
     }
 
-    /// The ids of the members that have a vote; of all nodes, if none tells.
+    /// The IDs of the voters, or of all nodes if no node reports the membership.
     pub(super) fn voters(&self) -> Vec<u64> {
         let votes = |member: &&MemberStatus| ["voter", "joining", "leaving"].contains(&member.role.as_str());
         match self.members() {
@@ -106,12 +106,12 @@ impl<'a> RaftGroup<'a> {
         }
     }
 
-    /// The nodes that do not answer and should.
+    /// The members that are unreachable.
     pub(super) fn silent(&self) -> Vec<&'a Node> {
         self.unheard(false)
     }
 
-    /// The nodes that are there and do not answer this command.
+    /// The members that are running but rejected the status request.
     pub(super) fn refusing(&self) -> Vec<&'a Node> {
         self.unheard(true)
     }
@@ -123,7 +123,7 @@ impl<'a> RaftGroup<'a> {
         unheard.filter(|node| belongs(node)).collect()
     }
 
-    /// The addresses of all members, as `--cluster` takes them.
+    /// The addresses of all members, in the format of `--cluster`.
     pub(super) fn cluster(&self) -> String {
         let members = self.members().iter().map(|member| (NodeId(member.id), member.address.clone()));
         let members: BTreeMap<_, _> = members.filter(|(_, address)| !address.is_empty()).collect();
@@ -132,7 +132,7 @@ impl<'a> RaftGroup<'a> {
         Cluster::numbered(members).map(|cluster| cluster.to_string()).unwrap_or_default()
     }
 
-    /// The command that starts node `id` again. The shell refuses it until the operator has set `DIR` to the data
+    /// The command that restarts node `id`. The shell refuses it until the operator has set `DIR` to the data
     /// directory: with an empty directory the node would come back without its data.
     pub(super) fn start(&self, id: u64) -> String {
         let (id, cluster) = (id.to_string(), self.cluster());
@@ -149,7 +149,7 @@ impl<'a> RaftGroup<'a> {
         command_line(words) + r#" --db "${DIR:?its data directory}""#
     }
 
-    /// A command of `eraft member` for this group.
+    /// Formats an `eraft member` command for this group.
     pub(super) fn member(&self, words: &[&str]) -> String {
         let cluster = self.cluster();
         command_line(["eraft", "member"].iter().chain(words).copied().chain(["--cluster", &cluster]))

@@ -1,47 +1,40 @@
-//! The output of `status` for one node.
+//! The status of one node, and its JSON form.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use bytesize::ByteSize;
 use serde::Serialize;
 
-use crate::env::names::written;
-use crate::errors::ErrorCode;
-use crate::ops::text::ranges;
-use crate::proto::admin::{ShardStatus, Status};
-use crate::proto::raft::GroupIdentity;
-use crate::replica::Service;
-use crate::types::{ConfigNum, GroupId, NodeId, ShardId};
+use eraft_base::errors::ErrorCode;
+use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
+use eraft_env::names::written;
+use eraft_node::replica::Service;
+use eraft_proto::admin::{ShardStatus, Status};
+use eraft_proto::raft::GroupIdentity;
 
-/// The columns of a node. The last two are only for sharded clusters.
-pub(super) const HEADER: [&str; 15] = [
-    "ID", "ADDRESS", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "LAG", "LOG", "KEYS", "SIZE", "DISK",
-    "VERSION", "CONFIG", "SHARDS",
-];
-
-/// The columns of a shard.
-pub(super) const SHARDS_HEADER: [&str; 7] =
-    ["GROUP", "SHARD", "STATE", "EPOCH", "KEYS", "SIZE", "REQUESTS/MIN"];
-
-/// The JSON output. Fields may be added but are never renamed.
-#[derive(Serialize)]
-pub(in crate::cli) struct Node {
+/// A node and its status, or the reason why it reported none. Serialized fields may be added but are never renamed.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Node {
+    /// The node's ID within its group.
     pub id: u64,
+    /// The kind of group: `"kv"`, `"ctrler"` or `"shard"`.
     pub service: &'static str,
+    /// The ID of the node's group, if it is a shard group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupId>,
+    /// The address at which the node was queried.
     pub address: String,
     online: bool,
+    /// The reason why the node reported no status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The code of `error`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    code: Option<ErrorCode>,
-    /// It is there, and does not answer this command: because of a certificate, or because it is another node.
+    pub code: Option<ErrorCode>,
+    /// Whether a node is running at the address, but rejected the request or belongs to another group.
     #[serde(skip)]
     pub refuses: bool,
-    /// By how much the node's clock is ahead of the one here, or behind it if negative.
+    /// How far the node's clock is ahead of the local clock. A negative value means that it is behind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_ahead_ms: Option<i64>,
     #[serde(flatten)]
@@ -50,7 +43,7 @@ pub(in crate::cli) struct Node {
     status: Option<Status>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct Answer {
     cluster_id: String,
     /// The random ID of the node's cluster; `cluster_id` is its name.
@@ -84,7 +77,7 @@ struct Answer {
     disk_size_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     log_level: Option<String>,
-    /// Whether an operator has taken the node out of service, or it is about to stop.
+    /// Whether an operator has taken the node out of service, or the node is shutting down.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     drained: bool,
     #[serde(flatten)]
@@ -92,25 +85,27 @@ struct Answer {
 }
 
 /// The fields of a node in a group of a sharded cluster.
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct Sharded {
     config: ConfigNum,
     shards: Vec<Shard>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct Shard {
     shard: ShardId,
     state: String,
     epoch: ConfigNum,
     keys: u64,
     bytes: u64,
-    /// Requests of users that the node has served for it within the last minute.
+    /// The number of client requests that the node has served for this shard in the last minute.
     requests_last_minute: u64,
 }
 
 impl Node {
-    pub(in crate::cli) fn new(
+    /// `commit` is the highest commit index that any node of the group has reported.
+    #[doc(hidden)] // shared with the command line
+    pub fn new(
         service: Service,
         id: NodeId,
         address: SocketAddr,
@@ -145,7 +140,7 @@ impl Node {
         }
     }
 
-    /// Records that the node is reachable, but rejects this command or is not the expected node.
+    /// Records that the node is reachable, but rejects the request or is not the expected node.
     pub(super) fn mark_refusing(&mut self) {
         self.refuses = true;
         if self.code == Some(ErrorCode::Unavailable) {
@@ -153,22 +148,23 @@ impl Node {
         }
     }
 
-    pub(in crate::cli) fn online(&self) -> bool {
+    /// Whether the node reported its status.
+    pub fn online(&self) -> bool {
         self.online
     }
 
-    /// The node's own answer, if it has given one.
-    pub(in crate::cli) fn status(&self) -> Option<&Status> {
+    /// The status that the node reported, if it is online.
+    pub fn status(&self) -> Option<&Status> {
         self.status.as_ref()
     }
 
-    /// How many entries that are known to be committed the node has not applied.
-    pub(in crate::cli) fn lag(&self) -> u64 {
+    /// The number of committed entries that the node has not applied yet.
+    pub fn lag(&self) -> u64 {
         self.answer.as_ref().map_or(0, |answer| answer.lag)
     }
 
     /// The name of the node, which is also the path of its data directory.
-    pub(in crate::cli) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match (self.service, self.group) {
             (_, Some(group)) => format!("g{group}/n{}", self.id),
             ("ctrler", None) => format!("ctrler/n{}", self.id),
@@ -176,71 +172,9 @@ impl Node {
         }
     }
 
-    /// Describes a node that did not answer: its name, its address and the error.
-    pub(in crate::cli) fn in_words(&self) -> String {
+    /// Describes an offline node: its name, its address and the error.
+    pub fn describe_error(&self) -> String {
         format!("{} at {}: {}", self.name(), self.address, self.error.as_deref().unwrap_or_default())
-    }
-
-    pub(super) fn row(&self) -> Vec<String> {
-        let mut row = vec![self.name(), self.address.clone()];
-        let Some(answer) = &self.answer else {
-            row.push(format!("offline: {}", self.error.as_deref().unwrap_or_default()));
-            row.resize(HEADER.len(), "-".to_owned());
-            return row;
-        };
-        row.extend([
-            answer.role.clone(),
-            answer.term.to_string(),
-            answer.leader.map_or_else(|| "-".to_owned(), |leader| format!("n{leader}")),
-            answer.commit.to_string(),
-            answer.applied.to_string(),
-            answer.lag.to_string(),
-            format!("{}..{}", answer.log_first, answer.log_last),
-            answer.keys.to_string(),
-            ByteSize(answer.bytes).to_string(),
-            ByteSize(answer.disk_bytes).to_string(),
-            answer.version.clone(),
-        ]);
-        match &answer.sharded {
-            Some(sharded) => row.extend([sharded.config.to_string(), sharded.in_words()]),
-            None => row.resize(HEADER.len(), "-".to_owned()),
-        }
-        row
-    }
-
-    /// The notice for the operator, if there is one.
-    pub(super) fn notice(&self) -> Option<String> {
-        let answer = self.answer.as_ref()?;
-        let drained = answer
-            .drained
-            .then(|| format!("drained; run `eraft member drain {} --end` to return it to service", self.id));
-        let drained = drained.as_deref();
-        let notices: Vec<&str> = [drained, Some(&answer.notice[..])]
-            .into_iter()
-            .flatten()
-            .filter(|notice| !notice.is_empty())
-            .collect();
-        (!notices.is_empty()).then(|| format!("{}: {}", self.name(), notices.join("; ")))
-    }
-
-    /// Returns a row for each shard of the node's group, if the node leads the group.
-    pub(super) fn shard_rows(&self) -> Vec<Vec<String>> {
-        let Some((group, answer)) = self.group.zip(self.answer.as_ref()) else { return Vec::new() };
-        let shards = answer.sharded.iter().filter(|_| answer.role == "leader").flat_map(|at| &at.shards);
-        let row = |shard: &Shard| {
-            let Shard { shard, state, epoch, keys, bytes, requests_last_minute } = shard;
-            let size = ByteSize(*bytes).to_string();
-            vec![
-                group.to_string(),
-                shard.to_string(),
-                state.clone(),
-                epoch.to_string(),
-                keys.to_string(),
-                size,
-                requests_last_minute.to_string(),
-            ]
-        };
-        shards.map(row).collect()
     }
 }
 
@@ -282,21 +216,6 @@ impl Answer {
     }
 }
 
-impl Sharded {
-    /// Formats the shards: `0-4`, or `0-3, Pulling 4` if not all of them serve.
-    fn in_words(&self) -> String {
-        // A shard that was reassigned to this group during its migration is listed twice.
-        let mut by_state: BTreeMap<&str, BTreeSet<ShardId>> = BTreeMap::new();
-        for shard in &self.shards {
-            by_state.entry(&shard.state).or_default().insert(shard.shard);
-        }
-        let serving = by_state.remove("Serving");
-        let others = by_state.into_iter().map(|(state, shards)| format!("{state} {}", ranges(shards)));
-        let all: Vec<String> = serving.into_iter().map(ranges).chain(others).collect();
-        if all.is_empty() { "-".to_owned() } else { all.join(", ") }
-    }
-}
-
 impl From<ShardStatus> for Shard {
     fn from(status: ShardStatus) -> Self {
         let ShardStatus { shard, state, epoch, keys, bytes, requests } = status;
@@ -323,24 +242,5 @@ mod tests {
             node.mark_refusing();
             assert_eq!(code(&node), Some(refusing.into()));
         }
-    }
-
-    #[test]
-    fn shards_that_do_not_serve_are_named_with_their_state() {
-        let shard = |shard, state: &str| Shard {
-            shard: ShardId(shard),
-            state: state.to_owned(),
-            epoch: ConfigNum(1),
-            keys: 0,
-            bytes: 0,
-            requests_last_minute: 0,
-        };
-        let of = |shards: Vec<Shard>| Sharded { config: ConfigNum(1), shards }.in_words();
-        assert_eq!(of(vec![]), "-");
-        assert_eq!(of(vec![shard(0, "Serving"), shard(1, "Serving")]), "0-1");
-        let mut mixed =
-            vec![shard(0, "Serving"), shard(1, "Pulling"), shard(2, "Serving"), shard(3, "Deleting")];
-        mixed.push(shard(1, "Pulling"));
-        assert_eq!(of(mixed), "0,2, Deleting 3, Pulling 1");
     }
 }

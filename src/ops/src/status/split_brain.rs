@@ -5,8 +5,8 @@
 
 use super::Node;
 
-/// Describes two nodes that lead although one of them does not count the other as a member; `None` if there are none.
-pub(super) fn twins(nodes: &[Node]) -> Option<String> {
+/// Returns a warning if two of `nodes` are leaders of the same service and one does not list the other as a member.
+pub fn split_brain(nodes: &[Node]) -> Option<String> {
     let leads = |node: &&Node| node.status().is_some_and(|status| status.role == "leader");
     let knows = |one: &Node, other: &Node| {
         let members = one.status().map(|status| &status.members[..]).unwrap_or_default();
@@ -29,9 +29,9 @@ pub(super) fn twins(nodes: &[Node]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::admin::{MemberStatus, Status};
-    use crate::replica::Service;
-    use crate::types::NodeId;
+    use eraft_base::types::NodeId;
+    use eraft_node::replica::Service;
+    use eraft_proto::admin::{MemberStatus, Status};
 
     fn leader(id: u64, members: &[u64]) -> Node {
         let member = |id: &u64| MemberStatus { id: *id, ..MemberStatus::default() };
@@ -43,10 +43,13 @@ mod tests {
 
     #[test]
     fn two_recovered_survivors_are_two_groups_and_two_leaders_of_one_group_are_none() {
-        let said = twins(&[leader(1, &[1]), leader(2, &[2])]).expect("two groups");
+        let said = split_brain(&[leader(1, &[1]), leader(2, &[2])]).expect("two groups");
         assert!(said.starts_with("n1 and n2 lead two groups"), "{said}");
-        assert!(twins(&[leader(1, &[1]), leader(2, &[1, 2, 3])]).is_some(), "the others came back");
-        assert!(twins(&[leader(1, &[1, 2, 3]), leader(2, &[1, 2, 3])]).is_none(), "one does not know yet");
-        assert!(twins(&[leader(1, &[1])]).is_none());
+        assert!(split_brain(&[leader(1, &[1]), leader(2, &[1, 2, 3])]).is_some(), "the others came back");
+        assert!(
+            split_brain(&[leader(1, &[1, 2, 3]), leader(2, &[1, 2, 3])]).is_none(),
+            "one does not know yet"
+        );
+        assert!(split_brain(&[leader(1, &[1])]).is_none());
     }
 }

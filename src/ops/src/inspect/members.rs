@@ -2,16 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::super::group::{behind, expected};
-use super::super::status::Node;
 use super::epochs;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::{RaftGroup, listed};
-use crate::proto::admin::{MemberStatus, Status};
-use crate::types::NodeId;
+use crate::status::{Node, behind, expected};
+use eraft_base::types::NodeId;
+use eraft_proto::admin::{MemberStatus, Status};
 
-/// A learner that lacks no more entries than this has the data.
+/// A learner has caught up if it is missing at most this many entries.
 const BEHIND_MAX: u64 = 1_000;
 /// A member that is missing more entries than this is reported even if it is making progress.
 const LAG_MAX: u64 = 10_000;
@@ -25,7 +24,7 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
         return split.into_iter().chain(fenced).collect();
     }
     let mut found: Vec<Finding> = waiting(group).into_iter().collect();
-    let has_begun = found.is_empty();
+    let is_bootstrapped = found.is_empty();
     found.extend(fenced);
     found.extend(refusing(group));
     match group.leader() {
@@ -37,22 +36,22 @@ pub(super) fn check(group: &RaftGroup<'_>) -> Vec<Finding> {
             found.extend(redundancy(group, leader));
         }
         None if may_be_led(group) => found.extend(silent(group)),
-        None if has_begun => found.extend(leaderless(group)),
+        None if is_bootstrapped => found.extend(leaderless(group)),
         None => {}
     }
-    found.extend(restless(group));
+    found.extend(frequent_elections(group));
     found.extend(drained(group));
     found.extend(diverged(group));
     found.extend(notices(group));
     found
 }
 
-/// What a single node knows of its group.
+/// Runs the checks that need only one node's view of its group.
 pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
     if let Some(fenced) = epochs::fenced(group) {
         return vec![fenced];
     }
-    let mut found: Vec<Finding> = waiting(group).into_iter().chain(restless(group)).collect();
+    let mut found: Vec<Finding> = waiting(group).into_iter().chain(frequent_elections(group)).collect();
     for (node, _) in group.answers().filter(|(_, status)| status.leader == 0) {
         let what = format!("{} has no known leader", group.of(&[node.id]));
         let why = "the node cannot serve requests without a leader";
@@ -63,7 +62,7 @@ pub(super) fn check_own(group: &RaftGroup<'_>) -> Vec<Finding> {
     found
 }
 
-/// A finding if the group has not begun: every node that answers is still waiting.
+/// Reports a group that is not bootstrapped: every node that responds is still waiting.
 fn waiting(group: &RaftGroup<'_>) -> Option<Finding> {
     let first = group.nodes.iter().find_map(|node| node.status())?;
     let is_new = group.answers().next().is_none();
@@ -74,21 +73,21 @@ fn waiting(group: &RaftGroup<'_>) -> Option<Finding> {
     })
 }
 
-/// Nodes that run and do not answer this command. To start or replace them would not help.
+/// Reports running nodes that reject the status request. Restarting or replacing them would not help.
 fn refusing(group: &RaftGroup<'_>) -> Option<Finding> {
     let refusing = group.refusing();
     (!refusing.is_empty()).then(|| {
         let ids: Vec<u64> = refusing.iter().map(|node| node.id).collect();
         let are = if ids.len() == 1 { "is" } else { "are" };
         let what = format!("{} {are} running but cannot be queried by this command", group.of(&ids));
-        let why = refusing.iter().map(|node| node.in_words()).collect::<Vec<_>>().join("; ");
+        let why = refusing.iter().map(|node| node.describe_error()).collect::<Vec<_>>().join("; ");
         let remedy = "fix the addresses, cluster name or certificates on this side or on the node; do not start or replace \
          any node";
         Finding::new(Warning, "refused", what, why, remedy)
     })
 }
 
-/// Whether one of the nodes that do not answer this command may lead.
+/// Whether one of the nodes that reject the status request may be the leader.
 fn may_be_led(group: &RaftGroup<'_>) -> bool {
     let (voters, refusing) = (group.voters(), group.refusing().len());
     let there = group.answers().filter(|(node, _)| voters.contains(&node.id)).count();
@@ -100,7 +99,7 @@ fn leaderless(group: &RaftGroup<'_>) -> Option<Finding> {
     let there: Vec<u64> = group.answers().map(|(node, _)| node.id).filter(|id| voters.contains(id)).collect();
     let silent = group.silent();
     if there.is_empty() && silent.is_empty() {
-        return None; // all refuse this command
+        return None; // every node rejects the status request
     }
     let serves = match group.service {
         "ctrler" => "shards cannot be moved, and new clients cannot locate the groups",
@@ -122,7 +121,7 @@ fn leaderless(group: &RaftGroup<'_>) -> Option<Finding> {
         listed(missing.iter().map(|id| NodeId(*id))),
         if missing.len() == 1 { "is" } else { "are" }
     );
-    let why = std::iter::once(serves.to_owned()).chain(silent.iter().map(|node| node.in_words()));
+    let why = std::iter::once(serves.to_owned()).chain(silent.iter().map(|node| node.describe_error()));
     let why = why.collect::<Vec<_>>().join("; ");
     let remedy = "restart the offline members; if a majority has permanently lost its data, see `eraft data recover --help`";
     let finding = Finding::new(Critical, "majority", what, why, remedy);
@@ -132,7 +131,7 @@ fn leaderless(group: &RaftGroup<'_>) -> Option<Finding> {
     })
 }
 
-/// Members that do not answer, in a group that serves without them.
+/// Reports offline members of a group that is still available.
 fn silent(group: &RaftGroup<'_>) -> Vec<Finding> {
     let (voters, silent) = (group.voters(), group.silent());
     let is_silent = |id: &u64| silent.iter().any(|node| node.id == *id);
@@ -144,7 +143,7 @@ fn silent(group: &RaftGroup<'_>) -> Vec<Finding> {
     };
     let finding = |node: &&Node| {
         let what = format!("{} is offline", group.of(&[node.id]));
-        let why = format!("{why}; {}", node.in_words());
+        let why = format!("{why}; {}", node.describe_error());
         let remedy = format!(
             "restart it at {}; if it lost its disk, run `{}` and start it with an empty data directory",
             node.address,
@@ -152,13 +151,13 @@ fn silent(group: &RaftGroup<'_>) -> Vec<Finding> {
         );
         Finding::new(Warning, "online", what, why, remedy).command(group.start(node.id))
     };
-    // One that was added and has not come is a finding of its own, with another command.
+    // A member that was added but has not joined yet has its own finding, with a different command.
     let is_awaited =
         |id: u64| group.members().iter().any(|member| member.id == id && member.role == "awaited");
     silent.iter().filter(|node| !is_awaited(node.id)).map(finding).collect()
 }
 
-/// Members that answer here and that the leader does not hear, or that do not hear the leader.
+/// Reports online members that are partitioned from the leader in either direction.
 fn unheard(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
     let known = |id| leader.members.iter().find(|member| member.id == id);
     let cut = group.answers().filter(|(node, status)| {
@@ -183,7 +182,7 @@ fn unheard(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
 fn lagging(group: &RaftGroup<'_>) -> Vec<Finding> {
     let finding = |(node, status): (&Node, &Status)| {
         let (lag, name) = (node.lag(), group.of(&[node.id]));
-        let (what, standstill) = match lag {
+        let (what, progress) = match lag {
             0 => return None,
             _ if lag > LAG_MAX => (format!("{name} is {lag} entries behind"), name),
             _ => {
@@ -194,12 +193,12 @@ fn lagging(group: &RaftGroup<'_>) -> Vec<Finding> {
         };
         let why = "until it catches up, it cannot take over for a failed member";
         let remedy = "if LAG in `eraft status` does not decrease, check the node's disk, load and log output";
-        Some(Finding::new(Warning, "lag", what, why, remedy).if_lasting(standstill))
+        Some(Finding::new(Warning, "lag", what, why, remedy).if_lasting(progress))
     };
     group.answers().filter_map(finding).collect()
 }
 
-/// Changes of members that have not come to their end.
+/// Reports incomplete membership changes.
 fn unfinished(group: &RaftGroup<'_>, leader: &Status) -> Vec<Finding> {
     let finding = |member: &MemberStatus| {
         let (id, name) = (member.id.to_string(), group.of(&[member.id]));
@@ -248,7 +247,7 @@ fn redundancy(group: &RaftGroup<'_>, leader: &Status) -> Option<Finding> {
     })
 }
 
-fn restless(group: &RaftGroup<'_>) -> Option<Finding> {
+fn frequent_elections(group: &RaftGroup<'_>) -> Option<Finding> {
     let processes = group.answers().filter_map(|(_, status)| status.process.as_ref());
     let leaders = processes.map(|process| process.leaders_of_late).max()?;
     (leaders >= LEADERS_MAX).then(|| {
@@ -259,7 +258,7 @@ fn restless(group: &RaftGroup<'_>) -> Option<Finding> {
     })
 }
 
-/// Nodes that an operator has taken out of service, and may have forgotten.
+/// Reports drained nodes, which an operator may have forgotten to return to service.
 fn drained(group: &RaftGroup<'_>) -> Vec<Finding> {
     let is_drained = |status: &Status| status.process.as_ref().is_some_and(|process| process.drained);
     let drained = group.answers().filter(|(_, status)| is_drained(status));
@@ -273,7 +272,7 @@ fn drained(group: &RaftGroup<'_>) -> Vec<Finding> {
     drained.map(finding).collect()
 }
 
-/// Replicas that have applied the same entries and have other data.
+/// Reports replicas that have applied the same entries but hold different data.
 fn diverged(group: &RaftGroup<'_>) -> Vec<Finding> {
     let mut states: BTreeMap<u64, BTreeMap<u64, Vec<u64>>> = BTreeMap::new();
     for (node, status) in group.answers() {
@@ -291,15 +290,15 @@ fn diverged(group: &RaftGroup<'_>) -> Vec<Finding> {
     states.into_iter().filter(|(_, by_hash)| by_hash.len() > 1).map(finding).collect()
 }
 
-/// What the nodes themselves want an operator to know.
+/// Reports the notices of the nodes.
 fn notices(group: &RaftGroup<'_>) -> Vec<Finding> {
-    let is_begun = group.answers().next().is_some();
+    let is_bootstrapped = group.answers().next().is_some();
     let nodes = group.nodes.iter().filter_map(|node| Some((node.id, node.status()?)));
     let nodes = nodes
         .filter(|(_, status)| status.fenced_by.is_none())
         .map(|(id, status)| (id, status.notice.as_str()));
     let mut by_text: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
-    for (id, notice) in nodes.filter(|(_, notice)| is_begun && !notice.is_empty()) {
+    for (id, notice) in nodes.filter(|(_, notice)| is_bootstrapped && !notice.is_empty()) {
         by_text.entry(notice).or_default().push(id);
     }
     let finding = |(notice, ids): (&str, Vec<u64>)| {

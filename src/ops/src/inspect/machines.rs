@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytesize::ByteSize;
 
-use super::super::status::Node;
 use super::finding::Finding;
 use super::finding::Severity::{Advice, Critical, Warning};
 use super::groups::listed;
-use crate::proto::admin::Process;
+use crate::status::Node;
+use eraft_proto::admin::Process;
 
 /// Warning thresholds for free disk space and free inodes.
 const FREE_PERCENT_MIN: u64 = 30;

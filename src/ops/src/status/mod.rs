@@ -1,0 +1,202 @@
+//! Collects the status of every node in a cluster.
+
+mod member;
+mod node;
+mod split_brain;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use eraft_base::types::NodeId;
+use eraft_client::{Client, Found, Outcome, Which};
+use eraft_env::names::{one_dialable, written};
+use eraft_machine::ctrler::Config;
+use eraft_node::replica::{Service, cluster_name};
+use eraft_proto::admin::{MemberStatus, Status};
+use futures_util::future::join_all;
+
+#[doc(hidden)] // shared with the command line
+pub use self::member::{behind, expected, identity_of};
+pub use self::node::Node;
+pub use self::split_brain::split_brain;
+use crate::rpc::{ANSWER_MAX, answer, is_refusal, leader};
+use crate::{Cluster, Connection};
+
+/// The state of a cluster, as reported by its nodes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// The latest config, if there are controllers and they respond.
+    pub config: Option<Config>,
+    /// The reason why the controllers of a sharded cluster returned no config.
+    pub config_error: Option<String>,
+    /// The nodes of the only group, or the controllers followed by the nodes of each shard group.
+    pub nodes: Vec<Node>,
+}
+
+impl ClusterStatus {
+    #[doc(hidden)] // shared with the command line
+    pub fn new(config: Option<Config>, nodes: Vec<Node>) -> Self {
+        Self { config, config_error: None, nodes }
+    }
+
+    /// The ID of the leader of the controllers, or of the only group.
+    pub fn leader(&self) -> Option<u64> {
+        let first = self.nodes.first()?;
+        leader(self.nodes.iter().filter(|node| node.group == first.group).filter_map(Node::status))
+    }
+
+    /// If no node is online, describes the first node and its error.
+    pub fn total_outage(&self) -> Option<String> {
+        let is_silent = self.nodes.iter().all(|node| !node.online());
+        self.nodes.first().filter(|_| is_silent).map(Node::describe_error)
+    }
+}
+
+/// The nodes of one Raft group.
+struct Members {
+    service: Service,
+    nodes: BTreeMap<NodeId, SocketAddr>,
+}
+
+/// Queries all nodes of the cluster concurrently. A node that does not respond within two seconds is reported as offline.
+pub async fn gather(connection: &Connection) -> ClusterStatus {
+    let service = if connection.is_sharded { Service::Ctrler } else { Service::Kv };
+    let mut groups = vec![Members { service, nodes: connection.nodes.nodes() }];
+    let config = if connection.is_sharded { latest(connection).await.map(Some) } else { Ok(None) };
+    if let Ok(Some(config)) = &config {
+        groups.extend(members(config));
+    }
+    let answers = join_all(groups.iter().map(|group| ask_all(group, connection))).await;
+    let (config, config_error) = match config {
+        Ok(config) => (config, None),
+        Err(reason) => (None, Some(reason)),
+    };
+    ClusterStatus { config, config_error, nodes: answers.into_iter().flatten().collect() }
+}
+
+/// Returns the latest config, or the reason why the controllers returned none.
+async fn latest(connection: &Connection) -> Result<Config, String> {
+    let mut options = connection.options();
+    options.deadline_ms = options.deadline_ms.min(ANSWER_MAX.as_millis() as u64);
+    let reason = match Client::new(options, connection.surroundings.clone(), None).query(Which::Latest).await
+    {
+        Outcome::Ok(Found { config: Some(config), .. }) => return Ok(config),
+        Outcome::Ok(_) => "the response contains no config".to_owned(),
+        Outcome::Refused(refused) => refused.detail,
+        Outcome::Unknown(detail) => detail,
+    };
+    Err(format!("cannot get the shard config from the controllers, so shard groups are not shown: {reason}"))
+}
+
+/// The result of querying one node.
+struct Asked {
+    id: NodeId,
+    address: SocketAddr,
+    answer: Result<Status, String>,
+    /// See [`Node::refuses`].
+    refuses: bool,
+    clock_ahead_ms: Option<i64>,
+}
+
+async fn ask(service: Service, (id, address): (NodeId, SocketAddr), connection: &Connection) -> Asked {
+    let around = &connection.surroundings;
+    let asked_ms = around.clock.wall_ms();
+    let answer = answer(address, ANSWER_MAX.min(connection.timeout), around).await;
+    let clock_ahead_ms =
+        answer.as_ref().ok().and_then(|status| clock_ahead(status, asked_ms, around.clock.wall_ms()));
+    let is_running = answer.as_ref().err().is_none_or(is_refusal);
+    let answer = answer.map_err(|status| status.message().to_owned());
+    let answer = answer.and_then(|status| check(service, connection, status));
+    Asked { id, address, refuses: is_running && answer.is_err(), answer, clock_ahead_ms }
+}
+
+/// Queries the listed nodes of a group, and then any further members that they report.
+async fn ask_all(group: &Members, connection: &Connection) -> Vec<Node> {
+    let ask = |node: (NodeId, SocketAddr)| ask(group.service, node, connection);
+
+    let mut answers = join_all(group.nodes.clone().into_iter().map(ask)).await;
+    // After membership changes, a node's position in the address list may differ from its ID, so use the reported IDs.
+    let members: Vec<MemberStatus> =
+        answers.iter().flat_map(|asked| &asked.answer).flat_map(|status| status.members.clone()).collect();
+    for Asked { id, address, answer, .. } in &mut answers {
+        let recorded = members.iter().find(|member| member.address == written(*address));
+        let reported = answer.as_ref().ok().map(|status| status.node_id);
+        *id = reported.or(recorded.map(|member| member.id)).map_or(*id, NodeId);
+    }
+    let known: BTreeSet<NodeId> = answers.iter().map(|asked| asked.id).collect();
+    let others = members.iter().map(|member| (NodeId(member.id), one_dialable(&member.address)));
+    let others = others.filter(|(id, _)| !known.contains(id));
+    let others: BTreeMap<NodeId, SocketAddr> =
+        others.filter_map(|(id, address)| Some((id, address?))).collect();
+    answers.extend(join_all(others.into_iter().map(ask)).await);
+    let commit = answers.iter().flat_map(|asked| &asked.answer).map(|status| status.commit).max();
+    let commit = commit.unwrap_or_default();
+    let node = |Asked { id, address, answer, refuses, clock_ahead_ms }| {
+        let mut node = Node::new(group.service, id, address, answer, commit);
+        node.clock_ahead_ms = clock_ahead_ms;
+        if refuses {
+            node.mark_refusing();
+        }
+        node
+    };
+    answers.into_iter().map(node).collect()
+}
+
+/// Returns the smallest offset of a node's clock that is consistent with its status. It is negative if the clock is behind.
+/// The node read its clock at some moment between `asked_ms` and `answered_ms`.
+fn clock_ahead(reported: &Status, asked_ms: u64, answered_ms: u64) -> Option<i64> {
+    let clock_ms = reported.process.as_ref()?.clock_ms;
+    let ahead = clock_ms.saturating_sub(answered_ms).cast_signed();
+    Some(if ahead > 0 { ahead } else { -asked_ms.saturating_sub(clock_ms).cast_signed() })
+}
+
+/// Rejects the status of a node that belongs to another group or cluster.
+fn check(service: Service, connection: &Connection, status: Status) -> Result<Status, String> {
+    let group = match service {
+        Service::Shard(group) => group.0,
+        Service::Kv | Service::Ctrler => 0,
+    };
+    if status.group != group {
+        return Err(match (service, status.group) {
+            (Service::Kv, other) => {
+                format!("the node belongs to group {other} of a sharded cluster; use --ctrlers")
+            }
+            (_, 0) => "the node does not belong to a shard group".to_owned(),
+            (_, other) => format!("the node belongs to group {other}"),
+        });
+    }
+    let cluster = status.identities.unwrap_or_default().of_cluster();
+    match &connection.cluster_id {
+        Some(wanted)
+            if cluster_name(wanted) != cluster_name(&status.cluster_id) && !cluster.has_id(wanted) =>
+        {
+            Err(format!("the node belongs to cluster {:?}", status.cluster_id))
+        }
+        _ => Ok(status),
+    }
+}
+
+/// Returns the groups of a config, including those that left.
+fn members(config: &Config) -> impl Iterator<Item = Members> {
+    config.groups.iter().chain(&config.left).map(|(group, addresses)| {
+        let nodes = Cluster::from(addresses.clone()).nodes();
+        Members { service: Service::Shard(*group), nodes }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eraft_proto::admin::Process;
+
+    #[test]
+    fn a_clock_is_only_wrong_by_what_the_time_of_the_answer_does_not_explain() {
+        let ahead = |clock_ms| {
+            let process = Some(Process { clock_ms, ..Process::default() });
+            clock_ahead(&Status { process, ..Status::default() }, 1_000, 1_200)
+        };
+        assert_eq!([900, 1_000, 1_200, 1_500].map(ahead), [Some(-100), Some(0), Some(0), Some(300)]);
+        assert_eq!(clock_ahead(&Status::default(), 1_000, 1_200), None, "an older node reports no clock");
+    }
+}
