@@ -122,6 +122,12 @@ impl ClientArgs {
     }
 }
 
+impl GroupArgs {
+    pub(super) fn connect(&self) -> Result<Connection, Failure> {
+        self.reach.connect(&Target::Group(self.cluster.clone()))
+    }
+}
+
 impl CtrlersArgs {
     /// Creates a client of the controllers. It connects when it is first used, and needs a runtime.
     pub(super) fn client(&self) -> Result<Client, Failure> {

@@ -10,13 +10,14 @@ use serde::Serialize;
 
 use super::client::Reach;
 use super::failure::{Code, Failure, is_refusal};
-use super::group::{Group, LOOK_EVERY, names};
 use super::nodes::dial;
 use super::output::Output;
 use super::status;
 use super::target::Target;
 use super::values::Cluster;
 use crate::env::names::one_dialable;
+use crate::ops::Reporter;
+use crate::ops::members::{Group, LOOK_EVERY, names};
 use crate::proto::admin::admin_client::AdminClient;
 use crate::proto::admin::compare_reply::Outcome;
 use crate::proto::admin::{CompareRequest, Compared, Status};
@@ -89,7 +90,8 @@ impl Compare {
     async fn compare(&self, cluster: &Cluster) -> Result<Vec<Row>, Failure> {
         let cluster_id = self.reach.cluster_id.clone().unwrap_or_default();
         let known = cluster.nodes().into_values().collect();
-        let mut group = Group::at(known, cluster_id, self.reach.timeout, self.reach.surroundings()?);
+        let mut group =
+            Group::at(known, cluster_id, self.reach.timeout, self.reach.surroundings()?, Reporter::default());
         let until = group.around.clock.now().after(self.reach.timeout);
         loop {
             let (status, entry) = self.begin(&mut group).await?;
@@ -139,11 +141,10 @@ impl Compare {
     async fn begin(&self, group: &mut Group) -> Result<(Status, u64), Failure> {
         let until = group.around.clock.now().after(self.reach.timeout);
         loop {
-            let (address, status) = group.leader().await.map_err(|failure| {
+            let (address, status) = group.leader().await.map_err(Failure::from).map_err(|failure| {
                 Failure::new(failure.code, failure.message.replacen("member:", "compare:", 1))
             })?;
-            let request =
-                CompareRequest { cluster_id: group.cluster_id.clone(), expected: group.pin.expected() };
+            let request = CompareRequest { cluster_id: group.cluster_id.clone(), expected: group.identity() };
             let dialing = dial(address, &group.around);
             let asking = async {
                 let mut client = AdminClient::new(dialing.await?);

@@ -1,30 +1,13 @@
 //! `member`: shows and changes the members of a group and its leader.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::time::Duration;
-
-use futures_util::future::join_all;
 use serde_json::json;
 
 use super::client::GroupArgs;
 use super::drain::Drain;
-use super::failure::{Code, Failure, is_refusal};
-use super::group::{LOOK_EVERY, leaderless};
+use super::failure::Failure;
 use super::members::{Add, List, Promote, Remove, Replace};
-use super::nodes::{dial, failure, refused_by_all};
 use super::output::Output;
-use super::pin::Pin;
-use super::status;
-
-use crate::addresses::ADDRESSES_MAX;
-use crate::env::Surroundings;
-use crate::env::names::{one_dialable, written};
-use crate::proto::admin::admin_client::AdminClient;
-use crate::proto::admin::transfer_reply::Outcome;
-use crate::proto::admin::{Status, TransferRequest};
-use crate::proto::raft::LeaveOut;
-use crate::proto::raft::founding_client::FoundingClient;
+use crate::ops::members::{bootstrap_without, transfer_leadership};
 use crate::types::NodeId;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -118,18 +101,9 @@ pub(super) struct Found {
 pub(super) struct Transfer {
     /// ID of the new leader.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    pub to: u64,
+    to: u64,
     #[command(flatten)]
-    pub group: GroupArgs,
-}
-
-/// The answer of one node.
-enum Said {
-    Leads(NodeId),
-    /// The node does not lead. Holds the address of the leader, if the node knows it.
-    NotLeader(Option<SocketAddr>),
-    Refused(String),
-    Unknown(String),
+    group: GroupArgs,
 }
 
 impl Member {
@@ -149,158 +123,24 @@ impl Member {
 
 impl Found {
     async fn run(self, output: Output) -> Result<(), Failure> {
-        let (mut nodes, around) = (self.group.cluster.nodes(), self.group.reach.surroundings()?);
-        let known = nodes.len();
-        nodes.retain(|node, _| !self.without.contains(&node.0));
-        if nodes.is_empty() || nodes.len() + self.without.len() != known {
-            let message = format!(
-                "--without must list some, but not all, of the {known} node IDs in --cluster, without duplicates"
-            );
-            return Err(Failure::usage(message));
-        }
-        let request = LeaveOut {
-            cluster_id: self.group.reach.cluster_id.clone().unwrap_or_default(),
-            nodes: self.without.clone(),
-        };
-        let within = self.group.reach.timeout;
-        let asked = nodes.iter().map(|(node, address)| {
-            let (request, clock) = (request.clone(), around.clock.clone());
-            let dialing = dial(*address, &around);
-            async move {
-                let asking = async {
-                    let asked = FoundingClient::new(dialing.await?).begin_without(request).await;
-                    asked.map(|answer| answer.into_inner())
-                };
-                let answer = clock.timeout(within, asking).await;
-                (*node, answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no response"))))
-            }
-        });
-        for (node, answer) in join_all(asked).await {
-            let Failure { code, message } = match answer {
-                Ok(left) if left.refused.is_empty() => continue,
-                Ok(left) => Failure::new(Code::Refused, left.refused),
-                Err(status) => failure(&status).into(),
-            };
-            return Err(Failure::new(code, format!("member found: {node}: {message}")));
-        }
-        let founders: Vec<u64> = nodes.keys().map(|node| node.0).collect();
+        let without: Vec<NodeId> = self.without.iter().copied().map(NodeId).collect();
+        let nodes = bootstrap_without(&self.group.connect()?, &without).await?;
+        let founders: Vec<u64> = nodes.iter().map(|node| node.0).collect();
         if output.is_json() {
             return output.json(&json!({ "founders": founders }));
         }
-        let names: Vec<String> = nodes.keys().map(ToString::to_string).collect();
+        let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         output.line(&format!("OK: bootstrapping with {}", names.join(", ")))
     }
 }
 
-/// Whether one of `nodes` knows `node` as a member.
-async fn is_member(node: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>, around: &Surroundings) -> bool {
-    let asked = nodes.values().map(|address| status::ask(*address, status::ANSWER_MAX, around));
-    let answers = join_all(asked).await;
-    answers.iter().flatten().flat_map(|status| &status.members).any(|member| member.id == node.0)
-}
-
 impl Transfer {
     async fn run(self, output: Output) -> Result<(), Failure> {
-        let (now, moved) = (NodeId(self.to), self.carry_out().await?);
+        let (now, moved) =
+            (NodeId(self.to), transfer_leadership(&self.group.connect()?, NodeId(self.to)).await?);
         if output.is_json() {
             return output.json(&json!({ "leader": now.0, "transferred": moved }));
         }
         output.line(&format!("{now} is {} the leader", if moved { "now" } else { "already" }))
-    }
-
-    /// Transfers leadership to the member. Returns false if it was already the leader.
-    pub(super) async fn carry_out(&self) -> Result<bool, Failure> {
-        let (nodes, around) = (self.group.cluster.nodes(), self.group.reach.surroundings()?);
-        let to = NodeId(self.to);
-        // A single address is only a node to ask. Several are taken for the list of all members, unless these have
-        // changed: then their numbers are not their places in the list.
-        if nodes.len() > 1 && !nodes.contains_key(&to) && !is_member(to, &nodes, &around).await {
-            let known = nodes.len();
-            return Err(Failure::usage(format!(
-                "--to {}: no such member; --cluster lists {known} nodes, numbered from 1",
-                self.to
-            )));
-        }
-        let mut known: Vec<SocketAddr> = nodes.into_values().collect();
-        let deadline = around.clock.now().after(self.group.reach.timeout);
-        let (mut last, mut pin) = ("no leader".to_owned(), Pin::default());
-        loop {
-            let left = deadline.since(around.clock.now());
-            if left.is_zero() {
-                return Err(Failure::new(Code::Unavailable, format!("member transfer: {last}")));
-            }
-            let within = left.min(status::ANSWER_MAX);
-            let asked = known.iter().map(|address| status::answer(*address, within, &around));
-            let answers = join_all(asked).await;
-            if let Some(why) = refused_by_all(&answers) {
-                return Err(Failure::new(Code::Refused, format!("member transfer: refused: {why}")));
-            }
-            let answers = pin.filter(answers)?;
-            let leader = status::leader(answers.iter().flatten()).map(NodeId);
-            // Ask the leader, or else a node that knows its address.
-            let is_asked = |status: &Status| match leader {
-                Some(leader) => status.node_id == leader.0,
-                None => status.leader != 0,
-            };
-            let asked = answers.iter().position(|answer| answer.as_ref().is_ok_and(is_asked));
-            let Some(asked) = asked else {
-                last = leaderless(&answers);
-                around.clock.sleep(LOOK_EVERY.min(left)).await;
-                continue;
-            };
-            let said = match leader {
-                Some(leader) if leader == to => Said::Leads(to),
-                _ => self.ask(known[asked], &pin, left, &around).await,
-            };
-            match said {
-                Said::Leads(now) if now == to => return Ok(leader != Some(to)),
-                Said::Leads(other) => {
-                    let message = format!("member transfer: {other} was elected instead of {to}; try again");
-                    return Err(Failure::new(Code::Refused, message));
-                }
-                Said::Refused(why) => {
-                    return Err(Failure::new(Code::Refused, format!("member transfer: to {to}: {why}")));
-                }
-                Said::Unknown(why) => {
-                    let asked = written(known[asked]);
-                    let message =
-                        format!("member transfer: outcome unknown: {asked}: {why}; see `eraft status`");
-                    return Err(Failure::new(Code::Unknown, message));
-                }
-                Said::NotLeader(Some(leader)) if !known.contains(&leader) && known.len() < ADDRESSES_MAX => {
-                    known.push(leader);
-                }
-                Said::NotLeader(_) => {
-                    last = format!("{} is not the leader; check `eraft status`", written(known[asked]));
-                    around.clock.sleep(LOOK_EVERY.min(left)).await;
-                }
-            }
-        }
-    }
-
-    /// Asks the node at `address`, which leads as far as is known.
-    async fn ask(&self, address: SocketAddr, pin: &Pin, within: Duration, around: &Surroundings) -> Said {
-        let Ok(channel) = around.link.dial(address).await else { return Said::NotLeader(None) };
-        let request = TransferRequest {
-            to: self.to,
-            expected: pin.expected(),
-            wait_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
-            cluster_id: self.group.reach.cluster_id.clone().unwrap_or_default(),
-        };
-        let mut client = AdminClient::new(channel);
-        let Some(answer) = around.clock.timeout(within, client.transfer_leadership(request)).await else {
-            return Said::Unknown(format!("no response within {}", humantime::format_duration(within)));
-        };
-        let answer = answer.map(|answer| answer.into_inner());
-        let leader = answer.as_ref().ok().and_then(|answer| one_dialable(&answer.leader_address));
-        match answer.map(|answer| answer.outcome) {
-            Ok(Some(Outcome::Leader(leader))) => Said::Leads(NodeId(leader)),
-            Ok(Some(Outcome::NotLeader(_))) => Said::NotLeader(leader),
-            Ok(Some(Outcome::Refused(why))) => Said::Refused(why),
-            Ok(Some(Outcome::Unknown(why))) => Said::Unknown(why),
-            Ok(None) => Said::Unknown("the response has no outcome".to_owned()),
-            Err(status) if is_refusal(&status) => Said::Refused(status.message().to_owned()),
-            Err(status) => Said::Unknown(status.message().to_owned()),
-        }
     }
 }

@@ -1,19 +1,15 @@
-//! Membership commands: `member list`, `add`, `promote`, `remove` and `replace`.
-//!
-//! Each command reads the group's state, performs the next missing step and repeats, so it can be interrupted at any
-//! point and run again.
+//! `member list`, `add`, `promote`, `remove` and `replace`: arguments and output. [`crate::ops::members`] does the work.
 
 use serde_json::json;
 
-use super::announce::{tell_controllers, tell_operator};
 use super::client::GroupArgs;
-use super::failure::{Code, Failure};
-use super::group::{Group, behind, expected, names};
+use super::failure::Failure;
+use super::operations::reporter;
 use super::output::Output;
-use super::status;
 use super::values::Cluster;
-use crate::env::names::one_dialable;
-use crate::proto::admin::{ChangeRequest, MemberStatus, Status};
+use crate::ops::members::{self, ChangeOptions, Changed, ControllerUpdate, names};
+use crate::ops::status::behind;
+use crate::proto::admin::MemberStatus;
 use crate::types::NodeId;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -84,24 +80,38 @@ pub(super) struct Replace {
     at: ChangeArgs,
 }
 
-/// Ends a change: tells the controllers and the operator the new addresses if they need them, and prints the members.
-async fn done(output: &Output, mut group: Group, at: &ChangeArgs, what: &str) -> Result<(), Failure> {
-    let status = group.settled().await?;
-    let told = tell_controllers(&group, &status, at.ctrlers.as_ref()).await;
-    tell_operator(&group, &at.group.cluster, &status);
-    let voters = status.members.iter().filter(|member| member.role == "voter");
-    let voters: Vec<u64> = voters.map(|member| member.id).collect();
-    if output.is_json() {
-        let mut json = json!({ "voters": voters });
-        told.add_to(&mut json);
-        return output.json(&json);
+impl ChangeArgs {
+    fn options(&self, force: bool) -> ChangeOptions {
+        let mut options = ChangeOptions::default();
+        options.force = force;
+        options.ctrlers.clone_from(&self.ctrlers);
+        options
     }
-    output.line(&format!("OK: {what}; the voters are {}{}", names(&voters), told.in_words()))
+}
+
+/// Prints the result of a membership change. `what` describes the change.
+fn report(output: Output, changed: &Changed, what: &str) -> Result<(), Failure> {
+    let voters: Vec<u64> = changed.voters.iter().map(|id| id.0).collect();
+    let (mut json, mut line) =
+        (json!({ "voters": voters }), format!("OK: {what}; the voters are {}", names(&voters)));
+    match &changed.controllers {
+        ControllerUpdate::Updated(num) => {
+            json["config"] = json!(num);
+            line += &format!("; the controllers were updated (config {num})");
+        }
+        ControllerUpdate::Failed { command } => json["update"] = json!(command),
+        _ => {}
+    }
+    if output.is_json() { output.json(&json) } else { output.line(&line) }
+}
+
+fn node_ids(ids: &[u64]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
 }
 
 impl List {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (_, status) = Group::of(&self.group)?.leader().await?;
+        let status = members::leader_status(&self.group.connect()?).await?;
         if output.is_json() {
             let member = |member: &MemberStatus| {
                 json!({
@@ -128,206 +138,44 @@ impl List {
     }
 }
 
-/// Adds a node, waits until it has caught up, and returns its ID. `then` describes the next step in progress messages.
-async fn add(group: &mut Group, address: &Cluster, then: &str) -> Result<u64, Failure> {
-    let id = group.change(ChangeRequest { add: address.to_string(), ..ChangeRequest::default() }).await?;
-    group.caught_up(id, then, expected).await?;
-    Ok(id)
-}
-
 impl Add {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut group = Group::of(&self.at.group)?;
-        if self.learner {
-            let request = ChangeRequest { add: self.address.to_string(), ..ChangeRequest::default() };
-            let id = group.change(request).await?;
-            return done(&output, group, &self.at, &format!("{} is a learner", NodeId(id))).await;
-        }
-        let id = add(&mut group, &self.address, " before it becomes a voter").await?;
-        group.change(ChangeRequest { promote: vec![id], ..ChangeRequest::default() }).await?;
-        done(&output, group, &self.at, &format!("{} is a voter", NodeId(id))).await
+        let (connection, address) = (self.at.group.connect()?, self.address.to_string());
+        let (options, reporter) = (self.at.options(false), reporter());
+        let ((id, changed), role) = match self.learner {
+            true => (members::add_learner(&connection, &address, &options, &reporter).await?, "learner"),
+            false => (members::add(&connection, &address, &options, &reporter).await?, "voter"),
+        };
+        report(output, &changed, &format!("{id} is a {role}"))
     }
 }
 
 impl Promote {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut group = Group::of(&self.at.group)?;
-        for id in self.ids.iter().copied() {
-            let (_, status) = group.leader().await?;
-            let member = status.members.iter().find(|member| member.id == id);
-            // Only a learner that answers is waited for. If anything else is wrong with the member, the leader reports it.
-            if member.is_some_and(|member| member.role == "learner" && member.answers) && !self.force {
-                group.caught_up(id, " before it becomes a voter", expected).await?;
-            }
-        }
-        let request =
-            ChangeRequest { promote: self.ids.clone(), force: self.force, ..ChangeRequest::default() };
-        group.change(request).await?;
+        let (connection, options) = (self.at.group.connect()?, self.at.options(self.force));
+        let changed = members::promote(&connection, &node_ids(&self.ids), &options, &reporter()).await?;
         let voting = if self.ids.len() == 1 { "is a voter" } else { "are voters" };
-        done(&output, group, &self.at, &format!("{} {voting}", names(&self.ids))).await
+        report(output, &changed, &format!("{} {voting}", names(&self.ids)))
     }
 }
 
 impl Remove {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut group = Group::of(&self.at.group)?;
-        let request =
-            ChangeRequest { remove: self.ids.clone(), force: self.force, ..ChangeRequest::default() };
-        group.change(request).await?;
+        let (connection, options) = (self.at.group.connect()?, self.at.options(self.force));
+        let changed = members::remove(&connection, &node_ids(&self.ids), &options, &reporter()).await?;
         let was = if self.ids.len() == 1 { "was" } else { "were" };
-        done(&output, group, &self.at, &format!("{} {was} removed", names(&self.ids))).await
+        report(output, &changed, &format!("{} {was} removed", names(&self.ids)))
     }
 }
 
 impl Replace {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut group = Group::of(&self.at.group)?;
-        let (_, status) = group.leader().await?;
-        let is_own = |address: &Cluster| {
-            status.members.iter().any(|member| member.id == self.id && member.address == address.to_string())
-        };
-        let Some(address) = self.address.as_ref().filter(|address| !is_own(address)) else {
-            self.disk(&mut group).await?;
-            return done(&output, group, &self.at, &format!("{} has caught up", NodeId(self.id))).await;
-        };
-        let old = NodeId(self.id);
-        let remove = vec![self.id];
-        let id = match next(&status, self.id, &address.to_string()) {
-            Next::Add { votes } => {
-                let id = add(&mut group, address, &format!(" before it replaces {old}")).await?;
-                let promote = if votes { vec![id] } else { Vec::new() };
-                let force = self.force;
-                group.change(ChangeRequest { promote, remove, force, ..ChangeRequest::default() }).await?;
-                id
-            }
-            Next::Confirm(id) => {
-                // The leader refuses it if there never was such a member.
-                group.change(ChangeRequest { remove, ..ChangeRequest::default() }).await?;
-                id.ok_or_else(|| {
-                    let message = format!(
-                        "member: {old} was already removed; to add a node, run: eraft member add {address}"
-                    );
-                    Failure::new(Code::Refused, message)
-                })?
-            }
-            Next::Refuse(why) => return Err(Failure::new(Code::Refused, format!("member: refused: {why}"))),
-        };
-        done(&output, group, &self.at, &format!("{} has replaced {old}", NodeId(id))).await
-    }
-
-    /// Lets the member, whose disk is gone, in again with an empty one, and waits until it has the data.
-    async fn disk(&self, group: &mut Group) -> Result<(), Failure> {
-        let node = NodeId(self.id);
-        let gone = ChangeRequest { disk_gone: self.id, force: self.force, ..ChangeRequest::default() };
-        loop {
-            let (_, status) = group.leader().await?;
-            let Some(member) = status.members.iter().find(|member| member.id == self.id) else {
-                group.change(gone).await?; // the leader refuses it and names the members
-                return Err(Failure::new(
-                    Code::Refused,
-                    format!("member: {node} was removed while this command was waiting for it"),
-                ));
-            };
-            if member.role == "awaited" {
-                group.wait(&expected(member, &status)).await;
-                continue;
-            }
-            // The leader counts a member as there for a moment after its end, so ask the node itself too.
-            let own = match one_dialable(&member.address) {
-                Some(address) => status::ask(address, status::ANSWER_MAX, &group.around).await.ok(),
-                None => None,
-            };
-            match own.filter(|own| own.node_id == self.id && own.role != "waiting" && group.pin.accepts(own))
-            {
-                Some(_) if member.answers => return group.caught_up(self.id, "", expected).await,
-                Some(_) => {
-                    group.wait(&format!("{node} is running; waiting for the leader to reach it")).await
-                }
-                None if member.answers => {
-                    group
-                        .wait(&format!(
-                            "{node} was reachable recently; waiting for the leader to consider it offline"
-                        ))
-                        .await
-                }
-                None => {
-                    if group.try_change(&gone).await?.is_err() {
-                        group
-                            .wait(&format!(
-                                "{node} was reachable recently; waiting for the leader to consider it offline"
-                            ))
-                            .await;
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// What is to be done to put the node at an address in the place of a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Next {
-    /// Add the node, unless it is a member already, in the old member's place. It gets a vote if the old member has one.
-    Add { votes: bool },
-    /// The old node is no member. If it once was, and the node at the address is a member, the change was made earlier.
-    /// Holds the id of the member at the address.
-    Confirm(Option<u64>),
-    /// It would do harm, for this reason.
-    Refuse(String),
-}
-
-/// Returns what is to be done in the group of `status` to put the node at `address` in the place of the member `id`.
-fn next(status: &Status, id: u64, address: &str) -> Next {
-    let goes = status.members.iter().find(|member| member.id == id);
-    let comes = status.members.iter().find(|member| member.address == address);
-    match (goes, comes) {
-        (None, comes) => Next::Confirm(comes.map(|member| member.id)),
-        (Some(goes), Some(comes)) if comes.role == "voter" && goes.role != "leaving" => {
-            Next::Refuse(format!(
-                "{address} is {}, which is already a voter, so {} would be removed without a replacement; to \
-                 do that, run: eraft member remove {id}",
-                NodeId(comes.id),
-                NodeId(id)
-            ))
-        }
-        (Some(goes), _) => Next::Add { votes: goes.role != "learner" },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_replacement_costs_no_voter_gives_no_vote_and_may_be_run_again() {
-        let member = |(id, role): (u64, &str)| MemberStatus {
-            id,
-            role: role.to_owned(),
-            address: format!("db{id}:1"),
-            ..MemberStatus::default()
-        };
-        let next = |members: &[(u64, &str)], id, address| {
-            let members = members.iter().copied().map(member).collect();
-            next(&Status { members, ..Status::default() }, id, address)
-        };
-        let group = [(1, "voter"), (2, "voter"), (3, "learner")];
-        assert_eq!(next(&group, 1, "db4:1"), Next::Add { votes: true });
-        assert_eq!(
-            next(&group, 1, "db3:1"),
-            Next::Add { votes: true },
-            "it was interrupted after the addition"
-        );
-        assert_eq!(next(&group, 3, "db4:1"), Next::Add { votes: false });
-        let Next::Refuse(why) = next(&group, 1, "db2:1") else { panic!("n2 votes already") };
-        assert!(
-            why.contains("db2:1 is n2") && why.contains("n1 would be removed without a replacement"),
-            "{why}"
-        );
-        assert_eq!(next(&[(2, "voter"), (3, "voter")], 1, "db3:1"), Next::Confirm(Some(3)), "it was done");
-        assert_eq!(
-            next(&group, 9, "db4:1"),
-            Next::Confirm(None),
-            "nothing is added for a member that never was"
-        );
+        let (connection, options) = (self.at.group.connect()?, self.at.options(self.force));
+        let (old, address) = (NodeId(self.id), self.address.map(|address| address.to_string()));
+        let (new, changed) =
+            members::replace(&connection, old, address.as_deref(), &options, &reporter()).await?;
+        let what =
+            if new == old { format!("{old} has caught up") } else { format!("{new} has replaced {old}") };
+        report(output, &changed, &what)
     }
 }

@@ -3,7 +3,6 @@
 //! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
 
-mod announce;
 mod backup;
 mod bench;
 mod cert;
@@ -15,7 +14,6 @@ mod data;
 mod drain;
 mod export;
 mod failure;
-mod group;
 mod guards;
 mod import;
 mod inspect;
@@ -29,7 +27,6 @@ mod members;
 mod nodes;
 mod operations;
 mod output;
-mod pin;
 mod placement;
 mod planted;
 mod profile;

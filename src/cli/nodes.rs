@@ -10,7 +10,7 @@ use super::target::Target;
 use super::values::Cluster;
 use crate::env::Surroundings;
 use crate::ops::rpc::{self, Answer};
-pub(super) use crate::ops::rpc::{accepted, ask_each, dial, failure, refused_by_all};
+pub(super) use crate::ops::rpc::{accepted, ask_each, dial};
 
 const NODE: &str = "node";
 

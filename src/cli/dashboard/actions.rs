@@ -3,17 +3,17 @@
 use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 
-use super::super::client::GroupArgs;
-use super::super::drain::Drain;
+use super::super::drain::set_drained;
 use super::super::failure::{Code, Failure};
-use super::super::member::Transfer;
 use super::super::placement::make;
 use super::super::target::Target;
 use super::super::values::to_hex;
 use super::At;
 use crate::client::Client;
 use crate::env::Surroundings;
+use crate::ops::Connection;
 use crate::ops::inspect::cluster_of;
+use crate::ops::members::transfer_leadership;
 use crate::ops::status::gather;
 use crate::proto::ctrler::Move;
 use crate::proto::ctrler::change::Change;
@@ -88,21 +88,20 @@ impl Actor {
                 Ok(format!("shard {shard} is moving to group {group} (config {config})"))
             }
             Action::Drain { group, node, end } => {
-                Drain { id: node, end, group: self.nodes_of(group).await? }.order().await
+                set_drained(&self.connect(group).await?, NodeId(node), end).await
             }
             Action::Lead { group, node } => {
-                let transfer = Transfer { to: node, group: self.nodes_of(group).await? };
-                let moved = transfer.carry_out().await?;
+                let moved = transfer_leadership(&self.connect(group).await?, NodeId(node)).await?;
                 Ok(format!("{} is {} the leader", NodeId(node), if moved { "now" } else { "already" }))
             }
         }
     }
 
-    /// The members of a group, for a command to them.
-    async fn nodes_of(&self, group: Option<GroupId>) -> Result<GroupArgs, Failure> {
+    /// Returns a connection to the members of `group`.
+    async fn connect(&self, group: Option<GroupId>) -> Result<Connection, Failure> {
         let found = gather(&self.at.reach.connection(&self.at.target, self.around.clone())).await;
         let cluster = cluster_of(&found, group).and_then(|cluster| cluster.parse().ok());
         let cluster = cluster.ok_or_else(|| Failure::new(Code::Refused, "there is no such group"))?;
-        Ok(GroupArgs { cluster, reach: self.at.reach.clone() })
+        self.at.reach.connect(&Target::Group(cluster))
     }
 }

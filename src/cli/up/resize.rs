@@ -10,10 +10,11 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use super::super::failure::{Code, Failure};
-use super::super::group::{Group, names};
+use super::super::operations::reporter;
 use super::super::output::note;
 use super::layout::{Name, RaftGroup, remember};
 use crate::env::Surroundings;
+use crate::ops::members::{Group, names};
 use crate::proto::admin::{ChangeRequest, MemberStatus, Status};
 use crate::types::NodeId;
 
@@ -97,7 +98,8 @@ impl Resizing<'_> {
     ) -> Result<(), Failure> {
         let service = groups[place].service;
         let known = groups[place].nodes.values().copied().collect();
-        let mut control = Group::at(known, self.cluster_id.to_owned(), PATIENCE, self.around.clone());
+        let mut control =
+            Group::at(known, self.cluster_id.to_owned(), PATIENCE, self.around.clone(), reporter());
         loop {
             let status = control.settled().await?;
             if let Some(node) = not_recorded(&groups[place], &status) {

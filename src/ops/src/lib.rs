@@ -6,6 +6,7 @@
 //! | [`import`] | Import keys from eraft, etcd or Redis dumps | no |
 //! | [`loader`] | Write many keys concurrently | yes |
 //! | [`status`], [`inspect`] | Query all nodes and diagnose problems | yes |
+//! | [`members`] | Add, remove, replace and drain members; transfer leadership | yes |
 //!
 //! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
 //! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
@@ -24,6 +25,7 @@ mod error;
 pub mod import;
 pub mod inspect;
 pub mod loader;
+pub mod members;
 mod report;
 #[doc(hidden)] // shared with the command line
 pub mod rpc;

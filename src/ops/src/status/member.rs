@@ -5,12 +5,12 @@ use eraft_proto::admin::{MemberStatus, Status};
 use eraft_proto::raft::GroupIdentity;
 
 /// Returns the ID and the recovery epoch of the group that the node of `status` belongs to.
-pub fn identity_of(status: &Status) -> GroupIdentity {
+pub(crate) fn identity_of(status: &Status) -> GroupIdentity {
     status.identities.unwrap_or_default().of_group()
 }
 
 /// Returns a message that asks the operator to start `member`, with the command for it.
-pub fn expected(member: &MemberStatus, status: &Status) -> String {
+pub(crate) fn expected(member: &MemberStatus, status: &Status) -> String {
     let (node, address) = (NodeId(member.id), &member.address);
     let there = status.members.iter().find(|known| known.id == status.node_id);
     let there = there.map(|known| known.address.as_str()).unwrap_or_default();

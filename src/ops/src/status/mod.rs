@@ -16,7 +16,8 @@ use eraft_proto::admin::{MemberStatus, Status};
 use futures_util::future::join_all;
 
 #[doc(hidden)] // shared with the command line
-pub use self::member::{behind, expected, identity_of};
+pub use self::member::behind;
+pub(crate) use self::member::{expected, identity_of};
 pub use self::node::Node;
 pub use self::split_brain::split_brain;
 use crate::rpc::{ANSWER_MAX, answer, is_refusal, leader};

@@ -1,4 +1,4 @@
-//! Shared logic of the membership commands: finding the leader, requesting a change and waiting for it to complete.
+//! The steps that all membership changes share: finding the leader, requesting a change and waiting for it to complete.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -7,83 +7,93 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use futures_util::future::join_all;
 
-use super::client::GroupArgs;
-use super::failure::{Code, Failure, is_refusal};
-use super::nodes::{dial, refused_by_all};
-use super::output::note;
 use super::pin::{Pin, describe};
-use super::status;
-use crate::addresses::ADDRESSES_MAX;
-use crate::env::Surroundings;
-use crate::env::names::one_dialable;
-use crate::env::timers::Moment;
-pub(super) use crate::ops::status::{behind, expected};
-use crate::proto::admin::admin_client::AdminClient;
-use crate::proto::admin::change_reply::Outcome;
-use crate::proto::admin::{ChangeRequest, MemberStatus, Status};
-use crate::types::NodeId;
+use super::require_group;
+use crate::error::{Error, ErrorKind};
+use crate::rpc::{self, dial, is_refusal, refused_by_all};
+use crate::status::behind;
+use crate::{Cluster, Connection, Event, Reporter};
+use eraft_base::addresses::ADDRESSES_MAX;
+use eraft_base::types::NodeId;
+use eraft_env::Surroundings;
+use eraft_env::names::one_dialable;
+use eraft_env::timers::Moment;
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::admin::change_reply::Outcome;
+use eraft_proto::admin::{ChangeRequest, MemberStatus, Status};
+use eraft_proto::raft::GroupIdentity;
 
-/// The pause between two readings of the group's state.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The pause once a command has printed what it waits for. It is longer, because each reading is work for all members.
+/// The interval at which the group's state is polled.
+pub const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The polling interval during a long wait. It is longer because each poll is a request to every member.
 const LOOK_LATER: Duration = Duration::from_millis(300);
-/// A command says what it waits for after this long, because most of it is over sooner.
-const SAY_AFTER: Duration = Duration::from_millis(500);
-/// The least pause between two such lines.
-const SAY_EVERY: Duration = Duration::from_secs(2);
-/// A member has the data once a [`Round`] takes no longer than `ROUND_MAX`, or leaves it at most `BEHIND_MAX` entries behind.
+/// A wait is reported only after this long, because most changes complete sooner.
+const REPORT_AFTER: Duration = Duration::from_millis(500);
+/// The minimum interval between two reports.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
+/// A member has caught up once a [`Round`] takes no longer than `ROUND_MAX`, or leaves it at most `BEHIND_MAX` entries behind.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 const BEHIND_MAX: u64 = 1_000;
 
-/// The group as a command sees it.
-pub(super) struct Group {
+/// One operation's view of a Raft group.
+pub struct Group {
+    /// The clock and the link for all requests.
     pub around: Surroundings,
+    /// The expected cluster name, or an empty string for any.
     pub cluster_id: String,
-    /// The most time that the group may be without a leader.
-    pub patience: Duration,
+    /// How long to wait for a leader, or for the leader to accept a change.
+    pub(super) patience: Duration,
+    pub(super) reporter: Reporter,
     known: Vec<SocketAddr>,
-    pub pin: Pin,
-    /// The addresses of all that were members since this command began.
-    pub seen: BTreeSet<String>,
-    /// What the members said when they were last asked.
-    heard: Vec<Status>,
-    /// The last line about waiting, and the time from which another one may follow.
-    said: String,
-    say_from: Moment,
+    pub(super) pin: Pin,
+    /// The addresses of all nodes that have been members since the operation started.
+    pub(super) seen: BTreeSet<String>,
+    /// The members' statuses from the latest poll.
+    statuses: Vec<Status>,
+    /// The latest report about a wait, and the earliest time for the next one.
+    reported: String,
+    report_from: Moment,
 }
 
 impl Group {
-    pub(super) fn of(args: &GroupArgs) -> Result<Self, Failure> {
-        let cluster_id = args.reach.cluster_id.clone().unwrap_or_default();
-        let members = args.cluster.nodes().into_values();
-        Ok(Self::at(members.collect(), cluster_id, args.reach.timeout, args.reach.surroundings()?))
+    /// Prepares to work on the group that the nodes of `connection` belong to.
+    pub fn of(connection: &Connection, reporter: &Reporter) -> Result<Self, Error> {
+        require_group(connection)?;
+        let (cluster_id, around) = (connection.expected_name(), connection.surroundings.clone());
+        Ok(Self::at(connection.addresses(), cluster_id, connection.timeout, around, reporter.clone()))
     }
 
-    /// The group that the nodes at `known` belong to.
-    pub(super) fn at(
+    /// Prepares to work on the group that the nodes at `known` belong to.
+    pub fn at(
         known: Vec<SocketAddr>,
         cluster_id: String,
         patience: Duration,
         around: Surroundings,
+        reporter: Reporter,
     ) -> Self {
-        let say_from = around.clock.now().after(SAY_AFTER);
-        let (seen, heard, said) = (BTreeSet::new(), Vec::new(), String::new());
-        Self { around, cluster_id, patience, known, pin: Pin::default(), seen, heard, said, say_from }
+        let report_from = around.clock.now().after(REPORT_AFTER);
+        let (pin, seen, statuses, reported) = Default::default();
+        Self { around, cluster_id, patience, reporter, known, pin, seen, statuses, reported, report_from }
     }
 
-    /// Returns the address and the status of the leader. Also asks members that the command line does not name.
-    pub(super) async fn leader(&mut self) -> Result<(SocketAddr, Status), Failure> {
+    /// The identity to send with each request, so that the receiving node verifies it too.
+    pub fn identity(&self) -> Option<GroupIdentity> {
+        self.pin.expected()
+    }
+
+    /// Returns the address and the status of the leader. Also queries members that the caller did not list.
+    pub async fn leader(&mut self) -> Result<(SocketAddr, Status), Error> {
         let until = self.around.clock.now().after(self.patience);
         loop {
-            let within = status::ANSWER_MAX.min(self.patience);
-            let asked = self.known.iter().map(|address| status::answer(*address, within, &self.around));
+            let within = rpc::ANSWER_MAX.min(self.patience);
+            let asked = self.known.iter().map(|address| rpc::answer(*address, within, &self.around));
             let answers = join_all(asked).await;
             if let Some(why) = refused_by_all(&answers) {
-                return Err(Failure::new(Code::Refused, format!("member: refused: {why}")));
+                return Err(Error::new(ErrorKind::Refused, format!("member: refused: {why}")));
             }
             let answers = self.pin.filter(answers)?;
-            self.heard = answers.iter().flatten().cloned().collect();
-            let leader = status::leader(answers.iter().flatten());
+            self.statuses = answers.iter().flatten().cloned().collect();
+            let leader = rpc::leader(answers.iter().flatten());
             let place = answers
                 .iter()
                 .position(|answer| answer.as_ref().is_ok_and(|status| Some(status.node_id) == leader));
@@ -100,14 +110,20 @@ impl Group {
                 return Ok((self.known[place], status));
             }
             if self.around.clock.now() >= until {
-                return Err(Failure::new(Code::Unavailable, format!("member: {}", leaderless(&answers))));
+                return Err(Error::new(ErrorKind::Unavailable, format!("member: {}", leaderless(&answers))));
             }
             self.around.clock.sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Asks the leader to begin a change. Returns the id of a node that was added, or 0.
-    pub(super) async fn change(&mut self, request: ChangeRequest) -> Result<u64, Failure> {
+    /// Adds the node at `address` as a learner, and returns its ID.
+    pub(super) async fn add(&mut self, address: &str) -> Result<u64, Error> {
+        let address = address.parse::<Cluster>()?.to_string();
+        self.change(ChangeRequest { add: address, ..ChangeRequest::default() }).await
+    }
+
+    /// Asks the leader to start a change. Returns the ID of the added node, or 0 if none was added.
+    pub async fn change(&mut self, request: ChangeRequest) -> Result<u64, Error> {
         let until = self.around.clock.now().after(self.patience);
         loop {
             let why = match self.try_change(&request).await? {
@@ -118,18 +134,15 @@ impl Group {
                 let message = format!(
                     "member: outcome unknown, the change may have started: {why}; it is safe to run the command again"
                 );
-                return Err(Failure::new(Code::Unknown, message));
+                return Err(Error::new(ErrorKind::OutcomeUnknown, message));
             }
             self.around.clock.sleep(LOOK_EVERY).await;
         }
     }
 
-    /// As [`Group::change`], but asks once. The inner error says why the change has perhaps not begun, and that it is to
-    /// be asked for again.
-    pub(super) async fn try_change(
-        &mut self,
-        request: &ChangeRequest,
-    ) -> Result<Result<u64, String>, Failure> {
+    /// Like [`Group::change`], without retries. The inner error means that the change may not have started and must be
+    /// requested again.
+    pub(super) async fn try_change(&mut self, request: &ChangeRequest) -> Result<Result<u64, String>, Error> {
         let (address, _) = self.leader().await?;
         self.check_is_free(&request.add).await?;
         let (cluster_id, expected) = (self.cluster_id.clone(), self.pin.expected());
@@ -140,7 +153,7 @@ impl Group {
             client.change_members(request).await.map(|answer| answer.into_inner().outcome)
         };
         let answer = self.around.clock.timeout(self.patience, asking).await;
-        let refused = |why: &str| Err(Failure::new(Code::Refused, format!("member: refused: {why}")));
+        let refused = |why: &str| Err(Error::new(ErrorKind::Refused, format!("member: refused: {why}")));
         match answer.unwrap_or_else(|| Err(tonic::Status::unavailable("no response"))) {
             Ok(Some(Outcome::Begun(added))) => Ok(Ok(added)),
             Ok(Some(Outcome::Refused(why))) => refused(&why),
@@ -153,11 +166,11 @@ impl Group {
     }
 
     /// Refuses to add a member at `address` if a node of another group, or a fenced one, answers there.
-    async fn check_is_free(&self, address: &str) -> Result<(), Failure> {
+    async fn check_is_free(&self, address: &str) -> Result<(), Error> {
         let Some(dialable) = one_dialable(address) else { return Ok(()) };
-        match status::ask(dialable, status::ANSWER_MAX, &self.around).await {
-            Ok(status) if !self.pin.accepts(&status) => Err(Failure::new(
-                Code::Refused,
+        match rpc::ask(dialable, rpc::ANSWER_MAX, &self.around).await {
+            Ok(status) if !self.pin.accepts(&status) => Err(Error::new(
+                ErrorKind::Refused,
                 format!(
                     "member: refused: {address} is in use by {}. Check the address. To reuse the machine, stop that node and \
                      start a new one with --join and another, empty data directory",
@@ -168,8 +181,8 @@ impl Group {
         }
     }
 
-    /// Waits until no voters are joining or leaving. Returns the leader's status from then.
-    pub(super) async fn settled(&mut self) -> Result<Status, Failure> {
+    /// Waits until no voters are joining or leaving. Returns the leader's status at that point.
+    pub async fn settled(&mut self) -> Result<Status, Error> {
         loop {
             let (_, status) = self.leader().await?;
             if !status.members.iter().any(|member| ["joining", "leaving"].contains(&member.role.as_str())) {
@@ -179,20 +192,20 @@ impl Group {
         }
     }
 
-    /// Waits until the member `id`, which comes with an empty directory, has the data. `then` tells in progress lines what
-    /// the member gets next, and `expected` makes the line for a member that has not come yet.
-    pub(super) async fn caught_up(
+    /// Waits until the member `id`, which starts with an empty directory, has caught up. In progress reports, `then`
+    /// describes the next step, and `expected` formats the report for a member that has not started yet.
+    pub async fn caught_up(
         &mut self,
         id: u64,
         then: &str,
         expected: impl Fn(&MemberStatus, &Status) -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let (node, mut round) = (NodeId(id), Round::default());
         loop {
             let (_, status) = self.leader().await?;
             let Some(member) = status.members.iter().find(|member| member.id == id) else {
-                return Err(Failure::new(
-                    Code::Refused,
+                return Err(Error::new(
+                    ErrorKind::Refused,
                     format!("member: {node} was removed while this command was waiting for it"),
                 ));
             };
@@ -209,9 +222,9 @@ impl Group {
         }
     }
 
-    /// Says how much of the data a member has.
+    /// Describes a member's replication progress.
     fn part_of(&self, member: &MemberStatus, leader: &Status) -> String {
-        let own = self.heard.iter().find(|own| own.node_id == member.id);
+        let own = self.statuses.iter().find(|own| own.node_id == member.id);
         // A member whose log ends before the leader's begins needs a snapshot.
         let needs_state = member.matched + 1 < leader.log_first;
         match own.map(|own| own.snapshot_received_bytes) {
@@ -220,14 +233,14 @@ impl Group {
         }
     }
 
-    /// Waits for a short time. Says what for if that is news, but not more often than people can read.
-    pub(super) async fn wait(&mut self, what: &str) {
+    /// Sleeps for one polling interval. Reports `what` if it differs from the last report, subject to a rate limit.
+    pub async fn wait(&mut self, what: &str) {
         let now = self.around.clock.now();
-        if now >= self.say_from && self.said != what {
-            (self.said, self.say_from) = (what.to_owned(), now.after(SAY_EVERY));
-            note(what);
+        if now >= self.report_from && self.reported != what {
+            (self.reported, self.report_from) = (what.to_owned(), now.after(REPORT_EVERY));
+            self.reporter.send(Event::Waiting(what));
         }
-        self.around.clock.sleep(if self.said.is_empty() { LOOK_EVERY } else { LOOK_LATER }).await;
+        self.around.clock.sleep(if self.reported.is_empty() { LOOK_EVERY } else { LOOK_LATER }).await;
     }
 }
 
@@ -237,7 +250,7 @@ impl Group {
 struct Round(Option<(u64, Moment)>);
 
 impl Round {
-    /// Whether a member that has the log up to `matched` has the data. The log ends at `last`.
+    /// Whether a member whose log matches up to `matched` has caught up. The leader's log ends at `last`.
     fn is_last(&mut self, matched: u64, last: u64, now: Moment) -> bool {
         let is_over = match self.0 {
             _ if matched >= last => return true,
@@ -257,7 +270,7 @@ fn changing(status: &Status) -> String {
     format!("membership change in progress; the voters will be {}", names(&voters))
 }
 
-/// Says why no node leads, and what to do.
+/// Explains why the group has no leader, and how to fix it.
 pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     let there: BTreeSet<u64> = answers.iter().flatten().map(|status| status.node_id).collect();
     let waiting = answers.iter().flatten().find(|status| status.role == "waiting");
@@ -265,7 +278,7 @@ pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     {
         return format!("the group is not bootstrapped yet: {}", status.notice);
     }
-    // The node that has seen the latest term knows the members best.
+    // The node with the latest term has the most recent membership.
     let latest = answers.iter().flatten().max_by_key(|status| (status.term, status.commit));
     let voters =
         latest.into_iter().flat_map(|status| &status.members).filter(|member| member.role != "learner");
@@ -285,8 +298,8 @@ pub(super) fn leaderless(answers: &[Result<Status, tonic::Status>]) -> String {
     )
 }
 
-/// The names of these nodes, for people.
-pub(super) fn names(ids: &[u64]) -> String {
+/// Formats node IDs as `n1, n2`.
+pub fn names(ids: &[u64]) -> String {
     ids.iter().map(|id| NodeId(*id).to_string()).collect::<Vec<_>>().join(", ")
 }
 

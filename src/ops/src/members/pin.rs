@@ -1,20 +1,20 @@
-//! Ties an operator's command to one group and epoch for all of its steps.
+//! Ties an operation to one group and epoch for all of its steps.
 //!
-//! A command starts with the addresses that the operator gave, and then follows the addresses of members. Any of these may
+//! An operation starts with the addresses that the caller gave, and then follows the addresses of members. Any of these may
 //! lead to a node of another cluster: it may be mistyped, or reused.
 
 use std::collections::BTreeSet;
 
-use super::failure::{Code, Failure};
-use crate::ops::status::identity_of;
-use crate::proto::admin::Status;
-use crate::proto::raft::GroupIdentity;
-use crate::types::NodeId;
+use crate::error::{Error, ErrorKind};
+use crate::status::identity_of;
+use eraft_base::types::NodeId;
+use eraft_proto::admin::Status;
+use eraft_proto::raft::GroupIdentity;
 
-/// The answer of a node to a request for its status.
+/// A node's response to a status request.
 type Answer = Result<Status, tonic::Status>;
 
-/// The group that a command works on. It is unknown until a member has answered.
+/// The group that an operation works on. It is unknown until a member has responded.
 #[derive(Debug, Default)]
 pub(super) struct Pin(Option<Pinned>);
 
@@ -42,7 +42,7 @@ fn is_waiting(status: &Status) -> bool {
     status.role == "waiting"
 }
 
-/// The members that have joined. The address of one that is only awaited may be a mistake.
+/// The members that have joined. The address of a member that has not joined yet may be mistyped.
 fn members_of(status: &Status) -> impl Iterator<Item = (u64, String)> {
     let joined = status.members.iter().filter(|member| member.role != "awaited");
     joined.map(|member| (member.id, member.address.clone()))
@@ -63,7 +63,7 @@ impl Pinned {
 }
 
 impl Pin {
-    /// Whether the node of `status` may be asked to act for the group. A node without a group is no danger.
+    /// Whether the node of `status` may be asked to act for the group. A node that has no group yet is accepted.
     pub(super) fn accepts(&self, status: &Status) -> bool {
         !status.is_fenced() && (is_waiting(status) || self.0.as_ref().is_none_or(|pinned| pinned.has(status)))
     }
@@ -74,8 +74,8 @@ impl Pin {
     }
 
     /// Turns the answers of nodes outside the group into errors. The first answers, which are from the addresses that the
-    /// operator gave, choose the group; the command is refused if they are from two groups of one service.
-    pub(super) fn filter(&mut self, answers: Vec<Answer>) -> Result<Vec<Answer>, Failure> {
+    /// caller gave, determine the group; the operation is refused if they are from two groups of one service.
+    pub(super) fn filter(&mut self, answers: Vec<Answer>) -> Result<Vec<Answer>, Error> {
         let mut members =
             answers.iter().flatten().filter(|status| !is_waiting(status) && !status.is_fenced());
         if self.0.is_none()
@@ -89,7 +89,7 @@ impl Pin {
                 let message = format!(
                     "member: refused: the addresses lead to two groups, {first} and {other}; give only addresses of the group that you mean"
                 );
-                return Err(Failure::new(Code::Refused, message));
+                return Err(Error::new(ErrorKind::Refused, message));
             }
             self.0 = Some(pinned);
         }
@@ -114,8 +114,8 @@ impl Pin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::admin::MemberStatus;
-    use crate::proto::raft::Identities;
+    use eraft_proto::admin::MemberStatus;
+    use eraft_proto::raft::Identities;
 
     /// A member of the group `id`, whose members are at `host:1` and `host:2`.
     fn member(id: u64, nonce: u64, host: &str) -> Status {
