@@ -12,7 +12,7 @@ use super::client::Reach;
 use super::failure::{Code, Failure};
 use super::output::{Output, note};
 use super::target::Target;
-pub(super) use crate::ops::rpc::{ANSWER_MAX, answer, ask, leader};
+pub(super) use crate::ops::rpc::{ANSWER_MAX, ask, leader};
 use crate::ops::status::{Node, gather, split_brain};
 use crate::types::ConfigNum;
 

@@ -7,6 +7,7 @@
 //! | [`loader`] | Write many keys concurrently | yes |
 //! | [`status`], [`inspect`] | Query all nodes and diagnose problems | yes |
 //! | [`members`] | Add, remove, replace and drain members; transfer leadership | yes |
+//! | [`recovery`] | Force a new group from one surviving replica | no |
 //!
 //! An operation takes a [`Connection`] and its options, and passes progress and warnings to a [`Reporter`]. Nothing in
 //! this crate prints. A failure is an [`Error`], whose [`ErrorKind`] tells whether it is safe to retry.
@@ -26,6 +27,8 @@ pub mod import;
 pub mod inspect;
 pub mod loader;
 pub mod members;
+#[cfg(not(madsim))]
+pub mod recovery;
 mod report;
 #[doc(hidden)] // shared with the command line
 pub mod rpc;

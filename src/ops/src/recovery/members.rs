@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
-use super::super::failure::is_refusal;
-use super::super::status;
-use crate::env::Surroundings;
-use crate::env::names::one_dialable;
-use crate::proto::admin::Status;
-use crate::proto::fencing::Relation;
-use crate::raft::MemberRecord;
-use crate::service::recovery::Recovery;
-use crate::types::NodeId;
+use crate::rpc::{self, is_refusal};
+use crate::status::identity_of;
+use eraft_base::types::NodeId;
+use eraft_env::Surroundings;
+use eraft_env::names::one_dialable;
+use eraft_node::service::recovery::Recovery;
+use eraft_proto::admin::Status;
+use eraft_proto::fencing::Relation;
+use eraft_raft::MemberRecord;
 
 /// A member whose address is known counts as gone if it has not answered within this time.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -57,7 +57,7 @@ async fn probe(
     }
     // Connecting looks the name up again.
     let within = ANSWER_MAX + 2 * clock.now().since(began);
-    match status::answer(dialable, within, around).await {
+    match rpc::answer(dialable, within, around).await {
         Ok(status) => describe(node, (id, record), &status),
         // Without the right certificate the node does not report its identity, and it may well be the member.
         Err(status) if is_refusal(&status) => {
@@ -70,7 +70,7 @@ async fn probe(
 /// Describes the node of `status`, if it is the member `id` of `node`'s group.
 fn describe(node: &Recovery, (id, record): (NodeId, &MemberRecord), status: &Status) -> Option<String> {
     let own = node.record.identities.unwrap_or_default().of_group();
-    let theirs = status.identities.unwrap_or_default().of_group();
+    let theirs = identity_of(status);
     let is_related = match own.id != 0 && theirs.id != 0 {
         true => theirs.relation_to(own) != Relation::Foreign,
         false => status.store == record.store.0 || status.cluster_id == node.cluster_id,
@@ -108,9 +108,9 @@ fn look_up(host: &str) -> Lookup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::surroundings;
-    use crate::proto::raft::{GroupIdentity, GroupRecord, Identities};
-    use crate::types::StoreId;
+    use eraft_base::types::StoreId;
+    use eraft_env::system::surroundings;
+    use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
 
     fn identities(id: u64, epoch: u64) -> Option<Identities> {
         Some(Identities { group: Some(GroupIdentity { id, epoch, nonce: epoch }), cluster: None })
@@ -132,7 +132,7 @@ mod tests {
 
     #[tokio::test]
     async fn probe_counts_a_member_as_gone_only_if_its_name_does_not_exist() {
-        let (node, around) = (survivor(), surroundings().unwrap());
+        let (node, around) = (survivor(), surroundings("test").unwrap());
         let record = MemberRecord { store: StoreId(2), address: "db2.test:5001".into() };
         assert_eq!(probe(&node, (NodeId(2), &record), &around, |_| Lookup::NoSuchHost).await, None);
         let unknown = probe(&node, (NodeId(2), &record), &around, |_| Lookup::Failed).await;

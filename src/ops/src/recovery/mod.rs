@@ -1,0 +1,257 @@
+//! Forces a new group from one surviving replica, after a majority of its group is lost permanently.
+//!
+//! All operations work on the data directory of a stopped node. They add safety checks to
+//! [`eraft_node::service::recovery`], which changes the stored data.
+
+mod members;
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use eraft_base::types::NodeId;
+use eraft_env::Surroundings;
+use eraft_node::replica::{RECOVERED, Service, cluster_name};
+use eraft_node::service::node::{IDENTITY_FILE, NO_NODE, NodeError};
+use eraft_node::service::recovery::{self, Recovery, force_new_group, stopped_node};
+pub use eraft_node::service::recovery::{UnfenceError, UnfenceOptions};
+use eraft_proto::raft::GroupIdentity;
+use eraft_raft::Position;
+use eraft_storage::leveldb::LevelDbVolume;
+use rustix::process::geteuid;
+
+use crate::{Error, Reporter};
+
+/// The reason why an operation on a data directory failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// The path is not a data directory of the current user, or the new cluster name is invalid.
+    #[error(transparent)]
+    InvalidInput(#[from] Error),
+    /// The data directory is in use by a running node, is corrupt, or could not be written.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The node was fenced by the group with this identity.
+    #[error(
+        "this node is fenced, because its group was already recovered as {0}. Recovering it would supersede that group, \
+         whose writes would no longer be served"
+    )]
+    Fenced(GroupIdentity),
+    /// Other members may still be running. Holds a description of each.
+    #[error(
+        "{}. A group with a majority needs no recovery, and these members may have more data than this node. Stop them and \
+         compare their logs with --dry-run",
+        .0.join("; ")
+    )]
+    MembersAlive(Vec<String>),
+    /// [`unfence`] changed nothing, because the node is not fenced or the requested epoch is too low.
+    #[error(transparent)]
+    Unfence(UnfenceError),
+}
+
+/// A stopped node that is a candidate for recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Survivor {
+    /// The node's ID.
+    pub id: NodeId,
+    /// The name of the node's cluster.
+    pub cluster_id: String,
+    /// The ID and the recovery epoch of the node's group.
+    pub identity: GroupIdentity,
+    /// The recovered group that has fenced the node, if any.
+    pub fenced_by: Option<GroupIdentity>,
+    /// The last entry of the node's log. Recover the survivor with the highest term, and among those the highest index.
+    pub last: Position,
+    /// The members of the group, according to the node's log.
+    pub members: Vec<NodeId>,
+    /// A description of each other member that still responds, or whose state cannot be determined.
+    pub possibly_alive: Vec<String>,
+}
+
+/// Reads the data directory of a stopped node, and probes the other members of its group.
+pub async fn examine(directory: &Path, surroundings: &Surroundings) -> Result<Survivor, RecoveryError> {
+    let volume = open(directory)?;
+    let node = stopped_node(&volume).await?;
+    Ok(Survivor {
+        possibly_alive: members::possibly_alive(&node, surroundings).await,
+        id: node.id,
+        identity: node.record.identities.unwrap_or_default().of_group(),
+        fenced_by: node.record.fenced_by,
+        last: node.last,
+        members: node.members.members().into_iter().collect(),
+        cluster_id: node.cluster_id,
+    })
+}
+
+/// The options of [`recover`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoverOptions {
+    /// The cluster name of the recovered group, which must be new. Controllers and shard groups keep the name of their
+    /// cluster and add a suffix, as in `eraft~2`.
+    pub new_cluster_id: String,
+    /// Whether to recover even if the node is fenced or another member may be running. That member's writes may be lost.
+    pub force: bool,
+}
+
+impl RecoverOptions {
+    /// Returns options with all safety checks enabled.
+    pub fn new(new_cluster_id: &str) -> Self {
+        Self { new_cluster_id: new_cluster_id.to_owned(), force: false }
+    }
+}
+
+/// The result of [`recover`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// The ID of the group's only member.
+    pub id: NodeId,
+    /// The member's advertised address, if its log records one.
+    pub address: Option<String>,
+    /// The last entry of the member's log. All entries up to it count as committed.
+    pub last: Position,
+    /// The identity of the recovered group, with its new recovery epoch.
+    pub identity: GroupIdentity,
+}
+
+/// Makes the stopped node in `directory` the only member of its group. If the call is interrupted, call it again.
+///
+/// Acknowledged writes that this node had not received are lost. If several members survive, [`examine`] each of them
+/// first.
+pub async fn recover(
+    directory: &Path,
+    options: &RecoverOptions,
+    surroundings: &Surroundings,
+    reporter: &Reporter,
+) -> Result<Recovered, RecoveryError> {
+    let volume = open(directory)?;
+    let node = stopped_node(&volume).await?;
+    if !options.force {
+        check_is_last(&node, surroundings).await?;
+    }
+    let cluster_id = &options.new_cluster_id;
+    if !node.may_become(cluster_id) {
+        return Err(Error::invalid_input(format!(
+            "--new-cluster-id: it must differ from {:?}",
+            node.cluster_id
+        ))
+        .into());
+    }
+    check_name(&node, cluster_id)?;
+    let done = force_new_group(&volume, cluster_id, surroundings).await?;
+    reporter.warn("acknowledged writes that this node had not received may be lost");
+    reporter.warn(
+        "the old members stop serving once they reach this node at its old address, or the controllers. Old members that \
+         can reach neither cannot be fenced, and a majority of them keeps accepting writes: keep them stopped",
+    );
+    let address = node.members.records.get(&node.id).map(|record| record.address.clone());
+    Ok(Recovered {
+        id: node.id,
+        address: address.filter(|address| !address.is_empty()),
+        last: done.last,
+        identity: done.identity,
+    })
+}
+
+/// Lets the fenced node in `directory` serve again, to undo a forced recovery. Returns the new identity of its group.
+///
+/// Writes that only the recovered group has are no longer served. Stop the recovered group first.
+pub async fn unfence(
+    directory: &Path,
+    options: &UnfenceOptions,
+    reporter: &Reporter,
+) -> Result<GroupIdentity, RecoveryError> {
+    let identity = recovery::unfence(&open(directory)?, options).await.map_err(|error| match error {
+        UnfenceError::Node(error) => RecoveryError::Node(error),
+        error => RecoveryError::Unfence(error),
+    })?;
+    reporter.warn(
+        "this node now supersedes the recovered group: writes that only that group has are no longer served",
+    );
+    Ok(identity)
+}
+
+/// Refuses to recover a node whose group may still exist elsewhere.
+async fn check_is_last(node: &Recovery, surroundings: &Surroundings) -> Result<(), RecoveryError> {
+    if let Some(by) = node.record.fenced_by {
+        return Err(RecoveryError::Fenced(by));
+    }
+    let alive = members::possibly_alive(node, surroundings).await;
+    if alive.is_empty() { Ok(()) } else { Err(RecoveryError::MembersAlive(alive)) }
+}
+
+fn open(directory: &Path) -> Result<LevelDbVolume, RecoveryError> {
+    if !directory.is_dir() {
+        return Err(
+            Error::invalid_input(format!("{}: there is no such directory", directory.display())).into()
+        );
+    }
+    // Opening any other directory would turn it into a data directory.
+    if !directory.join(IDENTITY_FILE).exists() {
+        return Err(Error::invalid_input(format!("{}: {NO_NODE}", directory.display())).into());
+    }
+    check_owner(directory, geteuid().as_raw())?;
+    LevelDbVolume::open(directory).map_err(|error| RecoveryError::Node(error.into()))
+}
+
+/// Rejects a directory that does not belong to `user`, because its node could not open the files that this command creates.
+fn check_owner(directory: &Path, user: u32) -> Result<(), Error> {
+    let metadata = fs::metadata(directory).map_err(|error| Error::from_io(directory.display(), &error))?;
+    if metadata.uid() == user {
+        return Ok(());
+    }
+    Err(Error::invalid_input(format!(
+        "{}: the directory belongs to user {}, and the node could not open files that another user creates; run the command as \
+         that user, for example: runuser -u eraft -- eraft data …",
+        directory.display(),
+        metadata.uid()
+    )))
+}
+
+/// Rejects a name under which the rest of a sharded cluster would not find the recovered group.
+fn check_name(node: &Recovery, cluster_id: &str) -> Result<(), Error> {
+    let cluster = cluster_name(&node.cluster_id);
+    if node.service == Service::Kv.to_string() || cluster_name(cluster_id) == cluster {
+        return Ok(());
+    }
+    Err(Error::invalid_input(format!(
+        "--new-cluster-id: the rest of the cluster finds this group (service \"{}\") under the name {cluster:?}; use \
+         {cluster}{RECOVERED}2, or a higher number if the group was recovered before",
+        node.service
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eraft_base::types::{GroupId, NodeId};
+
+    #[test]
+    fn a_group_of_a_cluster_keeps_its_name_and_gets_an_ending() {
+        let check = |service: Service, from: &str, to| {
+            let (cluster_id, service) = (from.to_owned(), service.to_string());
+            let (members, last, record) = Default::default();
+            let is_interrupted = false;
+            let node = Recovery { id: NodeId(1), cluster_id, service, members, last, is_interrupted, record };
+            check_name(&node, to).map_err(|failure| failure.message)
+        };
+        assert_eq!(check(Service::Kv, "eraft", "eraft-2"), Ok(()));
+        for service in [Service::Ctrler, Service::Shard(GroupId(100))] {
+            assert_eq!(check(service, "eraft", "eraft~2"), Ok(()));
+            assert_eq!(check(service, "eraft~2", "eraft~3"), Ok(()));
+            assert!(check(service, "eraft~2", "eraft-2").unwrap_err().contains("use eraft~2"));
+        }
+    }
+
+    #[test]
+    fn a_directory_of_another_user_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let owner = fs::metadata(directory.path()).unwrap().uid();
+        assert!(check_owner(directory.path(), owner).is_ok());
+        let refused = check_owner(directory.path(), owner + 1).unwrap_err();
+        assert!(refused.message.contains("runuser -u eraft"), "{refused:?}");
+    }
+}
