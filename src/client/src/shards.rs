@@ -84,7 +84,8 @@ impl Shards {
     /// Closes all sessions for which there is time.
     pub(super) async fn close(&self, deadline: Moment) {
         let sessions: Vec<Arc<Session>> = self.lock().sessions.values().cloned().collect();
-        let closing = sessions.iter().map(|session| session.close(self, deadline));
+        // The compiler cannot prove that this future is `Send` if it holds the iterator across the await.
+        let closing: Vec<_> = sessions.iter().map(|session| session.close(self, deadline)).collect();
         futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
     }
 
