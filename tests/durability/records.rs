@@ -1,6 +1,8 @@
-//! Reads the shim's records from their file; see `tests/shim/shim.c`.
+//! Reads the shim's records from their file; see `torture/shim/src/shim.c`.
 
 use std::path::{Path, PathBuf};
+
+pub use eraft_shim::SyncCall;
 
 /// The size of the fixed part of a record.
 const HEADER_BYTES: usize = 64;
@@ -25,15 +27,6 @@ pub enum Call {
     Close { descriptor: i32 },
     MakeDirectory { path: PathBuf },
     RemoveDirectory { path: PathBuf },
-}
-
-/// The system call of a sync.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SyncCall {
-    /// The call that LevelDB uses.
-    Fdatasync,
-    /// The call that all other code uses.
-    Fsync,
 }
 
 impl Call {

@@ -260,8 +260,7 @@ impl Cluster {
         command.envs(self.setup.variables.iter().map(|(name, value)| (name, value)));
         if let Some(shim) = &self.setup.shim {
             let disk = if joins.is_some() { self.db_of(id) } else { self.directory(id) };
-            command.env("LD_PRELOAD", shim).env("ERAFT_TORTURE_DIR", disk);
-            command.env("ERAFT_TORTURE_CONTROL", control_path(&self.setup.home, node));
+            eraft_shim::inject_faults(&mut command, shim, &disk, &control_path(&self.setup.home, node));
         }
         command
     }

@@ -1,5 +1,5 @@
 //! The control file through which a node's shim receives fault settings and reports counters.
-//! `struct control` in `shim.c` defines the same layout.
+//! `struct control` in `torture/shim/src/shim.c` defines the same layout.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
