@@ -29,6 +29,8 @@ pub mod runner;
 pub mod scenario;
 pub mod scene;
 pub mod schedule;
+#[doc(hidden)]
+pub mod script;
 pub mod shrink;
 #[cfg(madsim)]
 pub mod timing;

@@ -109,6 +109,35 @@ fn a_node_that_has_joined_comes_back_after_a_loss_of_power() {
     }
 }
 
+/// The only false assertion is the last one, in the second round of its `repeat`. `agree` is skipped.
+const SCRIPT: &str = r#"
+steps = [
+    { do = "one_leader", as = "first" },
+    { do = "agree" },
+    { do = "client", as = "minority", via = "first" },
+    { do = "cut", nodes = "first" },
+    { do = "one_leader" },
+    { do = "put", client = "minority", key = "k", value = "v", in_background = true },
+    { do = "pending", for_ms = 300 },
+    { do = "rejoin", nodes = "all" },
+    { do = "client", as = "minority", via = "all" },
+    { do = "finished", within_ms = 30000 },
+    { do = "restart", nodes = "all" },
+    { do = "followed" },
+    { do = "repeat", times = 2, steps = [{ do = "get", key = "k", value = "v" }, { do = "append", key = "k", value = "w" }] },
+]
+workload = { clients = 0 }
+"#;
+
+#[test]
+fn script_runs_until_its_first_false_assertion() {
+    let (output, said, _home) = run(SCRIPT, &[]);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(said["violation"]["oracle"], "sim.script", "{errors}{said:#}");
+    let message = said["violation"]["message"].as_str().expect("a violation has a message");
+    assert_eq!(message, r#"step 13, round 2, 1, `get`: `get of k by client` read Some("vw"), not "v""#);
+}
+
 #[test]
 fn run_rejects_an_endless_repeat() {
     let text = r#"steps = [{ do = "repeat", times = 1000000, steps = [{ do = "repeat", times = 1000000, steps = [] }] }]"#;

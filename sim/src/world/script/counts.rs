@@ -2,7 +2,7 @@
 
 use eraft::types::Index;
 
-use super::Held;
+use super::StepResult;
 use crate::scenario::{Step, places};
 use crate::world::World;
 
@@ -22,7 +22,7 @@ impl Counts {
     }
 
     /// Whether the claim of `step` holds, counted from this mark.
-    pub(super) async fn holds(self, world: &World, step: &Step) -> Held {
+    pub(super) async fn holds(self, world: &World, step: &Step) -> StepResult {
         let now = Self::now(world);
         let at_most = |what: &str, found: u64, most: u64| {
             if found > most { Err(format!("{found} {what}, at most {most} are allowed")) } else { Ok(()) }

@@ -8,7 +8,7 @@ use eraft::types::NodeId;
 use madsim::time::sleep;
 
 use super::probe::Probe;
-use super::{Held, Script};
+use super::{Script, StepResult};
 use crate::scenario::Loss;
 use crate::world::World;
 
@@ -18,16 +18,14 @@ const CONNECTED_MIN: usize = 3;
 const CHURN_PAUSE: Duration = Duration::from_millis(700);
 /// The pauses after which a proposer of a churn looks whether its command was applied.
 const CHURN_LOOKS_MS: [u64; 5] = [10, 20, 50, 100, 200];
-/// The duration of a split in `partitions`, and how much longer it may be.
-const SPLIT_MS: (u64, u64) = (1_000, 200);
 
 impl Script {
-    pub(super) async fn figure_eight(&mut self, iterations: u64, by: Loss, chance: f64) -> Held {
+    pub(super) async fn figure_eight(&mut self, iterations: u64, by: Loss, chance: f64) -> StepResult {
         self.open_session().await?;
         let mut taken_away = 0;
         for _ in 0..iterations {
             for (node, _) in self.connected().iter().filter(|(_, view)| view.is_leader) {
-                self.probe.submit(*node, &self.probe.command(0));
+                self.backend.probe.submit(*node, &self.backend.probe.command(0));
             }
             let leader = self.leader();
             let mut draw = self.names.draw();
@@ -38,16 +36,17 @@ impl Script {
             {
                 taken_away += 1;
                 match by {
-                    Loss::Crash => self.crash(leader),
+                    Loss::Crash => self.crash(leader)?,
                     Loss::Cut => self.cut(leader),
                 }
             }
-            let nodes = self.world.node_ids();
-            let is_connected = |node: &&NodeId| self.world.is_up(**node) && !self.cut.contains(node);
+            let nodes = self.backend.world.node_ids();
+            let is_connected =
+                |node: &&NodeId| self.backend.world.is_up(**node) && !self.isolated.contains(node);
             if nodes.iter().filter(is_connected).count() < CONNECTED_MIN
                 && let Some(back) = draw.pick(&nodes).copied()
             {
-                self.start(back);
+                self.backend.world.start(back);
                 self.rejoin(back);
             }
         }
@@ -57,14 +56,19 @@ impl Script {
         Ok(())
     }
 
-    pub(super) async fn churn(&mut self, proposers: u64, iterations: u64) -> Held {
+    pub(super) async fn churn(&mut self, proposers: u64, iterations: u64) -> StepResult {
         self.open_session().await?;
         let is_over = Arc::new(AtomicBool::new(false));
         let propose = |proposer| {
-            self.world.spawn(propose(proposer, self.world.clone(), self.probe.clone(), is_over.clone()))
+            self.backend.world.spawn(propose(
+                proposer,
+                self.backend.world.clone(),
+                self.backend.probe.clone(),
+                is_over.clone(),
+            ))
         };
         let at_work: Vec<_> = (1..=proposers).map(propose).collect();
-        let nodes = self.world.node_ids();
+        let nodes = self.backend.world.node_ids();
         for _ in 0..iterations {
             let mut draw = self.names.draw();
             let mut hit = |chance: f64| {
@@ -76,29 +80,17 @@ impl Script {
                 self.cut(node);
             }
             if let Some(node) = back {
-                self.start(node);
+                self.backend.world.start(node);
                 self.rejoin(node);
             }
             if let Some(node) = crash {
-                self.crash(node);
+                self.crash(node)?;
             }
             sleep(CHURN_PAUSE).await;
         }
         is_over.store(true, Ordering::Relaxed);
         for proposer in at_work {
             let _ = proposer.await;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn partitions(&mut self, for_ms: u64) -> Held {
-        let started = self.world.time.elapsed();
-        while self.world.time.elapsed() - started < Duration::from_millis(for_ms) {
-            let mut draw = self.names.draw();
-            let left: Vec<NodeId> = self.world.node_ids().into_iter().filter(|_| draw.chance(0.5)).collect();
-            self.split(&left);
-            let (least, more) = SPLIT_MS;
-            sleep(Duration::from_millis(least + draw.below(more))).await;
         }
         Ok(())
     }

@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 use madsim::runtime::NodeHandle;
 use madsim::time::timeout;
 
-use super::{Held, Script};
+use super::StepResult;
+use super::backend::Simulation;
 use crate::scenario::{CommandKind, Step, places};
 use crate::world::{Answer, Operator, World};
 
@@ -38,8 +39,8 @@ pub(super) struct Placements {
     seen: BTreeMap<ConfigNum, Config>,
 }
 
-impl Script {
-    pub(super) async fn placement_step(&mut self, step: &Step) -> Held {
+impl Simulation {
+    pub(super) async fn placement_step(&mut self, step: &Step) -> StepResult {
         match step {
             Step::Operate { commands, at_once, refused, within_ms } => {
                 let mut desks = Vec::new();
@@ -151,7 +152,7 @@ async fn obeyed(
     commands: Vec<CommandKind>,
     refused: bool,
     within_ms: u64,
-) -> Held {
+) -> StepResult {
     for command in commands {
         let words = command.to_string();
         match (ask(world.clone(), desk.clone(), command, within_ms).await?, refused) {
@@ -168,7 +169,7 @@ async fn obeyed(
 
 /// Checks that the config has these groups with their addresses, and that no group has two shards more than another
 /// one, apart from pins.
-fn check(world: &World, config: &Config, groups: &BTreeSet<GroupId>) -> Held {
+fn check(world: &World, config: &Config, groups: &BTreeSet<GroupId>) -> StepResult {
     let found: BTreeSet<GroupId> = config.groups.keys().copied().collect();
     if found != *groups {
         return Err(format!("config {} has the groups {found:?}", config.num));

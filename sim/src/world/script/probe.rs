@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
 use prost::Message as _;
 
-use super::{Held, LOOK_EVERY, Script, until};
+use super::{POLL_INTERVAL, Script, StepResult, until};
 use crate::scenario::Step;
 use crate::world::World;
 
@@ -132,27 +132,27 @@ impl Probe {
 
 impl Script {
     /// Opens the probe's session, before its first command.
-    pub(super) async fn open_session(&mut self) -> Held {
-        let started = self.world.time.elapsed();
-        while !self.proposed.is_open {
-            if self.world.time.elapsed() - started >= OPEN_WITHIN {
+    pub(super) async fn open_session(&mut self) -> StepResult {
+        let started = self.backend.world.time.elapsed();
+        while !self.backend.proposed.is_open {
+            if self.backend.world.time.elapsed() - started >= OPEN_WITHIN {
                 return Err(format!("no session within {} ms", OPEN_WITHIN.as_millis()));
             }
-            let replica = self.leader().and_then(|leader| self.world.replica(leader));
+            let replica = self.leader().and_then(|leader| self.backend.world.replica(leader));
             let Some(replica) = replica else {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             };
             let open = encode(command::Operation::OpenSession(OpenSession { client: Some(PROBE) }));
             match timeout(ATTEMPT, replica.propose(open, never())).await {
-                Ok(Decision::Done(KvReply::SessionOpened, _)) => self.proposed.is_open = true,
-                _ => sleep(LOOK_EVERY).await,
+                Ok(Decision::Done(KvReply::SessionOpened, _)) => self.backend.proposed.is_open = true,
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
         Ok(())
     }
 
-    pub(super) async fn log_step(&mut self, step: &Step) -> Held {
+    pub(super) async fn log_step(&mut self, step: &Step) -> StepResult {
         self.open_session().await?;
         match step {
             Step::Agree { commands, on, bytes, at_once, at_first, in_order, within_ms } => {
@@ -171,8 +171,9 @@ impl Script {
                 self.propose(at, *commands, *ahead).await
             }
             Step::Committed { on, within_ms } => {
-                let commands = &self.proposed.commands;
-                let is_committed = || commands.iter().all(|asked| is_applied(&self.world, asked, *on));
+                let commands = &self.backend.proposed.commands;
+                let is_committed =
+                    || commands.iter().all(|asked| is_applied(&self.backend.world, asked, *on));
                 match until(Duration::from_millis(*within_ms), is_committed).await {
                     true => Ok(()),
                     false => {
@@ -182,8 +183,12 @@ impl Script {
             }
             Step::NotCommitted { for_ms } => {
                 sleep(Duration::from_millis(*for_ms)).await;
-                let fates =
-                    self.proposed.commands.iter().map(|asked| self.world.watcher.fate(&asked.command));
+                let fates = self
+                    .backend
+                    .proposed
+                    .commands
+                    .iter()
+                    .map(|asked| self.backend.world.watcher.fate(&asked.command));
                 match fates.filter_map(|fate| fate.applied).next() {
                     Some(index) => Err(format!("index {index} was applied without a majority")),
                     None => Ok(()),
@@ -194,40 +199,41 @@ impl Script {
     }
 
     /// Has one command applied by a number of nodes.
-    pub(super) async fn agree(&mut self, terms: Terms) -> Held {
-        let asked = self.probe.command(terms.bytes);
+    pub(super) async fn agree(&mut self, terms: Terms) -> StepResult {
+        let asked = self.backend.probe.command(terms.bytes);
         self.pursue(&asked, terms).await
     }
 
-    async fn agree_at_once(&mut self, commands: u64, terms: Terms) -> Held {
-        let commands: Vec<Asked> = (0..commands).map(|_| self.probe.command(terms.bytes)).collect();
+    async fn agree_at_once(&mut self, commands: u64, terms: Terms) -> StepResult {
+        let commands: Vec<Asked> = (0..commands).map(|_| self.backend.probe.command(terms.bytes)).collect();
         let all = join_all(commands.iter().map(|asked| self.pursue(asked, terms))).await;
         all.into_iter().collect()
     }
 
-    async fn agree_in_order(&mut self, terms: Terms) -> Held {
+    async fn agree_in_order(&mut self, terms: Terms) -> StepResult {
         let leader = self.leader().ok_or("nobody leads")?;
-        let views = self.world.watcher.views();
+        let views = self.backend.world.watcher.views();
         let next = views.get(&leader).map(|view| view.last).unwrap_or_default().next();
         if let Some((node, _)) = views.iter().find(|(_, view)| view.applied >= next) {
             return Err(format!("{node} has applied index {next} before anything was proposed there"));
         }
-        let asked = self.probe.command(terms.bytes);
+        let asked = self.backend.probe.command(terms.bytes);
         self.pursue(&asked, terms).await?;
-        match self.world.watcher.fate(&asked.command).applied {
+        match self.backend.world.watcher.fate(&asked.command).applied {
             Some(index) if index == next => Ok(()),
             index => Err(format!("a command landed at {}, not at {next}", index.unwrap_or_default())),
         }
     }
 
     /// Proposes a command repeatedly until enough nodes have applied it.
-    async fn pursue(&self, asked: &Asked, terms: Terms) -> Held {
-        let started = self.world.time.elapsed();
-        let left = || terms.within.saturating_sub(self.world.time.elapsed() - started);
-        let enough = || is_applied(&self.world, asked, terms.on);
+    async fn pursue(&self, asked: &Asked, terms: Terms) -> StepResult {
+        let started = self.backend.world.time.elapsed();
+        let left = || terms.within.saturating_sub(self.backend.world.time.elapsed() - started);
+        let enough = || is_applied(&self.backend.world, asked, terms.on);
         while left() > Duration::ZERO {
-            let Some(leader) = self.leader().filter(|leader| self.probe.submit(*leader, asked)) else {
-                if until(LOOK_EVERY, enough).await {
+            let Some(leader) = self.leader().filter(|leader| self.backend.probe.submit(*leader, asked))
+            else {
+                if until(POLL_INTERVAL, enough).await {
                     return Ok(());
                 }
                 continue;
@@ -247,15 +253,15 @@ impl Script {
         Err(format!("{on} nodes did not agree on a command within {within} ms"))
     }
 
-    async fn propose(&mut self, at: NodeId, commands: u64, ahead: Option<(u64, u64)>) -> Held {
-        if !self.world.watcher.views().get(&at).is_some_and(|view| view.is_leader) {
+    async fn propose(&mut self, at: NodeId, commands: u64, ahead: Option<(u64, u64)>) -> StepResult {
+        if !self.backend.world.watcher.views().get(&at).is_some_and(|view| view.is_leader) {
             return Err(format!("{at} does not lead"));
         }
-        let commands: Vec<Asked> = (0..commands).map(|_| self.probe.command(0)).collect();
-        if !commands.iter().all(|asked| self.probe.submit(at, asked)) {
+        let commands: Vec<Asked> = (0..commands).map(|_| self.backend.probe.command(0)).collect();
+        if !commands.iter().all(|asked| self.backend.probe.submit(at, asked)) {
             return Err(format!("{at} takes no command"));
         }
-        let watcher = self.world.watcher.clone();
+        let watcher = self.backend.world.watcher.clone();
         let placed = || -> Option<Vec<Index>> {
             commands.iter().map(|asked| watcher.fate(&asked.command).placed).collect()
         };
@@ -264,29 +270,29 @@ impl Script {
             return Err(format!("{at} did not take all commands into its log"));
         };
         let first = places.iter().min().copied().unwrap_or_default();
-        if let (Some((least, most)), Some(before)) = (ahead, self.proposed.last)
+        if let (Some((least, most)), Some(before)) = (ahead, self.backend.proposed.last)
             && !(before.0 + least..=before.0 + most).contains(&first.0)
         {
             return Err(format!("a command landed at {first}, not {least} to {most} after {before}"));
         }
-        self.proposed.last = places.iter().max().copied();
-        self.proposed.commands = commands;
+        self.backend.proposed.last = places.iter().max().copied();
+        self.backend.proposed.commands = commands;
         Ok(())
     }
 
     /// Checks at the end that every acknowledged command is in every replica's state exactly once.
-    pub(super) async fn kept(&mut self) -> Held {
-        if !self.proposed.is_open {
+    pub(super) async fn kept(&mut self) -> StepResult {
+        if !self.backend.proposed.is_open {
             return Ok(());
         }
-        self.world.end_all();
-        self.cut.clear();
-        self.world.node_ids().into_iter().for_each(|node| self.start(node));
-        let on = self.world.node_ids().len() as u64;
+        self.backend.world.end_all();
+        self.isolated.clear();
+        self.backend.world.node_ids().into_iter().for_each(|node| _ = self.backend.world.start(node));
+        let on = self.backend.world.node_ids().len() as u64;
         self.agree(Terms { on, bytes: 0, at_first: false, within: OPEN_WITHIN }).await?;
-        let acknowledged = self.probe.acknowledged().clone();
+        let acknowledged = self.backend.probe.acknowledged().clone();
         let mut first: Option<(NodeId, Vec<u64>)> = None;
-        for node in self.world.node_ids() {
+        for node in self.backend.world.node_ids() {
             let numbers = self.numbers(node).await?;
             let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
             numbers.iter().for_each(|number| *counts.entry(*number).or_default() += 1);
@@ -301,13 +307,13 @@ impl Script {
                 return Err(format!("{one} and {node} hold the commands in different orders"));
             }
         }
-        self.world.watcher.claim();
+        self.backend.world.watcher.claim();
         Ok(())
     }
 
     /// The commands in the state of `node`, in order.
     async fn numbers(&self, node: NodeId) -> Result<Vec<u64>, String> {
-        let replica = self.world.replica(node).ok_or_else(|| format!("{node} does not run"))?;
+        let replica = self.backend.world.replica(node).ok_or_else(|| format!("{node} does not run"))?;
         let query = KvQuery::Get { key: Bytes::from_static(KEY) };
         match replica.query(query, true, never()).await {
             Decision::Done(KvAnswer::Value { value }, _) => {

@@ -1,0 +1,81 @@
+//! Steps for a group that is out of space. Such a group accepts only deletes until enough space has been freed.
+
+use eraft::client::{ErrorCode, Outcome};
+use eraft::history::{Operation, OperationResult};
+use tokio::time::sleep;
+
+use super::{Backend, Deadline, Interpreter, StepResult};
+
+/// The name of the client that fills the group.
+const FILLER: &str = "filler";
+/// The size of each value, which is small compared with any quota that a scenario would set.
+const FILLER_BYTES: usize = 200;
+/// The time limit for one write.
+const WRITE_MS: u64 = 10_000;
+
+impl<B: Backend> Interpreter<B> {
+    /// Writes new keys until the group rejects one, and then checks that a delete succeeds.
+    pub(super) async fn takes_deletes(&mut self, within_ms: u64) -> StepResult {
+        let deadline = Deadline::new::<B>(within_ms);
+        while self.put_filler().await?.is_none() {
+            if !deadline.wait().await {
+                return Err(format!("the group still takes new keys after {} ms", deadline.ms()));
+            }
+        }
+        self.delete_filler().await
+    }
+
+    /// Deletes keys until the group accepts a new one.
+    pub(super) async fn takes_all(&mut self, within_ms: u64) -> StepResult {
+        let deadline = Deadline::new::<B>(within_ms);
+        while let Some(why) = self.put_filler().await? {
+            if deadline.has_passed() {
+                return Err(format!("the group takes no new keys after {} ms: {why}", deadline.ms()));
+            }
+            self.delete_filler().await?;
+            sleep(B::POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Executes a write that the script makes on its own behalf.
+    pub(crate) async fn write(
+        &mut self,
+        description: &str,
+        operation: Operation,
+    ) -> StepResult<Outcome<OperationResult>> {
+        self.execute(FILLER, description, operation, WRITE_MS).await
+    }
+
+    /// Writes a new key. Returns the error message if the group rejects it for lack of space.
+    async fn put_filler(&mut self) -> StepResult<Option<String>> {
+        let key = format!("filler {}", self.fillers.len());
+        let put = Operation::Put { key: key.clone().into(), value: vec![b'x'; FILLER_BYTES].into() };
+        match self.write(&format!("put of {key}"), put).await? {
+            Outcome::Ok(_) => {
+                self.fillers.push(key);
+                Ok(None)
+            }
+            Outcome::Refused(refused) if is_out_of_space(&refused.detail) => Ok(Some(refused.detail)),
+            // The outcome is unknown because the first attempt went to a leader that has crashed.
+            Outcome::Unknown(detail) if is_out_of_space(&detail) => Ok(Some(detail)),
+            other => {
+                Err(format!("the put of {key} was neither taken nor refused for lack of room: {other:?}"))
+            }
+        }
+    }
+
+    /// Deletes the last key that was written, or a nonexistent key if none is left.
+    async fn delete_filler(&mut self) -> StepResult {
+        let key = self.fillers.pop().unwrap_or_else(|| "filler".to_owned());
+        let delete = Operation::Delete { key: key.clone().into() };
+        match self.write(&format!("delete of {key}"), delete).await? {
+            Outcome::Ok(_) => Ok(()),
+            other => Err(format!("a delete was not taken: {other:?}")),
+        }
+    }
+}
+
+fn is_out_of_space(message: &str) -> bool {
+    matches!(ErrorCode::from_message(message), Some(ErrorCode::QuotaExceeded | ErrorCode::DiskSpaceLow))
+}
