@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::io::{self, Write};
+use std::time::Duration;
 
 use comfy_table::Table;
 use comfy_table::presets::UTF8_HORIZONTAL_ONLY;
-use eraft_checker::html::escape;
-use eraft_checker::text::escaped;
+use eraft_checker::text::{escaped, xml_safe};
 use eraft_checker::{Guess, Report, Verdict};
+use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;
 
 use crate::args::Output;
@@ -83,67 +84,43 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
                 }
             }
         }
-        Output::Junit => write!(out, "{}", Junit { checked, refused })?,
+        Output::Junit => write!(out, "{}", junit(checked, refused).to_string().map_err(io::Error::other)?)?,
         Output::Github => write!(out, "{}", Github { checked, refused })?,
     }
     out.flush()
 }
 
-/// JUnit XML with one test case per file. A violation is a failure, and an undecided or unreadable history is an error.
-struct Junit<'a> {
-    checked: &'a [Checked],
-    refused: &'a [Refused],
-}
-
-/// Escapes text for XML and drops the characters that XML forbids.
-fn xml(text: &str) -> String {
-    let is_allowed = |character: &char| match character {
-        '\n' | '\t' => true,
-        '\u{fffe}' | '\u{ffff}' => false,
-        _ => !character.is_control(),
+/// Builds a JUnit report with one test case per file. A violation is a failure, and an undecided or unreadable history is
+/// an error.
+fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
+    let problem = |kind, name: &str, text: &str| {
+        let text = xml_safe(text.trim());
+        let mut status = TestCaseStatus::non_success(kind);
+        status.set_type(name).set_message(text.lines().next().unwrap_or_default()).set_description(&text);
+        status
     };
-    escape(&text.chars().filter(is_allowed).collect::<String>())
-}
-
-impl fmt::Display for Junit<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Junit { checked, refused } = self;
-        let count = |verdict: Verdict| checked.iter().filter(|one| one.report.verdict == verdict).count();
-        let seconds: f64 = checked.iter().map(|one| one.seconds).sum();
-        let (tests, failures) = (checked.len() + refused.len(), count(Verdict::Violation));
-        let errors = count(Verdict::Undecided) + refused.len();
-        let totals =
-            format!(r#"tests="{tests}" failures="{failures}" errors="{errors}" time="{seconds:.3}""#);
-        writeln!(f, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
-        writeln!(f, "<testsuites {totals}>\n  <testsuite name=\"eraft-check\" {totals}>")?;
-        let mut case = |file: &str, seconds: f64, wrong: Option<(&str, &str, &str)>| {
-            let name = xml(&escaped(file));
-            write!(f, r#"    <testcase classname="linearizability" name="{name}" time="{seconds:.3}""#)?;
-            let Some((element, kind, text)) = wrong else { return writeln!(f, "/>") };
-            let text = xml(text.trim());
-            let first = text.lines().next().unwrap_or_default();
-            writeln!(
-                f,
-                ">\n      <{element} type=\"{kind}\" message=\"{first}\">{text}</{element}>\n    </testcase>"
-            )
+    let case = |file: &str, seconds: f64, status| {
+        let mut case = TestCase::new(xml_safe(&escaped(file)), status);
+        case.set_classname("linearizability").set_time(Duration::from_secs_f64(seconds));
+        case
+    };
+    let mut suite = TestSuite::new("eraft-check");
+    for Checked { file, report, seconds, .. } in checked {
+        let status = match report.verdict {
+            Verdict::Linearizable => TestCaseStatus::success(),
+            Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &report.explanation()),
+            Verdict::Undecided => problem(NonSuccessKind::Error, "undecided", &report.explanation()),
         };
-        for Checked { file, report, seconds, .. } in *checked {
-            let text = report.explanation();
-            case(
-                file,
-                *seconds,
-                match report.verdict {
-                    Verdict::Linearizable => None,
-                    Verdict::Violation => Some(("failure", "violation", &text)),
-                    Verdict::Undecided => Some(("error", "undecided", &text)),
-                },
-            )?;
-        }
-        for Refused { file, message } in *refused {
-            case(file, 0.0, Some(("error", "unreadable", &escaped(message))))?;
-        }
-        writeln!(f, "  </testsuite>\n</testsuites>")
+        suite.add_test_case(case(file, *seconds, status));
     }
+    for Refused { file, message } in refused {
+        suite.add_test_case(case(file, 0.0, problem(NonSuccessKind::Error, "unreadable", &escaped(message))));
+    }
+    let time = suite.test_cases.iter().filter_map(|case| case.time).sum();
+    suite.set_time(time);
+    let mut report = quick_junit::Report::unnamed();
+    report.set_time(time).add_test_suite(suite);
+    report
 }
 
 /// GitHub Actions output: a plain line for each linearizable file, and an annotation for every other file.

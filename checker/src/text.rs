@@ -28,6 +28,20 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     result.into()
 }
 
+/// Prepares text for a JUnit report: removes U+FFFE, U+FFFF and all control characters except line feeds, and turns tabs
+/// into spaces. On its own, `quick-junit` keeps the first two, which XML forbids, drops tabs, and drops the text that
+/// follows an escape character.
+#[doc(hidden)]
+pub fn xml_safe(text: &str) -> String {
+    let safe = |character| match character {
+        '\n' => Some('\n'),
+        '\t' => Some(' '),
+        '\u{fffe}' | '\u{ffff}' => None,
+        other => Some(other).filter(|other| !other.is_control()),
+    };
+    text.chars().filter_map(safe).collect()
+}
+
 /// Escapes an error message and shortens it if it quotes a long piece of input. Both ends are kept, because they say what
 /// was found and what was expected.
 pub fn message(text: &str) -> String {

@@ -202,10 +202,12 @@ fn build_servers_have_forms_of_their_own() {
     let output = |form| stdout(&files.run(&["-o", form, "legal", "stale", "broken"])).to_owned();
     let junit = output("junit");
     for part in [
-        r#"<testsuites tests="3" failures="1" errors="1""#,
-        r#"name="legal" time="#,
-        r#"<failure type="violation" message="&quot;a&quot;: not linearizable: put &quot;a&quot; &quot;2&quot;"#,
-        r#"<error type="unreadable" message="broken:2:13: EOF"#,
+        r#"<testsuites tests="3" skipped="0" failures="1" errors="1""#,
+        r#"name="legal" classname="linearizability" time="#,
+        r#"<failure message="&quot;a&quot;: not linearizable: put &quot;a&quot; &quot;2&quot;"#,
+        r#"<error message="broken:2:13: EOF"#,
+        r#" type="violation">"#,
+        r#" type="unreadable">"#,
     ] {
         assert!(junit.contains(part), "{part}: {junit}");
     }
@@ -514,6 +516,14 @@ fn directory_resolves_to_a_compressed_history() {
         assert!(stdout(&output).starts_with("store/latest/history.edn.gz: linearizable"), "{output:?}");
     }
     assert!(stderr(&files.run(&["--follow", "store"])).contains("--follow cannot read gzip"));
+}
+
+#[test]
+fn junit_omits_characters_that_xml_forbids() {
+    let files = Files::new();
+    let output = files.run(&["-o", "junit", "a\u{ffff}<b"]);
+    let junit = stdout(&output);
+    assert!(junit.contains(r#"name="a&lt;b""#) && !junit.contains('\u{ffff}'), "{junit}");
 }
 
 #[test]

@@ -1,84 +1,76 @@
 //! Output for CI systems: JUnit XML and GitHub annotations.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use eraft::untrusted::escaped_lines;
-use eraft_checker::html::escape;
+use eraft_checker::text::xml_safe;
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::Failure;
 use crate::fuzz::{Line, Run, Summary};
 use crate::outcome::Verdict;
 
-/// Escapes `text` for XML and drops the characters that XML forbids.
-fn xml(text: &str) -> String {
-    escape(
-        &text
-            .chars()
-            .filter(|c| {
-                !matches!(c, '\u{fffe}' | '\u{ffff}') && (!c.is_control() || matches!(c, '\n' | '\t'))
-            })
-            .collect::<String>(),
-    )
+/// Writes a JUnit file with one suite per scenario. An interrupted campaign adds a suite with an error.
+pub(super) fn junit(path: &Path, runs: &[Run], summary: &Summary) -> Result<(), Failure> {
+    let mut scenarios: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
+    for run in runs {
+        scenarios.entry(&run.line.scenario).or_default().push(&run.line);
+    }
+    let mut report = Report::new("eraft-sim fuzz");
+    report.add_test_suites(scenarios.iter().map(|(scenario, lines)| suite(scenario, lines, summary)));
+    if summary.is_interrupted {
+        let message = format!("not through: {} runs were made", summary.runs_of_planned());
+        let status = problem(NonSuccessKind::Error, "interrupted", &message);
+        let mut suite = TestSuite::new("campaign");
+        suite.add_test_case(case("campaign", "through", status, None));
+        report.add_test_suite(suite);
+    }
+    let text = report.to_string().map_err(|error| Failure::internal(error.to_string()))?;
+    std::fs::write(path, text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
-/// Writes a JUnit file with one suite per scenario. Each run that did not pass is a test case, and all passing runs
-/// share one. An interrupted campaign adds a suite with an error.
-pub(super) fn junit(path: &Path, runs: &[Run], summary: &Summary) -> Result<(), Failure> {
-    let mut text =
-        String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites name=\"eraft-sim fuzz\">\n");
-    let mut scenarios: Vec<&str> = runs.iter().map(|run| run.line.scenario.as_str()).collect();
-    scenarios.sort_unstable();
-    scenarios.dedup();
-    for scenario in scenarios {
-        let lines = || runs.iter().map(|run| &run.line).filter(|line| line.scenario == scenario);
-        let bad: Vec<&Line> = lines().filter(|line| line.verdict != Verdict::Pass).collect();
-        let prefix = format!("{scenario}: ");
-        let vacuous: Vec<&String> =
-            summary.vacuous.iter().filter(|vacuous| vacuous.starts_with(&prefix)).collect();
-        let seconds: f64 = lines().map(|line| line.wall_seconds).sum();
-        let good = lines().count() - bad.len();
-        text += &format!(
-            "  <testsuite name=\"{}\" tests=\"{}\" failures=\"{}\" time=\"{seconds:.3}\">\n    <testcase classname=\"{0}\" \
-             name=\"{good} seeds pass\" time=\"{seconds:.3}\"/>\n",
-            xml(scenario),
-            bad.len() + vacuous.len() + 1,
-            bad.len() + vacuous.len(),
-        );
-        for line in bad {
-            let (oracle, message) = line
-                .violation
-                .as_ref()
-                .map_or(("", ""), |found| (found.oracle.as_str(), found.message.as_str()));
-            text += &format!(
-                "    <testcase classname=\"{}\" name=\"seed {}\" time=\"{:.3}\"><failure type=\"{}\" message=\"{}\">{}\n{}</failure></testcase>\n",
-                xml(scenario),
-                line.seed,
-                line.wall_seconds,
-                xml(oracle),
-                xml(&format!("{}: {oracle}", line.verdict.word())),
-                xml(message),
-                xml(&line.commands().join("\n"))
-            );
-        }
-        for id in vacuous {
-            text += &format!(
-                "    <testcase classname=\"{}\" name=\"vacuous\"><failure type=\"vacuous\" message=\"{}\"/></testcase>\n",
-                xml(scenario),
-                xml(id)
-            );
-        }
-        text += "  </testsuite>\n";
+/// Builds the suite of one scenario. Each run that did not pass is a test case, and all passing runs share one.
+fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> TestSuite {
+    // The seconds may come from a results file, so they can be out of range.
+    let duration = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    let time = duration(lines.iter().map(|line| line.wall_seconds).sum());
+    let (passed, failed): (Vec<&Line>, Vec<&Line>) =
+        lines.iter().partition(|line| line.verdict == Verdict::Pass);
+    let mut suite = TestSuite::new(xml_safe(scenario));
+    suite.set_time(time);
+    let name = format!("{} seeds pass", passed.len());
+    suite.add_test_case(case(scenario, &name, TestCaseStatus::success(), Some(time)));
+    for line in failed {
+        let (oracle, message) =
+            line.violation.as_ref().map_or(("", ""), |found| (found.oracle.as_str(), found.message.as_str()));
+        let mut status =
+            problem(NonSuccessKind::Failure, oracle, &format!("{}: {oracle}", line.verdict.word()));
+        status.set_description(xml_safe(&format!("{message}\n{}", line.commands().join("\n"))));
+        let name = format!("seed {}", line.seed);
+        suite.add_test_case(case(scenario, &name, status, Some(duration(line.wall_seconds))));
     }
-    if summary.is_interrupted {
-        text += &format!(
-            "  <testsuite name=\"campaign\" tests=\"1\" errors=\"1\">\n    <testcase classname=\"campaign\" name=\"through\">\
-             <error type=\"interrupted\" message=\"not through: {} runs were made\"/></testcase>\n  </testsuite>\n",
-            summary.runs_of_planned()
-        );
+    let prefix = format!("{scenario}: ");
+    for id in summary.vacuous.iter().filter(|id| id.starts_with(&prefix)) {
+        suite.add_test_case(case(scenario, "vacuous", problem(NonSuccessKind::Failure, "vacuous", id), None));
     }
-    text += "</testsuites>\n";
-    std::fs::write(path, text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+    suite
+}
+
+fn case(class: &str, name: &str, status: TestCaseStatus, time: Option<Duration>) -> TestCase {
+    let mut case = TestCase::new(name, status);
+    case.set_classname(xml_safe(class));
+    case.time = time;
+    case
+}
+
+/// Returns the status of a test case that did not pass. `name` becomes the `type` attribute.
+fn problem(kind: NonSuccessKind, name: &str, message: &str) -> TestCaseStatus {
+    let mut status = TestCaseStatus::non_success(kind);
+    status.set_type(xml_safe(name)).set_message(xml_safe(message));
+    status
 }
 
 /// Writes the campaign summary as JSON.
@@ -110,7 +102,6 @@ pub(super) fn github(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::outcome::Violation;
-    use std::collections::BTreeMap;
 
     fn run(seed: u64, violation: Option<Violation>) -> Run {
         let verdict = if violation.is_some() { Verdict::Fail } else { Verdict::Pass };
@@ -140,11 +131,16 @@ mod tests {
     fn junit_counts_and_escapes() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("junit.xml");
-        let found = Violation::new("raft.vote_once", "\"n1\" voted & voted\u{7}");
+        let found = Violation::new("raft.vote_once", "\"n1\"\tvoted \u{1b}& voted\u{7}\u{ffff}");
         let summary = Summary { vacuous: vec!["a<b: net.loss".to_owned()], ..Summary::default() };
         junit(&path, &[run(1, None), run(2, Some(found)), run(3, None)], &summary).unwrap();
         let text = std::fs::read_to_string(path).unwrap();
-        assert!(text.contains("name=\"a&lt;b\" tests=\"3\" failures=\"2\" time=\"1.500\""), "{text}");
+        assert!(
+            text.contains(
+                "name=\"a&lt;b\" tests=\"3\" skipped=\"0\" errors=\"0\" failures=\"2\" time=\"1.500\""
+            ),
+            "{text}"
+        );
         assert!(text.contains("name=\"2 seeds pass\"") && text.contains("name=\"seed 2\""), "{text}");
         assert!(
             text.contains(
