@@ -2,6 +2,10 @@
 //!
 //! Profiles use the format of `go tool pprof` (gzipped protobuf, google/pprof's `profile.proto`). Only one profile is
 //! collected at a time, for at most [`SECONDS_MAX`].
+//!
+//! The `pprof` crate (0.15) is not used because it cannot start without a writable temporary directory, and the Compose
+//! and Kubernetes deployments run nodes on a read-only root file system. Its recommended blocklist also discards every
+//! sample that interrupts libc, which would hide the time spent in `malloc` and `memcpy`.
 
 mod format;
 mod sampler;
