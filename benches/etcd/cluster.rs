@@ -31,7 +31,8 @@ fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, String> {
 impl Cluster {
     fn new(data: &Path) -> Result<Self, String> {
         let directory = tempfile::Builder::new().prefix("bench-etcd-").tempdir_in(data);
-        let directory = directory.map_err(|error| format!("a folder in {}: {error}", data.display()))?;
+        let directory =
+            directory.map_err(|error| format!("creating a directory in {}: {error}", data.display()))?;
         Ok(Self { addresses: free_addresses(MEMBERS)?, processes: Vec::new(), directory })
     }
 
@@ -76,7 +77,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The processor time that all members have used so far.
+    /// The total CPU time that all members have used so far.
     pub fn processor_time(&self) -> Result<Duration, String> {
         self.processes.iter().map(|process| processor_time(process.id().to_string())).sum()
     }
@@ -91,7 +92,7 @@ impl Drop for Cluster {
     }
 }
 
-/// The processor time that a process has used so far, by its id or as `self`. Counts in hundredths of a second.
+/// The CPU time that `process` (a PID or `self`) has used so far, with a resolution of 10 ms.
 pub fn processor_time(process: impl AsRef<OsStr>) -> Result<Duration, String> {
     let path = Path::new("/proc").join(process.as_ref()).join("stat");
     let stat = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;

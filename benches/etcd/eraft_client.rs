@@ -12,7 +12,7 @@ use super::load::Store;
 #[derive(Clone)]
 pub struct Eraft(Arc<Client>);
 
-/// Creates a client of the nodes at `addresses`. It finds the leader by itself.
+/// Creates a client of the nodes at `addresses`. The client discovers the leader automatically.
 pub fn connect(addresses: &[SocketAddr]) -> Result<Eraft, String> {
     let nodes = (1..).map(NodeId).zip(addresses.iter().copied()).collect();
     let surroundings = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
@@ -22,7 +22,7 @@ pub fn connect(addresses: &[SocketAddr]) -> Result<Eraft, String> {
 fn done<T>(outcome: Outcome<T>) -> Result<T, String> {
     match outcome {
         Outcome::Ok(result) => Ok(result),
-        Outcome::Refused(refused) => Err(format!("eraft refused: {}", refused.detail)),
+        Outcome::Refused(refused) => Err(format!("eraft rejected the request: {}", refused.detail)),
         Outcome::Unknown(detail) => Err(format!("eraft: {detail}")),
     }
 }

@@ -53,7 +53,7 @@ impl FromStr for Load {
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |text: &str| text.parse().ok().filter(|number| *number > 0);
         let parts = text.split_once('x').and_then(|(one, other)| Some((number(one)?, number(other)?)));
-        let (clients, in_flight) = parts.ok_or("write it like 256x1")?;
+        let (clients, in_flight) = parts.ok_or("expected CLIENTSxIN_FLIGHT, such as 256x1")?;
         Ok(Self { clients, in_flight })
     }
 }
@@ -63,7 +63,7 @@ pub struct Sample {
     pub per_second: f64,
     pub p50: Duration,
     pub p99: Duration,
-    /// Processor time for each operation, of this process and of all servers.
+    /// CPU time per operation, for this process and for all servers together.
     pub own: Duration,
     pub servers: Duration,
 }
@@ -114,7 +114,7 @@ pub async fn measure<S: Store>(
         latencies.extend(lane.map_err(|error| error.to_string())??);
     }
     if latencies.is_empty() {
-        return Err("no operation was answered in time".to_owned());
+        return Err("no operation completed in time".to_owned());
     }
     latencies.sort_unstable();
     let count = latencies.len();
@@ -147,7 +147,7 @@ async fn work<S: Store>(
             Kind::Put => store.put(key, data.value()).await?,
             Kind::Get => match store.get(key).await? {
                 Some(value) if value.len() == data.value_bytes => {}
-                other => return Err(format!("a key has the value {other:?}")),
+                other => return Err(format!("a read returned the unexpected value {other:?}")),
             },
         }
         let answered = Instant::now();

@@ -180,7 +180,7 @@ pub enum ArtifactError {
     Malformed(String),
     /// A different artifact with this name exists. It is not overwritten.
     #[error(
-        "{0}: there already, and another one: remove it if this one is to take its place, or rename it to keep both"
+        "{0}: a different artifact with this name exists; remove it to replace it, or rename it to keep both"
     )]
     Taken(String),
 }
@@ -235,7 +235,7 @@ impl Artifact {
     /// Returns the request that replays this artifact.
     pub fn request(&self) -> Result<RunRequest, ArtifactError> {
         let is_scripted = scenario::is_scripted(&self.scenario_file, &self.scenario_text)
-            .map_err(|error| ArtifactError::Malformed(format!("its scenario: {error}")))?;
+            .map_err(|error| ArtifactError::Malformed(format!("embedded scenario: {error}")))?;
         Ok(RunRequest {
             scenario_file: self.scenario_file.clone(),
             scenario: self.scenario.clone(),
@@ -255,7 +255,7 @@ impl Artifact {
     /// Describes the original seed, and the shrunk plan's seed if it differs.
     pub fn seed_in_words(&self) -> String {
         match self.original_seed {
-            Some(original) => format!("{original}, with the draws of seed {}", self.seed),
+            Some(original) => format!("{original}, shrunk plan run with seed {}", self.seed),
             None => self.seed.to_string(),
         }
     }
@@ -314,7 +314,7 @@ impl Artifact {
         })?;
         Self::parse(&text).map_err(|reason| {
             let is_scenario = path.extension().is_some_and(|extension| extension == "toml");
-            let note = if is_scenario { "; a scenario runs by `cargo sim run`" } else { "" };
+            let note = if is_scenario { "; to run a scenario, use `cargo sim run`" } else { "" };
             ArtifactError::Malformed(format!("{file}{reason}{note}"))
         })
     }
@@ -331,7 +331,7 @@ impl Artifact {
         if head.format != ARTIFACT_FORMAT {
             let found = head.format;
             return Err(format!(
-                ": format {found}, this eraft-sim reads {ARTIFACT_FORMAT}: use the one that wrote it"
+                ": format {found}, but this eraft-sim reads {ARTIFACT_FORMAT}; use the version that wrote it"
             ));
         }
         let mut artifact: Self = serde_json::from_str(text).map_err(at)?;
@@ -418,7 +418,7 @@ mod tests {
             assert_eq!(old.request().unwrap().is_scripted, is_scripted);
         }
         let damaged = Artifact { scenario_text: "[weather".to_owned(), ..artifact() };
-        assert!(damaged.request().unwrap_err().to_string().starts_with("its scenario: fake.toml:1:"));
+        assert!(damaged.request().unwrap_err().to_string().starts_with("embedded scenario: fake.toml:1:"));
     }
 
     #[test]

@@ -135,8 +135,8 @@ pub(super) fn hidden_nodes(service: &str) -> Option<String> {
     };
     let counts = value.filter(|value| from == "environment" && !nodes(listed).is_subset(&nodes(value)))?;
     Some(format!(
-        "ERAFT_CLUSTER={counts} counts, and not cluster = \"{listed}\" in the configuration file; unset it if it is meant for \
-         commands"
+        "ERAFT_CLUSTER={counts} overrides cluster = \"{listed}\" in the configuration file; unset the variable if it is \
+         meant only for client commands"
     ))
 }
 
@@ -149,7 +149,7 @@ pub(super) fn counting(service: &str) -> Result<Vec<Setting>, Failure> {
     // comments is not empty, and selects the defaults.
     let is_empty = |file: PathBuf| fs::metadata(file).is_ok_and(|about| about.len() == 0);
     if values.is_empty() && had_values && file_of(&command).is_some_and(is_empty) {
-        return Err(Failure::usage("there is nothing in the configuration file any more"));
+        return Err(Failure::usage("the configuration file is now empty"));
     }
     settings(command, &values, service, std::env::args_os())
 }
@@ -186,7 +186,7 @@ fn read(file: &Path, command: &Command) -> Result<Values, Failure> {
         ErrorKind::FileTooLarge => {
             Failure::usage(format!("reading {shown}: {error}; check that this is the config file"))
         }
-        ErrorKind::InvalidData => Failure::usage(format!("{shown} is no text in UTF-8; save it as such")),
+        ErrorKind::InvalidData => Failure::usage(format!("{shown} is not valid UTF-8; save it as UTF-8")),
         _ => Failure::from_io(format!("reading {shown}"), &error),
     })?;
     values(&text, command).map_err(|(line, message)| Failure::usage(format!("{shown}:{line}: {message}")))
@@ -213,11 +213,11 @@ fn values(text: &str, command: &Command) -> Result<Values, (usize, String)> {
             return Err((line, format!("there is no setting `{}`{hint}", excerpt(&key))));
         };
         let value = written(&value).ok_or_else(|| {
-            (line, format!("{key}: a text, a number or a list of texts is expected, like {long} = \"…\""))
+            (line, format!("{key}: expected a string, a number or a list of strings, as in {long} = \"…\""))
         })?;
         check(flag, &value).map_err(|reason| (line, format!("{key}: {}", untrusted::message(&reason))))?;
         if values.insert(long, value).is_some() {
-            return Err((line, format!("`{key}` is there twice, once with - and once with _")));
+            return Err((line, format!("`{key}` is set twice, once with - and once with _")));
         }
     }
     Ok(values)
@@ -235,7 +235,7 @@ fn syntax_hint(line: &str) -> Option<String> {
     let is_wrong = |value: &str| toml::from_str::<toml::Table>(&format!("value = {value}")).is_err();
     let quoted = format!("\"{}\"", value.trim_matches(['"', '\'']));
     (is_wrong(value) && !is_wrong(&quoted))
-        .then(|| format!("; a text has quotes: {} = {}", excerpt(key), excerpt(&quoted)))
+        .then(|| format!("; a string needs quotes: {} = {}", excerpt(key), excerpt(&quoted)))
 }
 
 /// Returns the line on which `key` is set.
@@ -266,7 +266,7 @@ fn check(flag: &Arg, value: &str) -> Result<(), String> {
     let long = flag.get_long().unwrap_or_default();
     if matches!(flag.get_action(), ArgAction::SetTrue) {
         let is_truth = ["true", "false"].contains(&value);
-        return if is_truth { Ok(()) } else { Err("true or false is expected".to_owned()) };
+        return if is_truth { Ok(()) } else { Err("expected true or false".to_owned()) };
     }
     let alone = flag.clone().required(false).required_unless_present(NONE);
     let alone = alone.conflicts_with(NONE).global(false).env(None::<&str>);
@@ -423,16 +423,16 @@ fn settings(
 
 fn example(command: &Command, service: &str) -> String {
     let mut text = format!(
-        "# Settings of a node: eraft serve {service} --config FILE\n\
-         # Each counts less than its variable (ERAFT_HEARTBEAT for heartbeat), and that less than its flag.\n\
-         # The file is read when the node starts. SIGHUP lets the node read it again; then those count that change at once.\n"
+        "# Node configuration. Usage: eraft serve {service} --config FILE\n\
+         # Flags take precedence over environment variables (such as ERAFT_HEARTBEAT), and both over this file.\n\
+         # The node reads this file at startup. SIGHUP reloads it and applies the settings that need no restart.\n"
     );
     for flag in flags_of(command, service) {
         let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
         text += "\n";
         help.lines().for_each(|line| text += &format!("# {}\n", line.trim()));
         let long = flag.get_long().unwrap_or_default();
-        text += &format!("# Changes {}.\n", changes(is_at_once(long)));
+        text += &format!("# A change takes effect {}.\n", changes(is_at_once(long)));
         let value = default_of(&flag).or_else(|| {
             let names = flag.get_value_names()?;
             names.first().map(ToString::to_string)

@@ -9,8 +9,8 @@ use clap::builder::Resettable;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
-/// Makes one line of each sentence below the flags of `command` and of all below it, so that it is wrapped for whichever
-/// terminal shows it. Examples, which are indented, stay as they are.
+/// Joins the lines of each sentence in the `after_help` text of `command` and its subcommands, so that clap can wrap it
+/// to the terminal's width. Indented examples are left unchanged.
 pub(super) fn with_whole_sentences(command: Command) -> Command {
     let command = match command.get_after_help().map(|help| whole_sentences(&help.to_string())) {
         Some(help) => command.after_help(help),
@@ -32,7 +32,7 @@ fn whole_sentences(help: &str) -> String {
     lines.join("\n")
 }
 
-/// Writes a page for `command` and for each command below it into `directory`, which is made if it does not exist.
+/// Writes man pages for `command` and all its subcommands into `directory`, creating the directory if necessary.
 pub(super) fn write_pages(command: Command, directory: &Path) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let mut command = command.disable_help_subcommand(true);
@@ -89,9 +89,9 @@ mod tests {
     #[test]
     fn only_sentences_are_joined() {
         let help =
-            "Examples:\n  eraft one\n  eraft two\n\nThis goes on\nhere. Another one.\nExit codes: 1,\n3.";
+            "Examples:\n  eraft one\n  eraft two\n\nThis continues\nhere. Another one.\nExit codes: 1,\n3.";
         let whole =
-            "Examples:\n  eraft one\n  eraft two\n\nThis goes on here. Another one.\nExit codes: 1, 3.";
+            "Examples:\n  eraft one\n  eraft two\n\nThis continues here. Another one.\nExit codes: 1, 3.";
         assert_eq!(whole_sentences(help), whole);
     }
 
@@ -119,7 +119,7 @@ mod tests {
             for named in text.split("`eraft ").skip(1).filter_map(|rest| rest.split('`').next()) {
                 let mut command = &cli;
                 for word in named.split_whitespace() {
-                    // What follows the last command's name are its arguments.
+                    // The words after the last subcommand are its arguments.
                     let is_name = word.bytes().all(|byte| byte.is_ascii_lowercase());
                     if !is_name || !command.has_subcommands() {
                         break;

@@ -28,7 +28,7 @@ pub(super) struct Set {
 
 /// Describes when a change to a setting takes effect.
 pub(super) fn changes(is_at_once: bool) -> &'static str {
-    if is_at_once { "at once" } else { "at the next start" }
+    if is_at_once { "immediately" } else { "at the next start" }
 }
 
 /// Prints the settings of a node.

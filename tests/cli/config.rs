@@ -41,7 +41,7 @@ fn a_variable_that_hides_the_nodes_of_the_file_is_warned_of() {
         node.rest_of_stderr()
     };
     let log = log_with(&addresses(port, 1));
-    assert!(log.contains(&format!("ERAFT_CLUSTER={} counts", addresses(port, 1))), "{log}");
+    assert!(log.contains(&format!("ERAFT_CLUSTER={} overrides", addresses(port, 1))), "{log}");
     let log = log_with(&format!("1=127.0.0.1:{port},2=127.0.0.1:{}", port + 1));
     assert!(!log.contains("ERAFT_CLUSTER"), "they are the same nodes: {log}");
 }

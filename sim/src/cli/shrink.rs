@@ -268,7 +268,7 @@ mod tests {
                 "{said}"
             );
             let page = page(&small, "small.json", &Scene::new([]), &[]);
-            assert!(page.contains(&format!("fake, seed 7, with the draws of seed {}<", small.seed)));
+            assert!(page.contains(&format!("fake, seed 7, shrunk plan run with seed {}<", small.seed)));
         }
     }
 }

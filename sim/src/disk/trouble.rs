@@ -34,7 +34,7 @@ impl Device {
         };
         let mut ended: Vec<String> = Vec::new();
         for (place, operation) in std::mem::take(&mut state.queue).into_iter().enumerate() {
-            set_outcome(&operation.slot, Err(StorageError::Closed("its node has ended".into())));
+            set_outcome(&operation.slot, Err(StorageError::Closed("the node has stopped".into())));
             if matches!(operation.work, Work::Open { .. }) {
                 continue;
             }

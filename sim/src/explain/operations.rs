@@ -105,7 +105,7 @@ mod tests {
         ];
         let mut scene = Scene::new(["n1", "c1", "c2"].map(str::to_owned));
         (scene.epoch_ns, scene.clients, scene.end) = (5_000_000, vec![1, 2, 2], 9);
-        scene.begin(8, &["c2"], "down", "c2 down", "its process ends");
+        scene.begin(8, &["c2"], "down", "c2 down", "process exits");
         let operations = of(&mut scene, lines.join("\n").as_bytes());
         let found: Vec<_> = operations.iter().map(|it| (it.lane, it.begin, it.end, it.role)).collect();
         let (first, second) = ((1, 1, Some(2), None), (2, 2, Some(4), Some(Role::Unplaceable)));

@@ -19,7 +19,8 @@ const COMMIT: usize = 7;
 pub(super) fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
     match event {
         Event::Opened { raft, applied, .. } => {
-            let text = format!("opened its disk: term {}, applied {}", raft.hard().term.0, applied.index.0);
+            let text =
+                format!("recovered from disk: term {}, applied {}", raft.hard().term.0, applied.index.0);
             scene.happened(at, lane, "opened", &text, raft.hard().term.0, (applied.index.0, applied.index.0));
             scene.state(at, lane, numbers(raft));
         }
@@ -93,15 +94,22 @@ fn step(scene: &mut Scene, at: u64, lane: &str, input: Option<&Input>, effects: 
             }
         }
         Some(Input::Compact { through }) => {
-            scene.happened(at, lane, "compacted", &format!("dropped the log up to {}", through.0), 0, (0, 0));
+            scene.happened(
+                at,
+                lane,
+                "compacted",
+                &format!("compacted the log up to {}", through.0),
+                0,
+                (0, 0),
+            );
         }
         _ => {}
     }
     if now[ROLE] != before[ROLE] || (now[0] != before[0] && now[ROLE] != 0) {
         let word = match raft.role() {
             Role::Follower => "follows",
-            Role::PreCandidate { .. } => "asks whether it could win",
-            Role::Candidate { .. } => "stands for election",
+            Role::PreCandidate { .. } => "starts a pre-vote",
+            Role::Candidate { .. } => "becomes candidate",
             Role::Leader(_) => "leads",
         };
         scene.happened(at, lane, "role", &format!("{word} in term {term}"), term, (0, 0));
@@ -145,7 +153,7 @@ fn effect(scene: &mut Scene, at: u64, lane: &str, effect: &Effect) {
         }
         Effect::InstallSnapshot { base } => {
             let Position { index, term } = base.position;
-            let text = format!("has a whole snapshot of {}@{}, and switches to it", index.0, term.0);
+            let text = format!("received a snapshot of {}@{} and installs it", index.0, term.0);
             scene.happened(at, lane, "snapshot", &text, term.0, around(base.position));
         }
         Effect::SendSnapshot { to, .. } => {
@@ -224,7 +232,7 @@ pub(super) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &st
             scene.begin(at, &[node], &format!("stays {text}"), "", &format!("stays {text} to the end"));
         }
         (node, "node.end" | "node.exit") => {
-            let why = if text == "power" { "loses power" } else { "its process ends" };
+            let why = if text == "power" { "loses power" } else { "process exits" };
             scene.happened(at, node, "down", why, 0, (0, 0));
             if !scene.is_open(&format!("{node} down")) {
                 scene.begin(at, &[node], "down", &format!("{node} down"), why);
@@ -232,7 +240,7 @@ pub(super) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &st
             scene.lose_writes(at, node);
         }
         (node, "node.start") => {
-            scene.happened(at, node, "up", "is started", 0, (0, 0));
+            scene.happened(at, node, "up", "starts", 0, (0, 0));
             scene.finish(at, &format!("{node} down"), "");
         }
         ("script", "client.invoke") => scene.happened(at, "script", "asked", text, 0, (0, 0)),
@@ -282,6 +290,6 @@ mod tests {
                 ("operation", 13, None),
             ]
         );
-        assert_eq!(scene.lanes.iter().count(), 4, "a command is no lane");
+        assert_eq!(scene.lanes.iter().count(), 4, "a command does not get its own lane");
     }
 }

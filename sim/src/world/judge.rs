@@ -76,9 +76,10 @@ pub(crate) fn judge(
             let fingerprint = format!("never delivered or never judged: {}", missing.join(", "));
             let is_oracle = |id: &&String| oracles::ids().any(|oracle| oracle == id.as_str());
             let silent: Vec<&String> = missing.iter().filter(is_oracle).collect();
-            let mut message = fingerprint.clone();
+            let mut message =
+                format!("faults never delivered or oracles never exercised: {}", missing.join(", "));
             if !silent.is_empty() {
-                message.push_str(&format!("; leave out what it cannot show: [checks] skip = {silent:?}"));
+                message.push_str(&format!("; to skip these oracles, set [checks] skip = {silent:?}"));
             }
             violation = Some(Violation { fingerprint, message, oracle: "vacuous".to_owned() });
         }

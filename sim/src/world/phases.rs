@@ -148,7 +148,7 @@ fn heal(world: &World, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
             1 => {
                 world.start(id);
                 world.net.partition(
-                    &format!("{} for good", places::name(id)),
+                    &format!("{} permanently", places::name(id)),
                     Partition::Isolate(Party::Node(id)),
                 );
             }
@@ -171,7 +171,7 @@ fn heal(world: &World, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
 /// Where members change, all nodes are healthy, and the present members have to follow the leader.
 async fn leader(world: &World, begun: Duration, healthy: &[NodeId]) -> Option<Duration> {
     let configuration = &world.plan.configuration;
-    // A timeout is drawn up to twice the setting; a node that was restarted has to open its disk first.
+    // An election timeout can be twice the setting, and a restarted node first has to open its disk.
     let bound_ms = configuration.phases.leader_timeouts * 2 * configuration.cluster.election_timeout_ms;
     loop {
         let waited = world.time.elapsed() - begun;

@@ -24,10 +24,10 @@ fn what_is_wrong_is_told_with_its_line_and_a_remedy() {
     for (text, line, told) in [
         ("id = 1\nhartbeat = \"50ms\"", 2, "did you mean `heartbeat`?"),
         ("\nheartbeat = \"50\"", 2, "heartbeat:"),
-        ("heartbeat = { ms = 50 }", 1, "a text, a number or a list"),
+        ("heartbeat = { ms = 50 }", 1, "a string, a number or a list"),
         ("id = 1\nid = 2", 2, "duplicate key"),
-        ("id = 1\ncluster = a:1 # mine", 2, "a text has quotes: cluster = \"a:1\""),
-        ("id = 1\ncluster = \"a:1", 2, "a text has quotes: cluster = \"a:1\""),
+        ("id = 1\ncluster = a:1 # mine", 2, "a string needs quotes: cluster = \"a:1\""),
+        ("id = 1\ncluster = \"a:1", 2, "a string needs quotes: cluster = \"a:1\""),
         ("log-level = \"info\"\nlog_level = \"info\"", 2, "twice"),
         ("config = \"other.toml\"", 1, "there is no setting"),
     ] {
@@ -93,7 +93,8 @@ fn table() -> String {
             }
         }
     }
-    let mut table = "| setting | default | a change counts | what it is |\n|---|---|---|---|\n".to_owned();
+    let mut table =
+        "| setting | default | a change takes effect | description |\n|---|---|---|---|\n".to_owned();
     for (flag, services) in rows {
         let long = flag.get_long().unwrap_or_default();
         let default = default_of(&flag).map_or_else(String::new, |default| format!("`{default}`"));

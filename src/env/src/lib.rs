@@ -77,12 +77,12 @@ mod tests {
         let (go, gone) = oneshot::channel();
         let (done, is_done) = oneshot::channel();
         let mut work = spawn(async move {
-            gone.await.expect("it is told to go on");
-            done.send(()).expect("the test waits");
+            gone.await.expect("the test sends the signal to continue");
+            done.send(()).expect("the test is waiting");
         });
         assert!((&mut work).now_or_never().is_none());
         drop(work);
-        go.send(()).expect("the work is still there");
+        go.send(()).expect("the task is still running");
         assert_eq!(is_done.await, Ok(()));
     }
 
@@ -91,7 +91,7 @@ mod tests {
         let (done, is_done) = oneshot::channel();
         let mut work = spawn(async move {
             tokio::task::yield_now().await;
-            done.send(()).expect("the test waits");
+            done.send(()).expect("the test is waiting");
         });
         assert!((&mut work).now_or_never().is_none());
         assert_eq!(is_done.await, Ok(()));

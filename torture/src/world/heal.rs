@@ -82,7 +82,7 @@ impl World {
             }
         };
         self.cluster.start(id).map_err(|error| error.to_string())?;
-        self.net.links.begin(&format!("{name} for good"), effect);
+        self.net.links.begin(&format!("{name} permanently"), effect);
         Ok(())
     }
 

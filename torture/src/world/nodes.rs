@@ -25,7 +25,7 @@ impl World {
             sleep(LOOK_EVERY).await;
             for (id, status) in self.cluster.ended() {
                 let name = self.cluster.layout().nodes()[&id].name();
-                self.note(&format!("{name} ended by itself: {status}"));
+                self.note(&format!("{name} exited on its own: {status}"));
                 if status.code() != Some(UNHEALTHY) || !self.cluster.may_fail(id) {
                     let said = self.cluster.last_lines(id, LINES_SHOWN).join(" | ");
                     let message =

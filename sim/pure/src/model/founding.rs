@@ -137,7 +137,7 @@ impl Beginning {
 
 impl State {
     fn join(&mut self, id: NodeId, membership: Membership) {
-        let node = self.nodes.get_mut(&id).expect("it is in the list");
+        let node = self.nodes.get_mut(&id).expect("the node is in the list");
         self.joined.entry(membership.clone()).or_default().insert(node.store, true);
         node.group = Some(membership);
         node.founding = None;
@@ -287,8 +287,8 @@ impl Model for Beginning {
 
 type Holds = fn(&Beginning, &State) -> bool;
 
-const BEGUN: &str = "everybody belongs to one group";
-const OUTSIDE: &str = "a replaced disk stays outside";
+const BEGUN: &str = "all nodes belong to one group";
+const OUTSIDE: &str = "a node with a replaced disk is not admitted";
 
 const REACHED: [(&str, Holds); 2] = [
     (BEGUN, |model, state| state.joined.values().any(|joined| joined.len() as u64 == model.nodes)),
@@ -329,7 +329,7 @@ pub(super) fn spec(model: Beginning) -> Spec<Beginning> {
 pub(super) fn all() -> Vec<Beginning> {
     let pair = Beginning {
         name: "founding.pair",
-        about: "two empty nodes begin while one starts again and a disk is replaced",
+        about: "two empty nodes bootstrap while one restarts and a disk is replaced",
         start: Start::Anew,
         nodes: 2,
         restarts: 1,
@@ -345,14 +345,14 @@ pub(super) fn all() -> Vec<Beginning> {
         pair,
         Beginning {
             name: "founding.beside",
-            about: "two nodes with new disks start beside the one that has the data",
+            about: "two nodes with new disks start next to one that has data",
             start: Start::Beside,
             reaches: &[OUTSIDE],
             ..of_three.clone()
         },
         Beginning {
             name: "founding.late",
-            about: "the word of a group comes late, whose founder has lost its disk",
+            about: "a bootstrap response arrives after the group's creator has lost its disk",
             start: Start::Late,
             reaches: &[BEGUN, OUTSIDE],
             ..of_three

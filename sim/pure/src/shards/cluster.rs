@@ -196,12 +196,13 @@ impl Cluster {
         let follower = group.follower();
         let next = CtrlerQuery::Next { after: follower.adopted(), group: group.id };
         let CtrlerAnswer::Next { config, latest, oldest, past } = self.ask(&next, behind)? else {
-            unreachable!("an answer to another question")
+            unreachable!("the answer does not match the query")
         };
         let mut answer = CtrlerAnswer::Config { config, latest, oldest };
         // An oldest config may be dropped between two queries, but not within this loop.
         for _ in 0..3 {
-            let refused = |why| ("sim.liveness", format!("group {} does not go on: {why}", group.id));
+            let refused =
+                |why| ("sim.liveness", format!("group {} cannot adopt the next config: {why}", group.id));
             match follower.next(past, &answer).map_err(refused)? {
                 Follow::Wait => return Ok(None),
                 Follow::Ask(query) => answer = self.ask(&query, behind)?,
@@ -232,7 +233,10 @@ impl Cluster {
         let must_not = placement::must_be_refused(&before, change);
         let made = match (self.controllers.change(change.clone()), must_not) {
             (Ok(num), Some(why)) => {
-                return Err(("ctrler.refused", format!("config {num} was made of {change:?}, but {why}")));
+                return Err((
+                    "ctrler.refused",
+                    format!("config {num} was created by {change:?}, although {why}"),
+                ));
             }
             (Ok(_), None) => self.controllers.note_latest().map_err(|what| ("ctrler.balanced", what))?,
             (Err(_), _) => None,

@@ -16,18 +16,18 @@ pub fn must_be_refused(config: &Config, change: &Of) -> Option<&'static str> {
     let names = |groups: &pb::Groups| groups.groups.iter().map(|group| group.group).collect::<Vec<_>>();
     match change {
         Of::Join(groups) if groups.groups.is_empty() => Some("no group is named"),
-        Of::Join(groups) if names(groups).contains(&0) => Some("group 0 is nobody"),
-        Of::Join(groups) if names(groups).iter().any(joined) => Some("it is joined already"),
+        Of::Join(groups) if names(groups).contains(&0) => Some("0 is not a valid group ID"),
+        Of::Join(groups) if names(groups).iter().any(joined) => Some("the group has already joined"),
         Of::Join(groups) if groups.groups.iter().any(|group| group.addresses.is_empty()) => {
-            Some("it has no addresses")
+            Some("the group has no addresses")
         }
-        Of::Update(groups) if !names(groups).iter().all(joined) => Some("it is not joined"),
+        Of::Update(groups) if !names(groups).iter().all(joined) => Some("the group has not joined"),
         Of::Leave(leave) if leave.groups.is_empty() => Some("no group is named"),
-        Of::Leave(leave) if !leave.groups.iter().all(joined) => Some("it is not joined"),
+        Of::Leave(leave) if !leave.groups.iter().all(joined) => Some("the group has not joined"),
         Of::Move(to) if config.placement(ShardId(to.shard)).is_none() => Some("there is no such shard"),
-        Of::Move(to) if !joined(&to.group) => Some("it is not joined"),
+        Of::Move(to) if !joined(&to.group) => Some("the group has not joined"),
         Of::Unpin(shard) if !config.placement(ShardId(*shard)).is_some_and(|placement| placement.pinned) => {
-            Some("it is not pinned")
+            Some("the shard is not pinned")
         }
         _ => None,
     }
@@ -136,7 +136,7 @@ mod tests {
         let join = Of::Join(pb::Groups::default());
         let oracle = |owners: &[u64]| judge(&before, &after(owners), &join).err().map(|(oracle, _)| oracle);
         assert_eq!(oracle(&[1, 1, 2, 2]), None);
-        assert_eq!(oracle(&[1, 2, 1, 2]), None, "which ones is not judged here");
+        assert_eq!(oracle(&[1, 2, 1, 2]), None, "the choice of shards is not checked here");
         assert_eq!(oracle(&[1, 1, 1, 2]), Some("ctrler.balanced"));
         assert_eq!(judge(&before, &config(2, &[1, 1, 2, 2]), &join).unwrap_err().0, "ctrler.minimal");
         let before = after(&[1, 1, 2, 2]);

@@ -443,7 +443,7 @@ mod tests {
         let (mut backoff, at) = (Backoff::default(), |ms_after| Moment::default().after(ms(ms_after)));
         assert_eq!([20, 40, 500].map(|pause_ms| backoff.next_ms(pause_ms, false, at(0))), [40, 80, 500]);
         assert_eq!((backoff.next_ms(500, true, at(10)), backoff.next_ms(20, true, at(AGREE_MS))), (20, 20));
-        assert_eq!(backoff.next_ms(20, true, at(AGREE_MS + 10)), 40, "one of them cannot reach the others");
+        assert_eq!(backoff.next_ms(20, true, at(AGREE_MS + 10)), 40, "one node cannot reach the others");
         assert_eq!((backoff.next_ms(40, false, at(5_000)), backoff.next_ms(80, true, at(5_100))), (80, 20));
     }
 

@@ -205,7 +205,9 @@ mod tests {
             id: NodeId(id),
             nodes: Default::default(),
         };
-        check_identity(&volume, &identity, &surroundings(id), Mutants::default()).await.expect("it is new");
+        check_identity(&volume, &identity, &surroundings(id), Mutants::default())
+            .await
+            .expect("the directory is new");
         let (base, base_membership) = (Some(pb::Position::default()), Some((&members()).into()));
         let mut batch = Batch::new();
         batch.put("h", pb::HardState { term: 1, vote: 0, base, base_membership }.encode_to_vec());
@@ -220,11 +222,11 @@ mod tests {
     async fn a_recovery_that_was_interrupted_goes_on_under_its_name() {
         let (volume, around) = (member(1, None).await, surroundings(1));
         assert!(volume.fail_next_write("log", StorageError::Full { action: "a test".to_owned() }));
-        force_new_group(&volume, "c-2", &around).await.expect_err("it is interrupted");
-        let node = stopped_node(&volume).await.expect("it is whole");
+        force_new_group(&volume, "c-2", &around).await.expect_err("the recovery is interrupted");
+        let node = stopped_node(&volume).await.expect("the directory is intact");
         assert!(node.cluster_id == "c-2" && node.members == members() && node.may_become("c-2"));
-        force_new_group(&volume, "c-2", &around).await.expect("it goes on");
-        let node = stopped_node(&volume).await.expect("it is whole");
+        force_new_group(&volume, "c-2", &around).await.expect("the recovery resumes");
+        let node = stopped_node(&volume).await.expect("the directory is intact");
         assert_eq!(node.members.members(), [NodeId(1)].into());
         let grown = Recovery { members: members(), ..node };
         assert!(!grown.may_become("c-2") && grown.may_become("c-3"));
@@ -234,7 +236,10 @@ mod tests {
     async fn force_new_group_gives_each_survivor_its_own_later_epoch_once() {
         let (first, second) = (member(1, None).await, member(2, None).await);
         let recover = async |volume: &MemoryVolume, seed| {
-            force_new_group(volume, "c-2", &surroundings(seed)).await.expect("it is intact").identity
+            force_new_group(volume, "c-2", &surroundings(seed))
+                .await
+                .expect("the directory is intact")
+                .identity
         };
         let (one, other) = (recover(&first, 1).await, recover(&second, 2).await);
         assert_eq!(one.relation_to(ORIGINAL), Relation::Later);
@@ -248,12 +253,12 @@ mod tests {
         let volume = member(2, Some(drill)).await;
         let too_low = UnfenceOptions { epoch: Some(3), ..UnfenceOptions::default() };
         assert!(matches!(unfence(&volume, &too_low).await, Err(UnfenceError::EpochTooLow { least: 4, .. })));
-        let unfenced = unfence(&volume, &UnfenceOptions::default()).await.expect("it is fenced");
+        let unfenced = unfence(&volume, &UnfenceOptions::default()).await.expect("the node is fenced");
         assert_eq!(
             (unfenced.relation_to(drill), unfenced.relation_to(ORIGINAL)),
             (Relation::Later, Relation::Same)
         );
-        let node = stopped_node(&volume).await.expect("it is intact");
+        let node = stopped_node(&volume).await.expect("the directory is intact");
         assert_eq!((node.record.fenced_by, node.members), (None, members()));
         assert!(matches!(
             unfence(&volume, &UnfenceOptions::default()).await,

@@ -69,9 +69,9 @@ pub fn refusal(refusal: Refusal) -> String {
     match refusal {
         Refusal::NotLeader(Some(leader)) => format!("ask {leader}"),
         Refusal::NotLeader(None) => "no leader is known".to_owned(),
-        Refusal::Transferring(to) => format!("leadership is on its way to {to}"),
-        Refusal::NotVoter => "it has no vote".to_owned(),
-        Refusal::Changing => "the members are changing".to_owned(),
-        Refusal::Overloaded => "too much is waiting".to_owned(),
+        Refusal::Transferring(to) => format!("leadership is being transferred to {to}"),
+        Refusal::NotVoter => "not a voter".to_owned(),
+        Refusal::Changing => "a membership change is in progress".to_owned(),
+        Refusal::Overloaded => "overloaded".to_owned(),
     }
 }

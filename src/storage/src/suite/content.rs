@@ -38,8 +38,8 @@ pub(super) async fn an_empty_value_is_not_a_missing_key<H: Harness>(harness: &mu
     let volume = harness.fresh().await;
     let store = open(&volume, "log").await;
     write(&store, puts([("empty", ""), ("", "of the empty key")])).await;
-    assert_eq!(get(&*store, "empty"), Some(Vec::new()), "an empty value is there");
-    assert_eq!(get(&*store, "missing"), None, "a missing key is not there");
+    assert_eq!(get(&*store, "empty"), Some(Vec::new()), "a key with an empty value exists");
+    assert_eq!(get(&*store, "missing"), None, "a missing key has no value");
     assert_eq!(get(&*store, "").as_deref(), Some(&b"of the empty key"[..]), "the empty key is a key");
     assert_eq!(all(&*store)[0].0, b"", "the empty key is the first");
 }
@@ -63,12 +63,12 @@ pub(super) async fn pages_are_in_order_and_bounded<H: Harness>(harness: &mut H) 
 
     let bytes = |bytes_max| page(&*store, &KeyRange::all(), PageLimit { pairs_max: 50, bytes_max }).len();
     assert_eq!(bytes(0), 1, "a page makes progress even if its first pair is too large");
-    assert_eq!(bytes(12), 1, "a page stops at the pair that reaches its bytes");
-    assert_eq!(bytes(13), 2, "a page takes another pair while it has room");
+    assert_eq!(bytes(12), 1, "a page stops at the pair that reaches the byte limit");
+    assert_eq!(bytes(13), 2, "a page takes another pair while it is below the byte limit");
     assert_eq!(
         page(&*store, &KeyRange::all(), PageLimit { pairs_max: 0, bytes_max: 9 }),
         [],
-        "no pairs asked for"
+        "a limit of 0 pairs gives an empty page"
     );
 
     let some = |start: &[u8], end: &[u8]| {
@@ -113,7 +113,7 @@ pub(super) async fn a_later_write_of_a_batch_wins<H: Harness>(harness: &mut H) {
     batch.put("delete-put", "2");
     write(&store, batch).await;
     let expected = [("delete-put", "2"), ("put-put", "2")].map(|(k, v)| (k.into(), v.into()));
-    assert_eq!(all(&*store), expected, "the last write to a key in a batch decides");
+    assert_eq!(all(&*store), expected, "the last write to a key in a batch wins");
 }
 
 pub(super) async fn arbitrary_bytes_come_back<H: Harness>(harness: &mut H) {
@@ -128,7 +128,7 @@ pub(super) async fn arbitrary_bytes_come_back<H: Harness>(harness: &mut H) {
         })
         .collect();
     write(&store, puts(pairs.clone())).await;
-    assert_eq!(all(&*store), pairs, "keys and values of any bytes come back as they were");
+    assert_eq!(all(&*store), pairs, "keys and values of any bytes round-trip unchanged");
 }
 
 pub(super) async fn large_values_come_back<H: Harness>(harness: &mut H) {
@@ -138,9 +138,9 @@ pub(super) async fn large_values_come_back<H: Harness>(harness: &mut H) {
     write(&store, puts([(&b"large"[..], &large[..]), (b"small", b"s")])).await;
     assert!(
         get(&*store, "large").as_ref() == Some(&large),
-        "a value of {LARGE_VALUE_BYTES} bytes comes back"
+        "a value of {LARGE_VALUE_BYTES} bytes round-trips"
     );
-    assert_eq!(get(&*store, "small").as_deref(), Some(&b"s"[..]), "its neighbour comes back");
+    assert_eq!(get(&*store, "small").as_deref(), Some(&b"s"[..]), "the adjacent key is intact");
     let first = page(&*store, &KeyRange::all(), PageLimit { pairs_max: 10, bytes_max: 1 });
     assert_eq!(first.len(), 1, "a large value fills its page alone");
 }
@@ -161,10 +161,10 @@ pub(super) async fn a_snapshot_is_untouched_by_later_writes<H: Harness>(harness:
     batch.delete("b");
     write(&store, batch).await;
     let expected = [("a", "1"), ("b", "1")].map(|(k, v)| (k.into(), v.into()));
-    assert_eq!(all(&*snapshot), expected, "a snapshot pages what was there when it was taken");
+    assert_eq!(all(&*snapshot), expected, "a snapshot returns the pairs that existed when it was taken");
     assert_eq!(get(&*snapshot, "b").as_deref(), Some(&b"1"[..]), "a snapshot still has a key deleted since");
     assert_eq!(get(&*snapshot, "c"), None, "a snapshot lacks a key written since");
-    assert_eq!(get(&*store, "b"), None, "the store itself goes on");
+    assert_eq!(get(&*store, "b"), None, "the store reflects writes made after the snapshot");
     let later = expect(store.snapshot(), "a second snapshot");
     drop(snapshot);
     assert_eq!(get(&*later, "a").as_deref(), Some(&b"2"[..]), "snapshots are independent of each other");
@@ -177,7 +177,7 @@ pub(super) async fn writes_take_effect_and_complete_in_order<H: Harness>(harness
         store.write(puts([("counter".to_string(), i.to_string()), (format!("key{i:06}"), i.to_string())]))
     };
     let mut writes: Vec<_> = (0..QUEUED_WRITES).map(write_of).collect();
-    let last = writes.pop().expect("there are some");
+    let last = writes.pop().expect("writes were queued");
     expect(last.await, "the last of many queued writes");
     for (i, write) in writes.into_iter().enumerate() {
         if i % POLLS_AT_A_TIME == 0 {
@@ -194,11 +194,15 @@ pub(super) async fn writes_take_effect_and_complete_in_order<H: Harness>(harness
         Some(last),
         "writes take effect in the order in which they were made"
     );
-    assert_eq!(all(&*store).len(), QUEUED_WRITES as usize + 1, "every queued write is there");
+    assert_eq!(all(&*store).len(), QUEUED_WRITES as usize + 1, "every queued write is applied");
     // A write takes effect even if its future is never polled.
     drop(store.write(puts([("dropped", "1")])));
     write(&store, puts([("after", "1")])).await;
-    assert_eq!(get(&*store, "dropped").as_deref(), Some(&b"1"[..]), "calling is what writes, not polling");
+    assert_eq!(
+        get(&*store, "dropped").as_deref(),
+        Some(&b"1"[..]),
+        "a write takes effect even if its future is never polled"
+    );
 }
 
 /// Gives other tasks a turn, under any executor.
@@ -226,7 +230,7 @@ pub(super) async fn stores_are_separate_listed_and_removed<H: Harness>(harness: 
     assert!(volume.remove("state.2.tmp").await.is_err(), "an open store is not removed");
     drop(state);
     expect(volume.remove("state.2.tmp").await, "removing a closed store");
-    expect(volume.remove("state.2.tmp").await, "removing a store that is not there");
+    expect(volume.remove("state.2.tmp").await, "removing a store that does not exist");
     assert_eq!(list().await, ["log"], "a removed store is not listed");
     let state = open(&volume, "state.2.tmp").await;
     assert_eq!(all(&*state), [], "a store made after a removal is empty");
@@ -239,32 +243,32 @@ pub(super) async fn a_store_opens_once<H: Harness>(harness: &mut H) {
     write(&store, puts([("a", "1")])).await;
     assert!(volume.open("log").await.is_err(), "an open store does not open a second time");
     write(&store, puts([("b", "1")])).await;
-    assert_eq!(all(&*store).len(), 2, "the refusal does not disturb the store that is open");
+    assert_eq!(all(&*store).len(), 2, "the failed open does not affect the open store");
     drop(store);
     let store = open(&volume, "log").await;
-    assert_eq!(all(&*store).len(), 2, "a closed store opens again at once, with its content");
+    assert_eq!(all(&*store).len(), 2, "a closed store reopens immediately with its content");
 }
 
 pub(super) async fn bad_names_are_refused<H: Harness>(harness: &mut H) {
     let volume = harness.fresh().await;
     let long = "x".repeat(crate::names::NAME_BYTES_MAX + 1);
     for name in ["", ".", "..", ".hidden", "a/b", "../x", "Upper", "a b", "a\0b", "ü", "stores", &long] {
-        assert!(volume.open(name).await.is_err(), "{name:?} is no name for a store");
-        assert!(volume.remove(name).await.is_err(), "{name:?} is no name for a store to remove");
-        assert!(volume.read_file(name).await.is_err(), "{name:?} is no name for a file to read");
-        assert!(volume.replace_file(name, vec![1]).await.is_err(), "{name:?} is no name for a file");
+        assert!(volume.open(name).await.is_err(), "{name:?} is not a valid store name");
+        assert!(volume.remove(name).await.is_err(), "{name:?} is not a valid name of a store to remove");
+        assert!(volume.read_file(name).await.is_err(), "{name:?} is not a valid name of a file to read");
+        assert!(volume.replace_file(name, vec![1]).await.is_err(), "{name:?} is not a valid file name");
     }
     assert_eq!(
         expect(volume.list().await, "listing the stores"),
         [""; 0],
-        "a refused name leaves nothing behind"
+        "a rejected name creates no store"
     );
 }
 
 pub(super) async fn files_are_replaced<H: Harness>(harness: &mut H) {
     let volume = harness.fresh().await;
     let read = async || expect(volume.read_file("current").await, "reading a small file");
-    assert_eq!(read().await, None, "a missing file is not there");
+    assert_eq!(read().await, None, "a missing file reads as None");
     expect(volume.replace_file("current", Vec::new()).await, "making an empty file");
     assert_eq!(read().await, Some(Vec::new()), "an empty file is not a missing one");
     for content in [&b"state.1"[..], b"state.2", b"s", &[0xff; 100_000]] {
@@ -286,7 +290,7 @@ pub(super) async fn a_failed_write_closes_the_store<H: Harness>(harness: &mut H)
     for attempt in 0..3 {
         match store.write(puts([("after", "1")])).await {
             Err(StorageError::Closed(reason)) => {
-                assert!(!reason.is_empty(), "the refusal says why");
+                assert!(!reason.is_empty(), "the error includes a reason");
             }
             other => {
                 panic!("attempt {attempt} after a failed write should be refused as closed, but: {other:?}")

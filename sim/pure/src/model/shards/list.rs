@@ -51,7 +51,7 @@ const STAYS: Of = Of::Move(pb::Move { shard: 1, group: 1 });
 pub(in crate::model) fn all() -> Vec<Shards> {
     let there_and_back = Shards {
         name: "shards.back",
-        about: "a shard goes to another group and comes back, and another one stays",
+        about: "a shard migrates to another group and back, while a second shard stays",
         groups: 2,
         shards: 2,
         changes: || vec![join(&[1]), STAYS, join(&[2]), move_to(1)],
@@ -62,13 +62,13 @@ pub(in crate::model) fn all() -> Vec<Shards> {
         depth: 0,
         reaches: &[
             "a shard has moved",
-            "a shard is served although it leaves",
-            "a shard has come back",
-            "a shard came back while it was being deleted",
-            "a confirmation comes again",
-            "a chunk comes again",
-            "another shard is served while one is on its way",
-            "everything is where it belongs",
+            "a shard is served in the Leaving state",
+            "a shard has returned",
+            "a shard returned while its old copy was being deleted",
+            "a confirmation is duplicated",
+            "a chunk is duplicated",
+            "one shard is served while another migrates",
+            "all migrations are complete",
         ],
         mutants: Mutants::default(),
         brake: Brake::default(),
@@ -76,38 +76,38 @@ pub(in crate::model) fn all() -> Vec<Shards> {
     vec![
         Shards {
             name: "shards.move",
-            about: "a shard goes to another group under a client that appends and retries",
+            about: "a shard migrates while a client appends and retries",
             changes: || vec![join(&[1]), STAYS, join(&[2])],
             appends: 3,
             reaches: &[
                 "a shard has moved",
-                "a shard is served although it leaves",
-                "a confirmation comes again",
-                "a chunk comes again",
-                "everything is where it belongs",
+                "a shard is served in the Leaving state",
+                "a confirmation is duplicated",
+                "a chunk is duplicated",
+                "all migrations are complete",
             ],
             ..there_and_back.clone()
         },
         there_and_back.clone(),
         Shards {
             name: "shards.older",
-            about: "the same, in groups that stop a shard at the config which takes it from them",
+            about: "a migration between older groups, which freeze a shard on adopting the config",
             until_pulled: false,
-            reaches: &["a shard has come back", "everything is where it belongs"],
+            reaches: &["a shard has returned", "all migrations are complete"],
             ..there_and_back.clone()
         },
         Shards {
             name: "shards.three",
-            about: "a shard goes through a second group to a third one",
+            about: "a shard migrates through a second group to a third",
             groups: 3,
             shards: 1,
             changes: || vec![join(&[1]), join(&[2, 3]), move_to(2), move_to(3)],
-            reaches: &["a shard has moved", "a confirmation comes again", "everything is where it belongs"],
+            reaches: &["a shard has moved", "a confirmation is duplicated", "all migrations are complete"],
             ..there_and_back.clone()
         },
         Shards {
             name: "shards.dropped",
-            about: "a group leaves, is forgotten with the configs that it does not need, and comes back",
+            about: "a group leaves, the configs that it does not need are dropped, and it rejoins",
             shards: 1,
             begins_with: 1,
             changes: || {
@@ -116,7 +116,7 @@ pub(in crate::model) fn all() -> Vec<Shards> {
             },
             drops: true,
             appends: 0,
-            reaches: &["a config was left out", "a shard has moved", "everything is where it belongs"],
+            reaches: &["a config was skipped", "a shard has moved", "all migrations are complete"],
             ..there_and_back
         },
     ]

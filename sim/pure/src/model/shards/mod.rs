@@ -144,22 +144,22 @@ oracles! {
 /// States that a model can be asked to reach.
 const REACHED: [(&str, Holds); 9] = [
     ("a shard has moved", |_, state| state.owners(MOVING) > 1),
-    ("a shard is served although it leaves", |_, state| {
+    ("a shard is served in the Leaving state", |_, state| {
         let leaves = |seen: &judge::Seen| seen.of(MOVING).any(|held| held.state == ShardState::Leaving);
         state.cluster.seen.iter().any(leaves)
     }),
-    ("a shard has come back", |_, state| {
+    ("a shard has returned", |_, state| {
         let first = &state.cluster.seen[0];
         let is_back = first.of(MOVING).any(|held| is_whole(held.state) && held.epoch > ConfigNum(1));
         is_back && first.of(MOVING).all(|held| held.epoch > ConfigNum(1))
     }),
-    ("a shard came back while it was being deleted", |_, state| {
+    ("a shard returned while its old copy was being deleted", |_, state| {
         state.cluster.seen.iter().any(|seen| {
             let deletes = seen.of(MOVING).any(|held| held.state == ShardState::Deleting);
             deletes && seen.of(MOVING).any(|held| is_whole(held.state))
         })
     }),
-    ("a confirmation comes again", |_, state| {
+    ("a confirmation is duplicated", |_, state| {
         state.mail.iter().any(|mail| match mail {
             Mail::Ask(_, shard, Task::Tell { source, .. }) => {
                 let seen = &state.cluster.seen[place_of(source.group)];
@@ -168,7 +168,7 @@ const REACHED: [(&str, Holds); 9] = [
             _ => false,
         })
     }),
-    ("a chunk comes again", |_, state| {
+    ("a chunk is duplicated", |_, state| {
         state.mail.iter().any(|mail| match mail {
             Mail::Enter(place, command) => match operation(command) {
                 Some(Operation::Insert(insert)) => {
@@ -181,13 +181,13 @@ const REACHED: [(&str, Holds); 9] = [
             Mail::Ask(..) => false,
         })
     }),
-    ("another shard is served while one is on its way", |_, state| {
+    ("one shard is served while another migrates", |_, state| {
         let pulls = |seen: &judge::Seen| seen.of(MOVING).any(|held| held.state == ShardState::Pulling);
         let other = |seen: &judge::Seen| seen.of(ShardId(1)).any(|held| held.state == ShardState::Serving);
         state.cluster.seen.iter().any(pulls) && state.cluster.seen.iter().any(other)
     }),
-    ("everything is where it belongs", Shards::is_settled),
-    ("a config was left out", |_, state| {
+    ("all migrations are complete", Shards::is_settled),
+    ("a config was skipped", |_, state| {
         let oldest = state.cluster.controllers.oldest();
         oldest > ConfigNum(2) && state.cluster.seen.iter().any(|seen| seen.adopted.next() < oldest)
     }),
@@ -381,7 +381,7 @@ impl Model for Shards {
                 format!("group {} applies {:?}", place + 1, operation(command))
             }
             Action::Arrive(Mail::Ask(place, shard, task)) => {
-                format!("group {} does for shard {shard}: {task:?}", place + 1)
+                format!("group {} runs a task for shard {shard}: {task:?}", place + 1)
             }
             other => format!("{other:?}"),
         }
