@@ -57,8 +57,9 @@ impl Client {
         self.ask(Which::After(after), pb::Query { stale: true, wait_ms, ..pb::Query::default() }).await
     }
 
-    /// As [`Client::query`] for the config after `after`, or as [`Client::await_config`] if it `waits`, for `group`, which has
-    /// adopted config `after`. Also returns what the controllers know of the group.
+    /// Fetches the config after `after` on behalf of `group`, which has adopted config `after`. Long-polls like
+    /// [`Client::await_config`] if `waits` is set, and otherwise queries like [`Client::query`]. Also returns the
+    /// controllers' record of the group's history.
     #[doc(hidden)]
     pub async fn next_config(
         &self,
@@ -80,7 +81,7 @@ impl Client {
         })
     }
 
-    /// Reports that `group` has adopted all configs up to `reached`, and whether it still holds anything; see
+    /// Reports that `group` has adopted all configs up to `reached`, and whether it still holds shard data; see
     /// [`eraft_machine::ctrler`].
     pub async fn report(&self, group: GroupId, reached: ConfigNum, holds: bool) -> Outcome<()> {
         self.send_report(pb::Report { group: group.0, reached: reached.0, holds, ..pb::Report::default() })
@@ -221,7 +222,7 @@ struct Known {
 }
 
 impl ConfigCache {
-    /// Creates a cache that asks `ctrlers`, a client of the controllers.
+    /// Creates a cache that fetches configs through `ctrlers`, a client of the controllers.
     pub fn new(ctrlers: Client) -> Self {
         Self { ctrlers, known: Mutex::new(None), fetching: tokio::sync::Mutex::new(()) }
     }

@@ -52,12 +52,12 @@ impl Context {
         &self.surroundings.clock
     }
 
-    /// Draws the id of the next session.
+    /// Generates a random ID for the next session.
     pub(super) fn draw_id(&self) -> Draw {
         self.ids.lock().expect("nothing panics while it draws").next()
     }
 
-    /// The pause between attempts after one of `pause_ms`.
+    /// Returns the backoff that follows a backoff of `pause_ms`.
     pub(super) fn longer(&self, pause_ms: u64) -> u64 {
         self.options.backoff_ms.1.min(pause_ms.saturating_mul(2).max(1))
     }
@@ -76,14 +76,14 @@ impl Context {
 /// A request to whichever node can execute it.
 pub(super) struct Request<'a> {
     pub operation: request::Operation,
-    /// The shard that it is for, in a sharded store.
+    /// The target shard, in a sharded store.
     pub shard: Option<ShardId>,
-    /// The session of a mutation. With one, an attempt without an answer may have been executed.
+    /// The session of a mutation. If set, an attempt that got no response may have been executed.
     pub session: Option<&'a Session>,
 }
 
 impl Request<'_> {
-    /// An operation outside of a session: it changes nothing, or a repetition does no harm.
+    /// Creates a request without a session, for a read-only or idempotent operation.
     pub(super) fn new(operation: request::Operation) -> Self {
         Self { operation, shard: None, session: None }
     }
@@ -146,7 +146,7 @@ impl Referral {
 }
 
 impl Group {
-    /// Creates a group with these members. It connects to a node when that is first used.
+    /// Creates a group with these members. Connections are opened on first use.
     pub(super) fn new(context: Arc<Context>, members: &BTreeMap<NodeId, SocketAddr>) -> Self {
         let connection = |(node, address): (&NodeId, &SocketAddr)| {
             (
@@ -184,8 +184,8 @@ impl Group {
         self.lock().len()
     }
 
-    /// If the next operation would ask `node` first, makes it ask the member after `node` instead. If `node` leads, the
-    /// others refer the client back to it, and its answer makes it the first one again.
+    /// If `node` is the first member to try, moves that role to the member after it. If `node` is the leader, the other
+    /// members redirect the client to it, and its response makes it the first member again.
     pub(super) fn turn(&self, node: NodeId) {
         let next = self.after(node);
         let _ = self.first.compare_exchange(node.0, next.0, Ordering::Relaxed, Ordering::Relaxed);
@@ -274,7 +274,7 @@ impl Group {
         }
     }
 
-    /// Whether none of the nodes in the client's list can be used.
+    /// Whether none of the nodes in the client's list is usable.
     pub(super) fn is_out_of_reach(&self) -> bool {
         self.others().doubt >= GONE * self.lock().range(..=self.last_listed).count()
     }

@@ -143,7 +143,7 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// The result, or the reason why there is none. For callers that try again in either case.
+    /// Converts the outcome to a `Result`, for callers that retry both refused and unknown outcomes.
     #[doc(hidden)]
     pub fn into_result(self) -> Result<T, String> {
         match self {
@@ -208,7 +208,7 @@ enum Target {
 }
 
 impl Client {
-    /// Creates a client of the group whose members are `options.nodes`. It connects when it is first used.
+    /// Creates a client of the group whose members are `options.nodes`. The client connects on first use.
     pub fn new(options: ClientOptions, surroundings: Surroundings, recorder: Option<Arc<Recorder>>) -> Self {
         let context = Context::new(options, surroundings);
         let group = Group::new(context.clone(), &context.options.nodes);
@@ -216,8 +216,8 @@ impl Client {
         Self { context, recorder, target: Target::Group(Box::new(group), Box::new(session)) }
     }
 
-    /// Creates a client of the sharded store whose controllers are `options.nodes`. It asks them for the config when it
-    /// is first used, and finds the groups by it. Operators' commands and queries go to the controllers.
+    /// Creates a client of the sharded store whose controllers are `options.nodes`. The client fetches the config on
+    /// first use and routes requests with it. Operator commands and config queries go to the controllers.
     pub fn sharded(
         options: ClientOptions,
         surroundings: Surroundings,
@@ -261,7 +261,8 @@ impl Client {
         })
     }
 
-    /// Sets `key` if it holds exactly `expected`, or with `None` if it is missing. Returns whether it did so.
+    /// Sets `key` if its value equals `expected`, where `None` means that the key must not exist. Returns whether the
+    /// key was set.
     pub async fn cas(&self, key: Bytes, expected: Option<Bytes>, value: Bytes) -> Outcome<bool> {
         self.execute(Operation::Cas { key, expected, value }).await.and_then(|result| match result {
             OperationResult::Swapped(swapped) => Outcome::Ok(swapped),
@@ -280,7 +281,7 @@ impl Client {
         }
     }
 
-    /// Runs one operation to its end and records it.
+    /// Runs one operation to completion and records it in the history.
     pub async fn execute(&self, operation: Operation) -> Outcome<OperationResult> {
         let clock = self.context.clock();
         let recorded = self

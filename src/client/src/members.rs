@@ -15,8 +15,8 @@ pub fn named_members(addresses: &Addresses, link: &Link) -> BTreeMap<NodeId, Soc
     places.map(|(place, address)| (link.node_at(address, place), address)).collect()
 }
 
-/// Returns the members of a group at `addresses`, with those names looked up that exist at the moment; an error if none
-/// does. For code that connects by other means than a client of this library, which takes [`named_members`].
+/// Resolves `addresses` now and returns the members whose names could be resolved, or an error if none could. This is
+/// for code that opens its own connections; the clients of this library take [`named_members`].
 pub async fn members(addresses: &Addresses, link: &Link) -> Result<BTreeMap<NodeId, SocketAddr>, String> {
     let (mut members, mut failed) = (BTreeMap::new(), String::new());
     for (place, address) in (1..).zip(addresses.as_slice()) {

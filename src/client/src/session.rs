@@ -124,8 +124,8 @@ impl Session {
         self.state.lock().expect("nothing panics while it holds the session")
     }
 
-    /// Notes that the servers have forgotten the session of `asked`. The next operation opens another, unless there is
-    /// a new one already.
+    /// Records that the session of `asked` has expired on the servers. The next operation opens a new session, unless
+    /// one is already open.
     pub(super) fn forget(&self, asked: &request::Operation) {
         let mut state = self.lock();
         if matches!(asked, request::Operation::Execute(execute) if execute.client == state.client) {

@@ -81,7 +81,7 @@ impl Shards {
         known.sessions.entry(shard).or_insert_with(new).clone()
     }
 
-    /// Closes all sessions for which there is time.
+    /// Closes as many sessions as possible before the deadline.
     pub(super) async fn close(&self, deadline: Moment) {
         let sessions: Vec<Arc<Session>> = self.lock().sessions.values().cloned().collect();
         // The compiler cannot prove that this future is `Send` if it holds the iterator across the await.
@@ -89,7 +89,7 @@ impl Shards {
         futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
     }
 
-    /// Runs one operation to its end, at the shard of its key.
+    /// Runs one operation to completion on the shard that holds its key.
     pub(super) async fn execute(&self, operation: &Operation, deadline: Moment) -> Outcome<pb::Done> {
         let mut config = match self.config(deadline).await {
             Ok(config) => config,
@@ -110,7 +110,7 @@ impl Shards {
         }
     }
 
-    /// Returns a config in which shards have owners. Its cluster never has another number of shards.
+    /// Returns a config in which shards have owners. The number of shards is fixed for the life of a cluster.
     pub(super) async fn config(&self, deadline: Moment) -> Result<Arc<Config>, Refused> {
         if let Some(config) = self.configs.known().filter(|config| !config.groups.is_empty()) {
             return Ok(config);
@@ -137,8 +137,8 @@ impl Shards {
         Ok(config)
     }
 
-    /// As [`Self::config`], but asks the controllers if the known config is old: with the config of an earlier cluster
-    /// a scan would not find all shards.
+    /// Like [`Self::config`], but refetches the config if the cached one is old, because a scan that used the config of
+    /// a replaced cluster could miss shards.
     pub(super) async fn recent_config(&self, deadline: Moment) -> Result<Arc<Config>, Refused> {
         let config = self.config(deadline).await?;
         if !self.configs.is_old(&config) {

@@ -1,4 +1,4 @@
-//! Nodes for tests of the client. They speak its protocol, and answer as a test says.
+//! Mock nodes for client tests. They implement the client protocol and return the responses that a test specifies.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -20,7 +20,7 @@ use eraft_env::random::Draws;
 use eraft_env::timers::Clock;
 use eraft_proto::kv::{self as pb, RefusedReason, done, reply};
 
-/// The surroundings of a client.
+/// The environment of a test client.
 pub fn surroundings() -> Surroundings {
     Surroundings { link: Link, clock: Clock::default(), draws: Draws::new(1, "client"), buggify: Buggify }
 }
@@ -41,7 +41,7 @@ where
     address
 }
 
-/// As [`start_node`], for a node that others may have tried to reach before.
+/// Like [`start_node`], at an address that clients may already have tried.
 pub fn start_node_on<A>(listener: TcpListener, answer: A)
 where
     A: Fn(&pb::Request) -> reply::Outcome + Send + Sync + 'static,

@@ -8,13 +8,13 @@ use eraft_proto::kv::{Done, done, request};
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_proto::shardkv as pb;
 
-/// The two sides of a shard's move.
+/// The source and destination of a shard migration.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct Handover {
-    /// The tenure of the group that has the data.
+    /// The tenure (ownership period) of the group that has the data.
     pub source: TenureId,
-    /// The tenure that follows it.
+    /// The tenure of the new owner.
     pub by: TenureId,
     /// The identities of the new owner.
     pub sender: Identities,
@@ -55,7 +55,7 @@ impl Client {
         })
     }
 
-    /// Lets this group confirm that the new owner has committed all data of `shard`.
+    /// Asks this group to record that the new owner has committed all data of `shard`.
     #[doc(hidden)]
     pub async fn confirm(&self, shard: ShardId, handover: Handover) -> Outcome<()> {
         let Handover { source, by, sender, expected } = handover;

@@ -7,14 +7,15 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A right. Certificates give it by their URIs (docs/operate/SECURITY.md).
+/// A caller's role, which determines the calls it may make. Certificates grant roles through their URIs
+/// (docs/operate/SECURITY.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Reads and writes data.
     Client,
     /// Also changes members, leadership and placement.
     Operator,
-    /// Is a node of the cluster, which gets logs and shards.
+    /// A node of the cluster, which may receive log entries and shards.
     Peer,
 }
 
@@ -31,27 +32,27 @@ impl fmt::Display for Role {
 /// The reason why a connection or a call is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Why {
-    /// It came without TLS.
+    /// The caller connected without TLS.
     NoTls,
-    /// It came without a certificate.
+    /// The caller presented no certificate.
     NoCertificate,
-    /// The certificate is of a CA that this node does not know.
+    /// The certificate was issued by a CA that this node does not trust.
     UnknownCa,
     /// The certificate has expired, or is not valid yet.
     Expired,
     /// The certificate cannot be used for another reason.
     BadCertificate,
-    /// The certificate does not give the right to this call.
+    /// The certificate does not grant the role that this call requires.
     WrongRole,
-    /// The certificate is of another node than the caller says it is.
+    /// The certificate belongs to a different node than the caller claims to be.
     WrongNode,
-    /// The two sides did not come to terms about TLS.
+    /// The TLS handshake failed.
     Handshake,
 }
 
-/// Notes what was refused, for logs and metrics.
+/// Records rejected callers for logs and metrics.
 pub trait Refusals: Send + Sync + 'static {
-    /// Called when `who` was refused; `reason` says why in words.
+    /// Called when the caller `who` is rejected. `reason` is a human-readable explanation.
     fn refused(&self, who: &str, why: Why, reason: &str);
 }
 
@@ -59,24 +60,24 @@ pub trait Refusals: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct Caller(Option<Arc<Party>>);
 
-/// The facts about a caller.
+/// A caller's identity and permissions.
 pub struct Party {
-    /// The name in its certificate, and its address.
+    /// The name in the caller's certificate, and the caller's address.
     pub name: String,
-    /// What its requests are counted under: the name in its certificate, or its IP address.
+    /// The rate limit key: the name in the caller's certificate, or else its IP address.
     pub id: String,
-    /// Its rights.
+    /// The caller's roles.
     pub roles: Vec<Role>,
-    /// The nodes that its certificate stands for, like `ctrler/n1`. `None` if nodes need no certificates.
+    /// The node names that the certificate is valid for, such as `ctrler/n1`. `None` if nodes need no certificates.
     pub nodes: Option<Vec<String>>,
     /// Whether the connection has TLS.
     pub has_tls: bool,
-    /// Notes what it is refused.
+    /// Records this caller's rejected calls.
     pub refusals: Option<Arc<dyn Refusals>>,
 }
 
 impl Caller {
-    /// The caller with these facts.
+    /// Creates a caller with the given identity and permissions.
     pub fn new(party: Party) -> Self {
         Self(Some(Arc::new(party)))
     }
@@ -96,7 +97,7 @@ impl Caller {
         extensions.get::<Self>().cloned().unwrap_or(Self(None))
     }
 
-    /// A caller that nothing is known about. It has no rights.
+    /// An unidentified caller with no roles.
     #[cfg(not(madsim))]
     #[doc(hidden)]
     pub fn nobody() -> Self {
@@ -104,7 +105,7 @@ impl Caller {
         Self::new(Party { name, id, roles: Vec::new(), nodes: None, has_tls: false, refusals: None })
     }
 
-    /// Returns an error for the caller if it has none of the rights in `needed`, which `what` needs.
+    /// Returns an error unless the caller has one of the roles in `needed`. `what` names the call in the error message.
     #[doc(hidden)]
     pub fn check(&self, what: &str, needed: &[Role]) -> Result<(), String> {
         let Some(party) = &self.0 else { return Ok(()) };
@@ -136,7 +137,7 @@ impl Caller {
         })
     }
 
-    /// Returns an error for the caller if it says that it is `node` and its certificate is of another one.
+    /// Returns an error if the caller claims to be `node` but its certificate belongs to another node.
     #[doc(hidden)]
     pub fn check_node(&self, node: &str) -> Result<(), String> {
         let Some(party) = &self.0 else { return Ok(()) };
@@ -152,13 +153,13 @@ impl Caller {
         }
     }
 
-    /// What its requests are counted under.
+    /// The caller's rate limit key.
     #[doc(hidden)]
     pub fn id(&self) -> &str {
         self.0.as_ref().map_or("", |party| &party.id)
     }
 
-    /// Logs what an operator has asked of `node`, and how that ended.
+    /// Writes an operator's request to `node`, and its outcome, to the audit log.
     #[doc(hidden)]
     pub fn audit(&self, node: eraft_base::types::NodeId, what: impl FnOnce() -> String, outcome: &str) {
         if let Some(party) = &self.0 {

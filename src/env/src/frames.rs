@@ -8,10 +8,10 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-/// The most that one frame carries. With its header it stays far below gRPC's 4 MiB.
+/// The maximum payload of one frame. A frame with its header stays well below gRPC's 4 MiB limit.
 pub const FRAME_PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
-/// The largest message. A peer that announces a larger one is refused.
+/// The maximum message size. A peer that announces a larger message is rejected.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// One part of a message.
@@ -31,7 +31,7 @@ struct Part {
 /// The tag of [`Part::payload`].
 const PAYLOAD_TAG: u32 = 4;
 
-/// Cuts messages into frames.
+/// Splits messages into frames.
 #[derive(Clone, Debug, Default)]
 pub struct Splitter {
     messages: u64,
@@ -65,7 +65,7 @@ impl Splitter {
     }
 }
 
-/// Puts frames together again.
+/// Reassembles messages from frames.
 #[derive(Clone, Debug, Default)]
 pub struct Joiner {
     message: u64,
@@ -74,7 +74,7 @@ pub struct Joiner {
 }
 
 impl Joiner {
-    /// Takes one frame. Returns the message if that completes it. Parts that do not follow each other are dropped.
+    /// Adds one frame and returns the message if it is now complete. Out-of-sequence parts are dropped.
     pub fn join(&mut self, frame: Bytes) -> Result<Option<Bytes>, String> {
         let part = Part::decode(frame).map_err(|error| format!("cannot decode a frame: {error}"))?;
         if part.parts == 1 {

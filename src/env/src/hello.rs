@@ -13,8 +13,8 @@ use super::timers::Clock;
 #[doc(hidden)]
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// Returns the first message of a stream, if it arrives `within` the deadline. It does not pass the link hook, because it
-/// belongs to connecting.
+/// Returns the first message of a stream, if it arrives `within` the deadline. This message is part of connection
+/// setup, so it bypasses the link hook.
 #[doc(hidden)]
 pub async fn first_message(
     frames: &mut (impl Stream<Item = Result<Bytes, Status>> + Send + Unpin),

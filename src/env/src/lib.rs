@@ -51,17 +51,17 @@ pub fn spawn<T: Send + 'static>(
     tokio::spawn(task)
 }
 
-/// The environment that tasks use.
+/// A task's environment: network, clock, randomness and fault injection.
 #[derive(Clone)]
 pub struct Surroundings {
     /// The hook on the network, where the simulator injects faults.
     pub link: Link,
     /// This node's clock.
     pub clock: Clock,
-    /// This node's randomness. The ids of clients' sessions come from it, so outside of the simulator its seed has to be
-    /// random, as that of `process::surroundings` is. Clones may be used for several clients.
+    /// This node's RNG. Client session IDs are sampled from it, so outside the simulator the seed must be random, as in
+    /// `process::surroundings`. Several clients may use clones of the same RNG.
     pub draws: Draws,
-    /// The places where the simulator forces rare behaviour.
+    /// The fault injection points at which the simulator forces rare behaviour.
     pub buggify: Buggify,
 }
 

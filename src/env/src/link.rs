@@ -16,12 +16,12 @@ use eraft_base::types::NodeId;
 pub enum Party {
     /// A member of the cluster.
     Node(NodeId),
-    /// A client, by the number that the simulator gave it; real clients are all 0.
+    /// A client, identified by its number in the simulator. In production the number is always 0.
     Client(u64),
 }
 
-/// The kind of a stream. The faults depend on it: peers expect loss and reordering, the chunks of a snapshot are a
-/// sequence, a client retries single requests.
+/// The kind of a stream, which determines the faults that apply to it: peers tolerate loss and reordering, snapshot
+/// chunks must stay in order, and clients retry individual requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Channel {
     /// Batches of Raft messages.
@@ -32,7 +32,7 @@ pub enum Channel {
     Client,
 }
 
-/// A directed way from one party to another.
+/// One direction of a stream between two parties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Route {
     /// The sender.
@@ -71,7 +71,7 @@ mod real {
     use crate::wire::Secure;
     use eraft_base::types::NodeId;
 
-    /// The hook of real builds, which lets everything pass. It also says whether connections have TLS.
+    /// The link hook of production builds. It passes all frames through unchanged and holds the TLS configuration.
     // Not `Copy`, because the type of the simulator is not and the same code uses both.
     #[derive(Clone, Default)]
     pub struct Link {
@@ -100,7 +100,8 @@ mod real {
             self.secure.as_ref().is_none_or(|secure| secure.is_onlooker())
         }
 
-        /// Passes a connection without TLS to [`Secure::see`], if the link has an onlooker. Called before anything is sent.
+        /// Passes a plaintext connection to [`Secure::see`], if the link has a passive observer. Called before anything
+        /// is sent.
         pub(crate) fn show(&self, stream: &TcpStream) {
             if let Some(onlooker) = &self.secure {
                 onlooker.see(stream);
@@ -129,7 +130,7 @@ mod real {
         /// Returns immediately, because only the simulator pauses nodes.
         pub async fn gate(&self, _: NodeId) {}
 
-        /// Returns the id of the node at `address`, which is the `place`-th of its group, counted from 1.
+        /// Returns the ID of the node at `address`. `place` is the node's 1-based position in its group.
         pub fn node_at(&self, _: SocketAddr, place: u64) -> NodeId {
             NodeId(place)
         }
@@ -147,7 +148,7 @@ mod simulated {
 
     /// The simulator's side of the hook.
     pub trait Hook: Send + Sync + 'static {
-        /// Resolves when an attempt to connect gets its answer: `Ok`, or the reason of a refusal.
+        /// Resolves when a connection attempt completes, with `Ok` or the reason why it was refused.
         fn connect(&self, route: Route) -> BoxFuture<Result<(), String>>;
         /// Passes on the frames of a stream on the sender's side, with the simulator's faults.
         fn outbound(&self, route: Route, frames: Frames) -> Frames;
@@ -157,9 +158,8 @@ mod simulated {
         fn gate(&self, node: NodeId) -> BoxFuture<()>;
         /// True while `node` is paused, for the fast path.
         fn is_paused(&self, node: NodeId) -> bool;
-        /// Returns the id of the node at `address`, which is the `place`-th of its group, counted from 1. The groups of
-        /// a real cluster have nodes with the same ids. A simulator that tells nodes apart by their ids gives each its
-        /// own.
+        /// Returns the ID of the node at `address`. `place` is the node's 1-based position in its group. Production
+        /// groups reuse the same node IDs, but a simulator that identifies nodes by ID gives each node a unique one.
         fn node_at(&self, _address: SocketAddr, place: u64) -> NodeId {
             NodeId(place)
         }
@@ -170,7 +170,7 @@ mod simulated {
     pub struct Link(pub Arc<dyn Hook>);
 
     impl Link {
-        /// Resolves when an attempt to connect gets its answer: `Ok`, or the reason of a refusal.
+        /// Resolves when a connection attempt completes, with `Ok` or the reason why it was refused.
         pub fn connect(&self, route: Route) -> BoxFuture<Result<(), String>> {
             self.0.connect(route)
         }
@@ -192,7 +192,7 @@ mod simulated {
             }
         }
 
-        /// Returns the id of the node at `address`, which is the `place`-th of its group, counted from 1.
+        /// Returns the ID of the node at `address`. `place` is the node's 1-based position in its group.
         pub fn node_at(&self, address: SocketAddr, place: u64) -> NodeId {
             self.0.node_at(address, place)
         }

@@ -42,12 +42,12 @@ pub enum Event<'a> {
         /// The hash of the state afterwards.
         replica_hash: u64,
     },
-    /// The applied state up to here is durable.
+    /// The applied state was flushed and is durable up to `applied`.
     Flushed {
         /// The last entry it covers.
         applied: Position,
     },
-    /// A received snapshot became the state.
+    /// A received snapshot replaced the state.
     SnapshotInstalled {
         /// The last entry that it covers.
         applied: Position,
@@ -77,9 +77,9 @@ pub enum Measured {
         /// The outcome: `ok`, `unknown`, or the reason of a refusal.
         code: &'static str,
     },
-    /// A write of the log, synced.
+    /// A write to the Raft log, including its fsync.
     LogSync,
-    /// A write of the applied state, synced.
+    /// A flush of the applied state, including its fsync.
     Flush,
 }
 
@@ -88,12 +88,12 @@ pub trait Observer: Send + Sync + 'static {
     /// Called for each `event` on `node`.
     fn observe(&self, node: NodeId, event: &Event<'_>);
 
-    /// Whether the observer looks at the inputs of steps. If so, each is copied first, because the core consumes it.
+    /// Whether the observer needs the input of each step. If so, the input is cloned before the core consumes it.
     fn wants_inputs(&self) -> bool {
         false
     }
 
-    /// Whether the observer wants to know how long actions take. If not, the clock is not read for that.
+    /// Whether the observer needs durations. If not, the node does not read the clock to measure them.
     fn wants_times(&self) -> bool {
         false
     }
@@ -104,15 +104,15 @@ pub trait Observer: Send + Sync + 'static {
     /// Called when `node` has served a request for `shard`. `operation` is its name, as in [`Measured::Request`].
     fn served(&self, _node: NodeId, _shard: ShardId, _operation: &'static str) {}
 
-    /// Adds what the observer knows to the status of its node.
+    /// Adds the observer's statistics to its node's status.
     fn describe(&self, _status: &mut Status) {}
 
-    /// From which time on a request counts as slow for this observer.
+    /// The latency at which this observer considers a request slow.
     fn slow_after(&self) -> Option<Duration> {
         None
     }
 
-    /// Called when a request on `node` took that long.
+    /// Called when a request on `node` reaches the latency returned by [`Observer::slow_after`].
     fn slow(&self, _node: NodeId, _request: &SlowRequest) {}
 }
 
@@ -150,7 +150,7 @@ impl<O: Observer + ?Sized> Observer for Arc<O> {
     }
 }
 
-/// Two observers of the same nodes.
+/// Forwards events to two observers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Both<A, B>(pub A, pub B);
 

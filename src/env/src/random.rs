@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Each caller of [`Draws::own_site`] has so many ordinals.
 const OWN_ORDINALS: u64 = 1 << 32;
 
-/// A source of draws for one domain ("timers", "schedule", …).
+/// A random number source for one domain ("timers", "schedule", …).
 #[derive(Clone, Debug)]
 pub struct Draws {
     seed: u64,
@@ -25,12 +25,13 @@ pub struct Draws {
 }
 
 impl Draws {
-    /// Draws of `domain` under `seed`.
+    /// Creates the random number source for `domain` from `seed`.
     pub fn new(seed: u64, domain: &str) -> Self {
         Self { seed, domain: xxh3_64(domain.as_bytes()), owners: Arc::default() }
     }
 
-    /// The `ordinal`-th draw at `site` (a name and a number: a node, a link, a client).
+    /// Returns sample number `ordinal` at `site`. A site is a name plus a number that identifies a node, link or
+    /// client.
     pub fn draw(&self, site: &str, number: u64, ordinal: u64) -> Draw {
         let mut key = [0; 32];
         key[..8].copy_from_slice(&self.seed.to_le_bytes());
@@ -42,12 +43,12 @@ impl Draws {
         Draw(rng)
     }
 
-    /// A sequence of draws at `site`, for a caller that keeps its own ordinal.
+    /// Returns the sequence of samples at `site`. The returned value tracks the ordinal.
     pub fn site(&self, site: &'static str, number: u64) -> Site {
         Site { draws: self.clone(), site, number, ordinal: 0 }
     }
 
-    /// As [`Draws::site`], but each call gets other draws, also those of clones: for ids that must differ.
+    /// Like [`Draws::site`], but every call returns a different sequence, even across clones. Use it for unique IDs.
     pub fn own_site(&self, site: &'static str, number: u64) -> Site {
         let mut owners = self.owners.lock().expect("nothing panics while it holds them");
         let owner = owners.entry(site).or_default();
@@ -57,7 +58,7 @@ impl Draws {
     }
 }
 
-/// One site's draws, in order.
+/// The sequence of samples at one site.
 #[derive(Clone, Debug)]
 pub struct Site {
     draws: Draws,
@@ -67,7 +68,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// Returns the next draw of this site.
+    /// Returns the next sample of this site.
     #[allow(clippy::should_implement_trait)] // not an iterator: it never ends
     pub fn next(&mut self) -> Draw {
         self.ordinal += 1;
@@ -75,7 +76,7 @@ impl Site {
     }
 }
 
-/// One draw: a few dependent values that belong together.
+/// One sample: a small generator for a few related random values.
 #[derive(Clone, Debug)]
 pub struct Draw(ChaCha8Rng);
 

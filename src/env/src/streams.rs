@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use super::link::Frames;
 
-/// A stream as gRPC takes it. It has a type of its own, because the compiler cannot prove what is needed of the boxed
-/// one.
+/// An outgoing stream for gRPC. This wrapper exists because the compiler cannot prove the required bounds for the boxed
+/// stream.
 #[doc(hidden)]
 pub struct Outgoing<T>(pub BoxStream<'static, T>);
 
@@ -23,8 +23,8 @@ impl<T> futures_util::Stream for Outgoing<T> {
     }
 }
 
-/// Returns a stream for gRPC: `hello`, which belongs to connecting and does not pass the link, and then the frames that
-/// the link lets through.
+/// Returns a stream for gRPC that yields `hello` and then the frames that the link lets through. `hello` is part of
+/// connection setup and bypasses the link.
 #[doc(hidden)]
 pub fn outgoing<T: 'static>(hello: Vec<Bytes>, frames: Frames, frame: fn(Bytes) -> T) -> Outgoing<T> {
     let frames = frames.filter_map(|frame| async move { frame.ok() });

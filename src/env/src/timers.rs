@@ -15,8 +15,8 @@ pub mod drift;
 
 /// A node's clock: monotonic time since an arbitrary start, and wall time for time stamps.
 ///
-/// Its clones are the same clock. In real builds it runs true; in the simulator `Drift` makes it run
-/// fast or slow and jump forward, for everything that reads it or sleeps by it, and sets its wall time back.
+/// Clones share the same clock. In production builds the clock is not distorted. In the simulator, `Drift` can make it
+/// run fast or slow and jump forward, which affects all readings and sleeps, and can set its wall time back.
 #[derive(Clone, Debug)]
 pub struct Clock {
     start: Instant,
@@ -24,7 +24,7 @@ pub struct Clock {
     drift: std::sync::Arc<drift::Drift>,
 }
 
-/// A moment of a node's own clock, since its start.
+/// An instant on a node's clock, measured from the clock's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(pub Duration);
 
@@ -34,7 +34,7 @@ impl Moment {
         Self(self.0.saturating_add(duration))
     }
 
-    /// The time from `earlier` to here; zero if it is later.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     pub fn since(self, earlier: Moment) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
@@ -52,7 +52,7 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// Now, on this clock.
+    /// The current time on this clock.
     pub fn now(&self) -> Moment {
         Moment(self.own(self.start.elapsed()))
     }
@@ -115,13 +115,13 @@ impl Clock {
         self.drift.set_back(by);
     }
 
-    /// The number of readings while the clock ran too fast or too slow.
+    /// The number of times that the clock was read while it ran too fast or too slow.
     #[cfg(madsim)]
     pub fn misread(&self) -> u64 {
         self.drift.misread()
     }
 
-    /// The number of readings of the wall time while it was set back.
+    /// The number of times that the wall time was read while it was set back.
     #[cfg(madsim)]
     pub fn misdated(&self) -> u64 {
         self.drift.misdated()
@@ -199,7 +199,8 @@ impl<T> Future for Timeout<'_, T> {
     }
 }
 
-/// Deadlines by key; each key has at most one. Ties fire in the order of their keys. It is made for a few keys.
+/// A set of deadlines with at most one per key, optimized for a small number of keys. Equal deadlines fire in key
+/// order.
 #[derive(Clone, Debug)]
 pub struct Wheel<K> {
     /// The next one first.
@@ -213,7 +214,7 @@ impl<K> Default for Wheel<K> {
 }
 
 impl<K: Ord> Wheel<K> {
-    /// Sets the deadline of `key`; an earlier one is forgotten.
+    /// Sets the deadline of `key`, replacing any previous one.
     pub fn arm(&mut self, key: K, at: Moment) {
         self.disarm(&key);
         let deadline = (at, key);
@@ -221,7 +222,7 @@ impl<K: Ord> Wheel<K> {
         self.deadlines.insert(place, deadline);
     }
 
-    /// Forgets the deadline of `key`.
+    /// Cancels the deadline of `key`.
     pub fn disarm(&mut self, key: &K) {
         self.deadlines.retain(|(_, armed)| armed != key);
     }
@@ -236,8 +237,8 @@ impl<K: Ord> Wheel<K> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Removes and returns one key whose deadline is not after `now`. Takes one at a time, because handling it may
-    /// disarm others.
+    /// Removes and returns one key whose deadline is at or before `now`. Keys are returned one at a time, because
+    /// handling one may cancel others.
     pub fn pop(&mut self, now: Moment) -> Option<K> {
         self.next().filter(|at| *at <= now)?;
         Some(self.deadlines.remove(0).1)

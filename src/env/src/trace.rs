@@ -15,7 +15,7 @@ use super::random::Draw;
 use super::timers::Moment;
 use eraft_proto::kv::{ClientId, Execute, Request};
 
-/// The name of a client's command on every node: its session, and its number there.
+/// Identifies a client command on every node, by its session and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandId {
     session: (u64, u64),
@@ -23,7 +23,7 @@ pub struct CommandId {
 }
 
 impl CommandId {
-    /// The name of the command that `execute` asks for.
+    /// Returns the ID of the command in `execute`.
     pub fn of(execute: &Execute) -> Self {
         let ClientId { high, low } = execute.client.unwrap_or_default();
         Self { session: (high, low), sequence: execute.sequence }
@@ -41,7 +41,7 @@ impl fmt::Display for CommandId {
 pub struct TraceId(u128);
 
 impl TraceId {
-    /// Reads the id from the text of a `traceparent`; `None` if that is none.
+    /// Parses the trace ID from a `traceparent` header. Returns `None` if the header is invalid.
     pub fn from_traceparent(text: &str) -> Option<Self> {
         let mut parts = text.trim().split('-');
         let mut hex = |digits: usize| {
@@ -54,7 +54,7 @@ impl TraceId {
         (version != 0xff && trace != 0 && parent != 0 && is_over).then_some(Self(trace))
     }
 
-    /// A new id.
+    /// Generates a random trace ID.
     pub fn drawn(mut draw: Draw) -> Self {
         Self((u128::from(draw.bits()) << 64) | u128::from(draw.bits() | 1)) // never 0, which is none
     }
@@ -77,8 +77,8 @@ impl fmt::Display for TraceId {
     }
 }
 
-/// A request as a client stream carries it: one message, with the id of its trace as a further field. The id is not in
-/// [`Request`], because programs build that with all of its fields.
+/// The encoding of a request on a client stream, with the trace ID as an additional field. The ID is not a field of
+/// [`Request`], because adding one would break programs that construct that struct.
 #[derive(Debug, Default, PartialEq)]
 #[doc(hidden)]
 pub struct Traced {
@@ -126,16 +126,16 @@ impl Message for Traced {
     }
 }
 
-/// When one request reached each of its stages, by the node's clock; `None` for those that it did not pass.
+/// The times at which a request reached each stage, on the node's clock. A stage that was not reached is `None`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stages {
-    /// The replica took it out of its queue.
+    /// The replica dequeued the request.
     pub taken: Option<Moment>,
-    /// A majority had the entry; for a read, a majority had answered the leader.
+    /// A majority stored the entry or, for a read, confirmed the leader.
     pub committed: Option<Moment>,
-    /// It is on this node's disk.
+    /// The entry became durable on this node.
     pub durable: Option<Moment>,
-    /// It was applied, or the state was read.
+    /// The entry was applied, or the state was read.
     pub applied: Option<Moment>,
 }
 
@@ -153,20 +153,20 @@ impl Stages {
     }
 }
 
-/// The time that a request spent in each stage. A majority and this node's disk are waited for at the same time.
+/// The time that a request spent in each stage. Replication and the local fsync run concurrently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spent {
-    /// Before the replica took it.
+    /// The time in the replica's queue.
     pub queue: Option<Duration>,
-    /// Until a majority had it.
+    /// The time until a majority had stored the entry.
     pub replicate: Option<Duration>,
-    /// Until it was on this node's disk.
+    /// The time until the entry was durable on this node.
     pub sync: Option<Duration>,
-    /// From then on until it was applied.
+    /// The remaining time until the entry was applied.
     pub apply: Option<Duration>,
 }
 
-/// A request that took long.
+/// A request that exceeded the slow request threshold.
 #[derive(Clone, Copy, Debug)]
 pub struct SlowRequest {
     /// The operation: `get`, `put`, ….
@@ -175,11 +175,11 @@ pub struct SlowRequest {
     pub code: &'static str,
     /// The time from its arrival to its answer.
     pub total: Duration,
-    /// Where that went.
+    /// The breakdown of the latency by stage.
     pub spent: Spent,
-    /// The name of the command; reads have none.
+    /// The ID of the command, or `None` for a read.
     pub command: Option<CommandId>,
-    /// The trace that the client's caller has begun.
+    /// The trace ID supplied by the client application.
     pub trace: Option<TraceId>,
 }
 

@@ -128,7 +128,7 @@ pub fn hash_delta(view: &dyn View, batch: &Batch) -> Result<ContentDelta, ViewEr
     Ok(hash_deltas(view, batch, |_| false)?.0)
 }
 
-/// As [`hash_delta`]. Also returns the change of the number of keys for which `is_apart` holds.
+/// Like [`hash_delta`]. Also returns the change in the number of keys that satisfy `is_apart`.
 #[doc(hidden)]
 pub fn hash_deltas(
     view: &dyn View,

@@ -107,9 +107,9 @@ impl Identities {
         self.cluster.unwrap_or_default()
     }
 
-    /// Returns `self` with the facts in `news`, which come from the group's log or from another member of the group.
-    /// An ID never changes once it is set, and a counter only grows. The group's own branch does not change either,
-    /// except on a node that has no identity at all.
+    /// Returns `self` updated with `news`, which comes from the group's log or from another member. An ID never changes
+    /// once it is set, and a counter never decreases. The group's own branch does not change either, except on a node
+    /// that has no identity yet.
     pub fn merged(self, news: Self) -> Self {
         let group = match (self.group, news.group) {
             (Some(own), Some(new)) if own.nonce == new.nonce => {
@@ -140,8 +140,8 @@ impl Registry {
 
 #[doc(hidden)]
 impl Registration {
-    /// The identity that has to take part in a handover. A released record names none, because the number may belong to a
-    /// new group that runs an earlier version and cannot claim it.
+    /// The identity that must take part in a handover. `None` for a released record, because the group ID may now
+    /// belong to a new group that runs an earlier version and cannot register its identity.
     pub fn current(&self) -> Option<GroupIdentity> {
         self.identity.filter(|_| !self.released)
     }

@@ -42,7 +42,7 @@ pub enum Attempt {
     OtherShard,
 }
 
-/// The attempts at one request, which may go to several groups.
+/// The retry state of one request, whose attempts may go to several groups.
 pub struct Attempts<'a> {
     context: &'a Context,
     request: &'a Request<'a>,
@@ -107,7 +107,7 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    /// Whether no member of `group` will ever take this request.
+    /// Whether every member of `group` has permanently rejected this request.
     pub fn is_barred(&self, group: &Group) -> bool {
         !self.barred_at.is_empty()
             && group.lock().values().all(|member| self.barred_at.contains(&member.address()))
@@ -230,7 +230,7 @@ impl<'a> Attempts<'a> {
         next
     }
 
-    /// Waits, longer each time.
+    /// Sleeps for the current backoff and then increases it.
     pub async fn pause(&mut self) {
         let jitter = &self.context.jitter;
         let pause_ms = jitter
@@ -248,7 +248,7 @@ impl<'a> Attempts<'a> {
         self.backoff_ms = self.context.longer(self.backoff_ms);
     }
 
-    /// The outcome if the last answer shows that further attempts do not help.
+    /// The outcome if the last response shows that retrying cannot succeed.
     pub fn turned_down(&self) -> Outcome<pb::Done> {
         self.refused(false)
     }
@@ -263,7 +263,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// The outcome if no attempt had an answer in time.
+    /// The outcome if no attempt got a response in time.
     pub fn given_up(&self) -> Outcome<pb::Done> {
         let last = self.last();
         if self.maybe_taken {

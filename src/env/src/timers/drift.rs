@@ -14,7 +14,7 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// The rate of a true clock.
+/// The rate of a clock without drift, in parts per million.
 pub const TRUE_RATE_PPM: u64 = 1_000_000;
 
 /// The difference between a clock and true time, both since the clock's start.
@@ -62,14 +62,15 @@ impl Drift {
         line.own(elapsed)
     }
 
-    /// Returns the true time at which the clock will show `own`, unless the line changes before. Never too early.
+    /// Returns the true time at which the clock will show `own`, assuming no further rate change or jump. The result is
+    /// never too early.
     pub(super) fn true_time(&self, own: Duration) -> Duration {
         let line = self.line();
         let (true_from, own_from) = line.from;
         true_from + scaled(own.saturating_sub(own_from), TRUE_RATE_PPM, line.rate_ppm, true)
     }
 
-    /// Moves the clock forward by `by` at the true time `elapsed`, and lets it run at `rate_ppm` from there.
+    /// Moves the clock forward by `by` at the true time `elapsed`, and sets its rate to `rate_ppm` from then on.
     pub(super) fn bend(&self, elapsed: Duration, by: Duration, rate_ppm: u64) {
         let mut line = self.line();
         line.from = (elapsed, line.own(elapsed) + by);
@@ -90,7 +91,7 @@ impl Drift {
         self.line().misread
     }
 
-    /// Sets the wall time back by `by` in all; zero sets it right.
+    /// Sets the wall time back by a total of `by`; zero restores it.
     pub(super) fn set_back(&self, by: Duration) {
         self.line().set_back = by;
     }
@@ -151,12 +152,12 @@ impl Drop for Waiting {
     }
 }
 
-/// Polls `future` only when it was itself woken, and not each time that its task runs. A sleep of madsim sets another
-/// timer each time that it is polled, and each of them wakes the task once more. A loop that waits for many things
-/// polls its sleep with every message: that was half of all wake-ups.
+/// Polls `future` only when its own waker has fired, instead of every time its task runs. A madsim sleep registers a
+/// new timer on every poll, and each timer wakes the task again. In a loop that polls its sleep for every message,
+/// these timers would cause half of all wake-ups.
 ///
-/// After each poll the task gets another turn, as from a `FuturesUnordered` that holds one future: madsim draws at each
-/// turn, so without it every run on record would be another one.
+/// The task is rescheduled after each poll, as it would be by a `FuturesUnordered` that holds one future. madsim
+/// consumes a random number each time it schedules a task, so removing this step would change every recorded run.
 pub(super) async fn once_woken(future: impl Future<Output = ()>) {
     let gate = Waiting(Arc::new(Gate { is_woken: AtomicBool::new(true), task: AtomicWaker::new() }));
     let waker = Waker::from(gate.0.clone());

@@ -22,24 +22,24 @@ use eraft_base::types::{GroupId, ShardId};
 pub enum Change {
     /// New groups join and take their shares of the shards.
     Join(BTreeMap<GroupId, Addresses>),
-    /// Groups leave. Their shards go to the other groups, and their pins end.
+    /// Groups leave. Their shards are unpinned and assigned to the remaining groups.
     Leave(BTreeSet<GroupId>),
-    /// A shard goes to a group and stays there until it is unpinned, whichever groups join or leave meanwhile.
+    /// Assigns a shard to a group and pins it there, so that later joins and leaves of other groups do not move it.
     Move {
         /// The shard.
         shard: ShardId,
         /// The group, which must be joined.
         group: GroupId,
     },
-    /// Rebalancing may again move a shard that an operator has moved.
+    /// Unpins a shard, so that rebalancing may move it again.
     Unpin {
         /// The shard.
         shard: ShardId,
     },
-    /// Joined groups get other addresses.
+    /// Changes the addresses of joined groups.
     Update(BTreeMap<GroupId, Addresses>),
-    /// Groups, owners and pins are again those of an earlier config. Groups that are joined now keep their present
-    /// addresses: going back to old ones would only cut them off.
+    /// Restores the groups, owners and pins of an earlier config. Groups that are currently joined keep their current
+    /// addresses, because old addresses could make them unreachable.
     Rollback(Config),
 }
 
@@ -66,7 +66,7 @@ pub enum Refusal {
     Addresses {
         /// The group.
         group: GroupId,
-        /// What is wrong.
+        /// The defect in the addresses.
         error: AddressesError,
     },
     /// The address belongs to another group already.
@@ -76,7 +76,7 @@ pub enum Refusal {
         group: GroupId,
         /// The address.
         address: String,
-        /// The group that has it.
+        /// The group that already has the address.
         other: GroupId,
     },
     /// There is no such shard.
@@ -116,7 +116,7 @@ impl Refusal {
 }
 
 impl Change {
-    /// Returns the config after `config`, or why there is none. Pure: the result depends on the two arguments alone.
+    /// Returns the config that follows `config`, or the reason for rejecting the change. This function is pure.
     pub fn apply(&self, config: &Config) -> Result<Config, Refusal> {
         self.apply_with(config, Mutants::default())
     }

@@ -27,8 +27,8 @@ pub const SHARDS_MAX: usize = 4096;
 /// Never change this: it decides which shard each key of every cluster belongs to.
 const KEY_SEED: u64 = 0x6572_6166_742d_6b65;
 
-/// The shard of `key` in a cluster of `shards` shards, at least one. All bytes of the key count: keys with a common
-/// beginning spread over all shards (eRaft looked at the first byte alone: B22).
+/// Returns the shard of `key` in a cluster of `shards` shards (at least one). The whole key is hashed, so keys with a
+/// common prefix spread over all shards (eRaft used only the first byte: B22).
 pub fn shard_of(key: &[u8], shards: usize) -> ShardId {
     assert!(shards > 0, "a cluster has shards");
     ShardId(xxh3_64_with_seed(key, KEY_SEED) % shards as u64)
@@ -37,13 +37,13 @@ pub fn shard_of(key: &[u8], shards: usize) -> ShardId {
 /// One version of the placement of all shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
-    /// Its number; each accepted change makes the next one.
+    /// The config number, which increases by one with each accepted change.
     pub num: ConfigNum,
     /// The placement of each shard, by [`ShardId`].
     pub shards: Vec<Placement>,
     /// The joined groups and the addresses of their members.
     pub groups: BTreeMap<GroupId, Addresses>,
-    /// Groups that are not joined but still a source.
+    /// Groups that have left but are still the source of a shard.
     pub left: BTreeMap<GroupId, Addresses>,
 }
 
@@ -52,20 +52,20 @@ pub struct Config {
 pub struct Placement {
     /// The group that serves it; `None` while no group is joined.
     pub owner: Option<GroupId>,
-    /// The config that gave the shard to its owner, or took it from its last one.
+    /// The config that assigned the shard to its owner, or removed its last owner.
     pub epoch: ConfigNum,
-    /// The tenure from which the owner gets the data; `None` if the shard starts empty.
+    /// The previous tenure, from which the owner pulls the data; `None` if the shard starts empty.
     pub source: Option<Source>,
-    /// True if an operator moved the shard to its owner. Rebalancing does not move it then.
+    /// Whether an operator has pinned the shard to its owner, which excludes it from rebalancing.
     pub pinned: bool,
 }
 
-/// The tenure before the present one.
+/// A shard's previous tenure (ownership period).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Source {
     /// The group that owned the shard.
     pub group: GroupId,
-    /// The config that had given it to that group.
+    /// The config that assigned the shard to that group.
     pub epoch: ConfigNum,
 }
 
@@ -82,7 +82,7 @@ impl Placement {
         Self { owner, epoch: num, source, pinned: self.pinned }
     }
 
-    /// The group that has the shard's data without moving it: the owner, or the last owner if there is none.
+    /// The group that can own the shard without a migration: the current owner, or else the last owner.
     pub fn home(&self) -> Option<GroupId> {
         self.owner.or(self.source.map(|source| source.group))
     }
@@ -125,8 +125,8 @@ impl Config {
         self.groups.get(&group).or_else(|| self.left.get(&group))
     }
 
-    /// How many shards are at another group than in `before`, counted by where the data is: a shard without an owner
-    /// moves for free to the group that has its data, and to any group if it starts empty.
+    /// The number of shards whose data must migrate between `before` and this config. Assigning an unowned shard is not
+    /// counted if the shard starts empty or goes to the group that has its data.
     pub fn moves_since(&self, before: &Config) -> usize {
         let moved = |(now, then): &(&Placement, &Placement)| {
             now.owner.is_some() && then.home().is_some() && now.owner != then.home()
@@ -134,8 +134,8 @@ impl Config {
         self.shards.iter().zip(&before.shards).filter(moved).count()
     }
 
-    /// Returns an error if no operator's command can have made this config from `before`, the config with the previous
-    /// number. That is how a group notices that the controllers which answer are not those that it has followed.
+    /// Returns an error if no operator command could have produced this config from its predecessor `before`. A group
+    /// uses this check to detect that it has reached a different cluster's controllers.
     pub fn follows(&self, before: &Config) -> Result<(), String> {
         let stays = |now: &Placement, then: &Placement| (now.owner, now.epoch) == (then.owner, then.epoch);
         let moves = |now: &Placement, then: &Placement| {

@@ -55,7 +55,8 @@ pub enum CtrlerQuery {
     Num(ConfigNum),
     /// The config that follows this one.
     After(ConfigNum),
-    /// The same for a group, which is also told what is known of its past.
+    /// Like [`CtrlerQuery::After`], on behalf of a group. The answer includes the controllers' record of that group's
+    /// history.
     Next {
         /// The config that the group has adopted.
         after: ConfigNum,
@@ -86,7 +87,7 @@ pub enum CtrlerAnswer {
         latest: ConfigNum,
         /// The number of the oldest config that is kept.
         oldest: ConfigNum,
-        /// What is known of the group.
+        /// The controllers' record of the group's history.
         past: Past,
     },
     /// The answer to [`CtrlerQuery::Status`].

@@ -47,14 +47,14 @@ pub use records::config_of_pair;
 
 use crate::session::SessionLimits;
 
-/// The largest config, encoded. It goes through the log of every group and is sent in one message.
+/// The maximum encoded size of a config. A config is written to the log of every group and sent in one message.
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 
-/// The most configs that one entry may forget, so that no entry takes long.
+/// The maximum number of configs that one entry may discard, which bounds the time to apply it.
 pub const COMPACTED_PER_ENTRY_MAX: u64 = 64;
 
-/// The limits of the machine. They do not travel with the commands, as those of [`kv`](crate::kv) do, so all members
-/// of the group must have the same ones.
+/// The limits of the controller state machine. Unlike those of [`kv`](crate::kv), they are not included in each
+/// command, so all members of the group must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CtrlerLimits {
     /// The limits of operators' sessions.

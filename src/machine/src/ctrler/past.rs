@@ -14,19 +14,19 @@ use super::records::{State, load_config, load_progress};
 use crate::view::{View, ViewError};
 use eraft_base::types::{ConfigNum, GroupId};
 
-/// What the controllers know of a group, from the config that it has adopted.
+/// The controllers' record of a group's history, relative to the config that the group has adopted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Past {
-    /// Nothing that keeps it from the next config.
+    /// Nothing prevents the group from adopting the next config.
     Clear,
-    /// Another group had its number and has left. The configs up to this one are not for this group.
+    /// An earlier group with the same ID has left. The configs up to this number refer to that earlier group.
     Left(ConfigNum),
-    /// A group with its number has adopted this config and held shards, so their data is missing in this group, or older than
-    /// it was.
+    /// A group with the same ID had adopted this config and held shards, so this group has lost that data or has an
+    /// outdated copy.
     Lost(ConfigNum),
 }
 
-/// What is known of `group`, which has adopted config `after`.
+/// Returns the recorded history of `group`, which has adopted config `after`.
 pub(super) fn past_of(
     view: &dyn View,
     state: &State,

@@ -20,7 +20,7 @@ use eraft_base::types::GroupId;
 pub(super) enum Seat {
     /// The shard must go to this group, which is joined.
     Pinned(GroupId),
-    /// The shard may go to any group. Its data is at this group, if at any; that group need not be joined.
+    /// The shard may go to any group. Holds the group that has its data, if any; that group may have left.
     Free(Option<GroupId>),
 }
 

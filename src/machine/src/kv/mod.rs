@@ -136,7 +136,7 @@ impl TryFrom<Limits> for KvLimits {
 }
 
 impl SessionCommand {
-    /// The limits that the command is applied under: those of its proposer, or `own` if it carries none.
+    /// The limits that apply to the command: the proposer's limits, or `own` if the command carries none.
     pub(crate) fn limits_or(&self, own: KvLimits) -> Result<KvLimits, Reply> {
         let travelled = self.limits().map(KvLimits::try_from).transpose();
         let travelled = travelled.map_err(|_| Reply::malformed("the command's limits make no sense"))?;

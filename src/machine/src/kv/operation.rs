@@ -65,7 +65,7 @@ pub(super) fn execute(
 }
 
 impl SessionCommand {
-    /// The key that the command changes; `None` if it opens or closes a session or is of another service.
+    /// The key that the command modifies; `None` for session commands and for commands of another service.
     pub(crate) fn key(&self) -> Option<&[u8]> {
         self.operation().and_then(key_of)
     }

@@ -167,7 +167,7 @@ fn execute_once(
     Ok(reply)
 }
 
-/// A command of a session that was checked to have all its parts.
+/// A session command whose required fields have been validated.
 pub(crate) struct SessionCommand {
     time_ms: u64,
     limits: Option<Limits>,
@@ -219,7 +219,7 @@ impl SessionCommand {
         Ok(Self { time_ms: command.time_ms, limits: command.limits, kind })
     }
 
-    /// The proposer's limits, which are not checked; `None` if the machine's own apply.
+    /// The proposer's limits, not yet validated; `None` if the state machine's own limits apply.
     pub(crate) fn limits(&self) -> Option<Limits> {
         self.limits
     }

@@ -28,7 +28,7 @@ pub(super) struct Session {
     pub closed: bool,
 }
 
-/// A reply that a session keeps.
+/// A cached reply in a session.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Kept {
     pub sequence: u64,

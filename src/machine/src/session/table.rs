@@ -59,7 +59,7 @@ const TABLE_KEY: &[u8] = b"t";
 #[doc(hidden)]
 pub const OWN_PREFIXES: &[&[u8]] = &[SESSION_PREFIX, TABLE_KEY];
 
-/// The table of sessions as one entry sees and changes it.
+/// The session table while one entry is being applied.
 pub(super) struct Sessions<'a> {
     view: &'a dyn View,
     limits: &'a SessionLimits,
@@ -71,7 +71,7 @@ pub(super) struct Sessions<'a> {
 /// The state of a sequence number in its session.
 #[derive(Debug, PartialEq)]
 pub(super) enum Number {
-    /// The client has acknowledged the reply, and it was forgotten.
+    /// The client has acknowledged the reply, and the reply was discarded.
     Stale,
     /// The number is too far above the lowest unacknowledged one.
     AboveWindow,
@@ -84,7 +84,7 @@ pub(super) enum Number {
 /// The result of a request to open a session.
 #[derive(Debug, PartialEq)]
 pub(super) enum Opening {
-    /// The session is open, since this request or an earlier one.
+    /// The session is open, as a result of this request or an earlier one.
     Open,
     /// The session table is full.
     Full,
@@ -215,7 +215,7 @@ impl<'a> Sessions<'a> {
     }
 }
 
-/// Moves the session's lowest unacknowledged number forward and forgets the replies below it.
+/// Advances the session's lowest unacknowledged sequence number and discards the replies below it.
 pub(super) fn acknowledge(session: &mut Session, acknowledged_below: u64) {
     session.acknowledged_below = session.acknowledged_below.max(acknowledged_below);
     let kept_from = session.replies.partition_point(|reply| reply.sequence < session.acknowledged_below);
@@ -234,7 +234,7 @@ pub(super) fn look_up(session: &Session, sequence: u64, window: u64) -> Number {
     }
 }
 
-/// Keeps the result of `sequence`, ordered by number.
+/// Caches the result of `sequence`, keeping the replies sorted by sequence number.
 pub(super) fn remember(session: &mut Session, sequence: u64, result: &MutationResult) {
     let reply = Kept::new(sequence, result);
     match session.replies.binary_search_by_key(&sequence, |reply| reply.sequence) {
@@ -254,7 +254,7 @@ pub fn load_table(view: &dyn View) -> Result<SessionTable, ViewError> {
     }
 }
 
-/// Counts the sessions that are open, without the help of their table.
+/// Counts the open sessions by scanning their records instead of reading the session table.
 #[doc(hidden)]
 pub fn count_open(view: &dyn View) -> Result<u64, ViewError> {
     let (mut range, mut open) = (KeyRange::prefix(SESSION_PREFIX), 0);

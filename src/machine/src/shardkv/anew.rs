@@ -20,8 +20,8 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 /// Stands for all other groups where it does not matter which one had a shard.
 const SOMEBODY: GroupId = GroupId(u64::MAX);
 
-/// Returns `config` for the new group `me`, whose number another group had: `me` is the source of no shard in it,
-/// because it does not have that group's data. `me` is not joined in `config`.
+/// Adapts `config` for a new group `me` that reuses the ID of an earlier group. In the result, `me` is not the source
+/// of any shard, because it does not have the earlier group's data. `me` must not be joined in `config`.
 pub(super) fn for_a_new_group(config: &Config, me: GroupId) -> Config {
     let mut config = config.clone();
     for placement in &mut config.shards {
@@ -31,10 +31,12 @@ pub(super) fn for_a_new_group(config: &Config, me: GroupId) -> Config {
     config
 }
 
-/// Returns the config that the group `me`, whose data is gone or old, adopts after `adopted`. The controllers keep none
-/// before `oldest`, so those in between are made up from what `oldest` says of them. A group that holds something or
-/// was joined adopts each of them; `held` is its adopted config then. Any other group skips to the config before its
-/// first tenure, or before `oldest` if it has none: a group never leaves out a config that joined it.
+/// Returns the config to adopt after `adopted`, for a group `me` whose data is lost or outdated. The controllers retain
+/// no config before `oldest`, so the missing configs are synthesized from `oldest`.
+///
+/// A group that holds data or was joined adopts each synthetic config in turn; `held` is then its adopted config. Any
+/// other group skips to the config before its first tenure, or before `oldest` if it has no tenure, because a group
+/// must never skip a config that joined it.
 pub(super) fn from_before(oldest: &Config, me: GroupId, adopted: ConfigNum, held: Option<&Config>) -> Config {
     let had = oldest.shards.iter().flat_map(|placement| {
         let now = placement.owner.map(|group| TenureId { group, epoch: placement.epoch });
@@ -88,7 +90,8 @@ fn last_had(placement: &Placement, me: GroupId) -> Option<Source> {
 }
 
 impl ShardMachine {
-    /// Returns the last chunk of a shard whose source has lost the rest: the data here, up to the key `after`, counts as whole.
+    /// Returns a final chunk for a shard whose source has lost the remaining data. The chunk declares the data received
+    /// so far, up to the key `after`, to be complete.
     pub(super) fn rest(
         &self,
         view: &dyn View,

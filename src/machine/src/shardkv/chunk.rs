@@ -11,10 +11,11 @@ use crate::view::{PageLimit, Pair};
 use eraft_base::types::ShardId;
 use eraft_proto::shardkv as pb;
 
-/// The size of a chunk. It ends at the number of pairs, or with the pair that reaches the number of bytes.
+/// The size limit of a chunk. A chunk ends at the pair limit, or with the pair that reaches the byte limit.
 pub const CHUNK_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 512 << 10 };
 
-/// A key after all keys of a shard's data. A pull from here on gets no pairs, only the sum of the whole shard.
+/// A key that sorts after all keys of a shard. A pull that starts here returns no pairs, only the checksum of the whole
+/// shard.
 #[doc(hidden)]
 pub const BEHIND_ALL: &[u8] = &[u8::MAX];
 
@@ -37,7 +38,7 @@ pub(super) fn pack(
     chunk
 }
 
-/// Returns an error if `chunk`, which came for `by`, is damaged or out of order.
+/// Returns an error if `chunk`, received for the tenure `by`, is corrupt or out of order.
 pub(super) fn check(shard: ShardId, by: TenureId, chunk: &pb::Chunk) -> Result<(), &'static str> {
     if chunk.checksum != checksum(shard, by, chunk) {
         return Err("the chunk's checksum does not match");

@@ -24,7 +24,7 @@ pub enum Follow {
     Adopt(pb::Adopt),
     /// Ask the controllers this query.
     Ask(CtrlerQuery),
-    /// There is no config after the adopted one. Ask for it again, and wait for it.
+    /// No config follows the adopted one yet. Long-poll for it.
     Wait,
 }
 
@@ -42,7 +42,7 @@ pub fn follow(adopted: ConfigNum, answer: &CtrlerAnswer) -> Follow {
     }
 }
 
-/// A group as it follows the configs.
+/// The state that a group needs in order to follow the configs.
 #[derive(Clone, Debug)]
 pub struct Follower {
     /// The group.
@@ -61,12 +61,13 @@ impl Follower {
         self.config.as_ref().map_or(ConfigNum(0), |config| config.num)
     }
 
-    /// Whether the group is not joined and holds nothing. Then the controllers have to say whether it is a new one.
+    /// Whether the group is not joined and holds no data. In that case only the controllers can tell whether the group
+    /// is new.
     pub fn is_stranger(&self) -> bool {
         !self.holds && self.config.as_ref().is_none_or(|config| !config.groups.contains_key(&self.me))
     }
 
-    /// If the group's data has gone back in time, returns the config that the controllers know it to have reached, by `past`.
+    /// If `past` shows that the group's data was rolled back, returns the config that the group had reached before.
     pub fn was_further(&self, past: Past) -> Option<ConfigNum> {
         match past {
             Past::Lost(reached) | Past::Left(reached) if !self.is_stranger() => Some(reached),
@@ -74,8 +75,9 @@ impl Follower {
         }
     }
 
-    /// Whether the group may serve the shards that the next config takes away until their next owners begin to pull them. Not if
-    /// its data is lost or has gone back in time: those owners may have the shards already, so the copy here must take no writes.
+    /// Whether the group may keep serving the shards that it loses in the next config until their new owners start to
+    /// pull them. This is false if the group's data was lost or rolled back, because the new owners may already have
+    /// those shards, so the local copy must not accept writes.
     pub fn may_serve_until_pulled(&self, past: Past) -> bool {
         !self.data_lost && self.was_further(past).is_none()
     }
@@ -129,7 +131,8 @@ impl Follower {
         Ok(next)
     }
 
-    /// Returns an error if the group is ahead of the controllers, whose latest config is certainly not later than `latest`.
+    /// Returns an error if the group is ahead of the controllers. `latest` is an upper bound on the controllers' latest
+    /// config.
     pub fn check_latest(&self, latest: ConfigNum) -> Result<(), String> {
         if latest >= self.adopted() {
             return Ok(());

@@ -23,13 +23,14 @@ use eraft_base::types::Position;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_proto::shardkv::{self as pb, command};
 
-/// The most pairs that one step of deleting removes.
+/// The maximum number of pairs that one deletion step removes.
 pub const DELETE_PAIRS_MAX: usize = 1 << 10;
 
-/// The most bytes that one step of deleting reads before it takes no further pair.
+/// A deletion step ends once it has read this many bytes.
 pub const DELETE_BYTES_MAX: usize = 1 << 20;
 
-/// The refusal of a key of another shard. Clients know it by its text, which is part of the replicated state.
+/// The error for a key that belongs to another shard. Do not change it: clients recognize it by its text, which is also
+/// part of the replicated state.
 #[doc(hidden)]
 pub const OTHER_SHARD: &str = "the key is of another shard";
 
@@ -55,18 +56,18 @@ pub enum ShardReply {
         /// The config that this group has adopted.
         config: ConfigNum,
     },
-    /// The reply to a config: the config that is adopted after this entry.
+    /// The reply to a proposed config: the config that is adopted after this entry.
     Adopted(ConfigNum),
     /// The reply to a chunk: whether this entry has added it.
     Inserted(bool),
-    /// The reply to the other steps: the step is done, by this entry or an earlier one.
+    /// The reply to any other migration step: the step was completed by this entry or an earlier one.
     Done,
     /// Nothing was done, for this reason.
     Refused(String),
 }
 
 impl ShardMachine {
-    /// Creates the machine of `group`. Its `limits` travel with the commands that its node proposes.
+    /// Creates the state machine of `group`. The node includes `limits` in each command that it proposes.
     pub fn new(group: GroupId, limits: KvLimits, mutants: Mutants) -> Result<Self, LimitError> {
         Ok(Self { group, kv: KvMachine::new(limits, mutants)?, mutants })
     }

@@ -46,12 +46,13 @@ use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 
-/// The name of a tenure: a group's time with a shard.
+/// Identifies a tenure: one period in which a group owns a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenureId {
     /// The group.
     pub group: GroupId,
-    /// The config that gave it the shard. A source is named by its [`Tenure::epoch`], a successor by its [`Tenure::born`].
+    /// The config that assigned the shard to the group. This is [`Tenure::epoch`] for a source and [`Tenure::born`] for
+    /// a successor.
     pub epoch: ConfigNum,
 }
 
@@ -61,10 +62,10 @@ impl From<Source> for TenureId {
     }
 }
 
-/// What a group records about one of its tenures.
+/// A group's record of one of its tenures.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tenure {
-    /// The config that brought the shard to this group. The data is stored under its number.
+    /// The data epoch: the config that brought the shard's data to this group. It is part of the keys of that data.
     pub born: ConfigNum,
     /// The config that began the tenure. It is later than `born` if the shard had no owner for a while and came back to
     /// the group that had its data.
@@ -74,13 +75,13 @@ pub struct Tenure {
     /// The addresses of the source, kept until the source has confirmed. They are stored here because a config drops a
     /// departed group once the shard has moved to a third group, while the second may still be pulling from the first.
     pub source_at: Option<Addresses>,
-    /// How much of the data is here.
+    /// The migration stage of the data in this group.
     pub stage: Stage,
     /// The successor, if there is one.
     pub next: Next,
     /// True once the source has confirmed that the data is here, and from the start if there is no source.
     pub source_told: bool,
-    /// The sum of the data that is here.
+    /// The checksum and size of the data in this group.
     pub content: Content,
     /// The number of pairs that are users' keys and not sessions.
     pub user_keys: u64,
@@ -88,15 +89,15 @@ pub struct Tenure {
     pub offset: i64,
     /// The shard's position when it was frozen.
     pub frozen: u64,
-    /// While the data is being deleted: the last deleted key. The next step begins after it, because a store keeps
-    /// traces of deleted keys and would have to read all of them again from the beginning.
+    /// The last deleted key, while the data is being deleted. The next step resumes after this key, so that it does not
+    /// scan the tombstones of earlier steps.
     pub deleted_to: Vec<u8>,
 }
 
-/// How much of a tenure's data is at the group.
+/// The migration stage of a tenure's data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// The data is being pulled. Everything up to this key is here.
+    /// The data is being pulled, and has been received up to this key.
     Pulling(Vec<u8>),
     /// All of the data is here. Once the tenure has ended, it is frozen.
     Here,
@@ -109,11 +110,11 @@ pub enum Stage {
 /// The successor of a tenure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Next {
-    /// There is none; the shard stays.
+    /// The tenure has not ended.
     Stays,
     /// The tenure has ended, and no group owns the shard.
     Nobody,
-    /// The tenure has ended, and this one follows.
+    /// The tenure has ended, and this tenure succeeds it.
     Group(TenureId),
 }
 
@@ -122,11 +123,11 @@ pub enum Next {
 pub enum ShardState {
     /// The data is being pulled, and the shard is not served yet.
     Pulling,
-    /// The shard is served, and the source has not confirmed that, so it still has a copy.
+    /// The shard is served, but the source has not confirmed the handover and still has a copy.
     GCing,
     /// The shard is served.
     Serving,
-    /// The shard was given to another group, and is served here until that one begins to pull it.
+    /// The shard was assigned to another group, and is served here until that group starts to pull it.
     Leaving,
     /// The data is frozen until the next owner has it.
     BePulling,
@@ -210,17 +211,17 @@ pub enum NotServed {
 /// A chunk without its pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkSummary<'a> {
-    /// The key up to which everything must have been inserted before.
+    /// The key after which the chunk starts. All earlier keys must already have been inserted.
     pub after: &'a [u8],
     /// The last key of the chunk, if it has pairs.
     pub last: Option<&'a [u8]>,
-    /// The change of the content by the chunk's pairs.
+    /// The change that the chunk's pairs make to the shard's digest.
     pub adds: ContentDelta,
-    /// Set in the last chunk: the content and the position of the whole shard at the source.
+    /// Set in the last chunk: the digest and the position of the whole shard at the source.
     pub whole: Option<(Content, u64)>,
 }
 
-/// All tenures of one shard at one group, by the config that brought the shard there.
+/// All tenures of one shard in one group, keyed by data epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tenures(pub BTreeMap<ConfigNum, Tenure>);
 
@@ -252,8 +253,8 @@ impl Tenures {
         }
     }
 
-    /// Applies the placement of the shard in config `num`, at `index` of the log. Returns an error if it contradicts
-    /// the configs before, because then the group has not seen them all.
+    /// Applies the shard's placement in config `num`, at log index `index`. Returns an error if the placement
+    /// contradicts the earlier configs, which means that the group has missed some of them.
     pub fn adopt(
         &mut self,
         shard: ShardId,
@@ -307,8 +308,8 @@ impl Tenures {
         Ok(())
     }
 
-    /// Called after a config was adopted. Keeps serving the shard if it was served `before` and has a next owner. The
-    /// next owner has it [frozen](Self::freeze) when it starts to pull.
+    /// Called after a config is adopted. Keeps serving the shard if it was served `before` and has a new owner. The new
+    /// owner's first pull [freezes](Self::freeze) the shard.
     pub fn serve_until_pulled(&mut self, before: &Self) {
         let served = before.last().filter(|last| last.stage == Stage::Here && last.next == Next::Stays);
         if let Some(tenure) = served.and_then(|served| self.0.get_mut(&served.born))
@@ -361,9 +362,9 @@ impl Tenures {
         self.0.values().any(|tenure| tenure.stage != Stage::Deleting)
     }
 
-    /// Inserts a chunk into the tenure `born`, at `index` of the log. Returns whether its pairs are to be written: not
-    /// if the chunk does not continue what is here, because it is a duplicate or too late. Returns an error if it is
-    /// the last one and the sum of all of them differs from the source's.
+    /// Inserts a chunk into the tenure `born`, at log index `index`. Returns whether to write the chunk's pairs, which
+    /// is false for a duplicate or late chunk that does not continue the received data. Returns an error if this is the
+    /// last chunk and the checksum of the whole shard differs from the source's.
     pub fn insert(
         &mut self,
         born: ConfigNum,
@@ -436,8 +437,8 @@ impl Tenures {
         }
     }
 
-    /// Notes that a part of the confirmed data under the number `born` was deleted, up to the key `last` if there was
-    /// any. `content` is the sum of what is left.
+    /// Records that part of the handed-over data of epoch `born` was deleted, up to the key `last` if any key was
+    /// deleted. `content` is the digest of the remaining data.
     pub fn deleted(&mut self, born: ConfigNum, last: Option<Vec<u8>>, content: Content) {
         if let Some(tenure) = self.0.get_mut(&born) {
             tenure.content = content;

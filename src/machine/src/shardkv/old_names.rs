@@ -1,4 +1,4 @@
-//! Methods under the names that they had in earlier releases.
+//! Aliases for methods that had other names in earlier releases.
 
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};

@@ -20,41 +20,43 @@ pub enum ShardQuery {
     Kv {
         /// The shard.
         shard: ShardId,
-        /// The question.
+        /// The key-value query.
         query: KvQuery,
     },
-    /// Asks for a chunk of a shard. Any replica may answer without a barrier, because the data is frozen by then, and so
-    /// the same on all.
+    /// Requests a chunk of a shard. Any replica may answer without a read barrier, because frozen data is identical on
+    /// all replicas.
     Pull {
         /// The shard.
         shard: ShardId,
-        /// The config that gave it to this group.
+        /// The config that assigned the shard to this group.
         epoch: ConfigNum,
         /// The tenure that pulls.
         by: TenureId,
-        /// The last key that it has inserted.
+        /// The last key that the new owner has inserted.
         after: Vec<u8>,
-        /// The most that the chunk may hold.
+        /// The size limit of the chunk.
         limit: PageLimit,
     },
-    /// Asks this group itself for the last chunk of a shard whose source has lost the rest: what has arrived is all of it.
+    /// Builds the final chunk locally for a shard whose source has lost the remaining data, so that the data received
+    /// so far counts as complete.
     Rest {
         /// The shard.
         shard: ShardId,
         /// The tenure that pulls.
         by: TenureId,
-        /// The last key that it has inserted.
+        /// The last key that this group has inserted.
         after: Vec<u8>,
     },
     /// Asks for the tasks of the group's leader.
     Chores,
-    /// Asks what data the group has, by shard.
+    /// Lists the data that the group holds, by shard.
     Held,
     /// The adopted config.
     Config,
     /// Asks for the group's next report to the controllers.
     Standing,
-    /// Asks for the same with the whole config, which decides what may follow on it.
+    /// Like [`ShardQuery::Standing`], but returns the whole adopted config, which determines the configs that may
+    /// follow it.
     Following,
     /// Asks for the group's part of the status that operators see.
     Status,
@@ -63,7 +65,7 @@ pub enum ShardQuery {
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ShardAnswer {
-    /// The answer to [`ShardQuery::Kv`]. The number turns the index at which it was read into a position of the shard.
+    /// The answer to [`ShardQuery::Kv`], with the offset that converts the read's log index to a shard position.
     Kv(KvAnswer, i64),
     /// The answer to [`ShardQuery::Kv`] for a shard that is not served here.
     NotServed {
@@ -103,12 +105,13 @@ pub enum ShardAnswer {
         /// The data that the group has, with the number of open sessions in it.
         held: Vec<(Held, u64)>,
     },
-    /// The query makes no sense, for this reason.
+    /// The query is invalid, for this reason.
     Refused(String),
 }
 
 impl ShardAnswer {
-    /// Returns the command that the group has to apply before `query` gets its real answer, if this answer calls for one.
+    /// Returns the command, if any, that the group must apply before `query` can be answered. `self` is the preliminary
+    /// answer.
     pub fn needs(&self, query: &ShardQuery) -> Option<Operation> {
         match (self, query) {
             (ShardAnswer::Pulled(Pulled::Served), ShardQuery::Pull { shard, epoch, by, .. }) => {
@@ -125,15 +128,15 @@ impl ShardAnswer {
 pub enum Pulled {
     /// The next chunk.
     Chunk(pb::Chunk),
-    /// The data is not complete, or not for this tenure yet. Ask again later.
+    /// The data is incomplete, or not yet assigned to the requesting tenure. Retry later.
     NotYet(String),
-    /// The shard is served until this pull begins: its data has to be [frozen](ShardAnswer::needs) first.
+    /// The shard is still being served. Its data must be [frozen](ShardAnswer::needs) before it can be pulled.
     Served,
-    /// The source has confirmed that the tenure that asks has the data, so it is deleting the data or has forgotten it.
+    /// The source has already confirmed the handover to the requesting tenure, and is deleting or has deleted its copy.
     Gone,
 }
 
-/// The data that a group has of a shard.
+/// A summary of a group's data for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Held {
     /// The shard.
@@ -142,9 +145,9 @@ pub struct Held {
     pub epoch: ConfigNum,
     /// Its state.
     pub state: ShardState,
-    /// The config under whose number the data is stored.
+    /// The data epoch: the config under whose number the data is stored.
     pub born: ConfigNum,
-    /// The sum of its pairs: values, sessions and their table.
+    /// The digest of the shard's pairs: values, sessions and the session table.
     pub content: Content,
     /// The number of pairs that are users' keys.
     pub user_keys: u64,
@@ -214,7 +217,8 @@ impl ShardMachine {
         }
     }
 
-    /// Returns the prefix under which `view` has the users' keys of `shard`; `None` if the group does not serve it there.
+    /// Returns the prefix of the user keys of `shard` in `view`, or `None` if the group does not serve the shard in
+    /// that view.
     #[doc(hidden)]
     pub fn users_of(&self, view: &dyn View, shard: ShardId) -> Result<Option<Vec<u8>>, ViewError> {
         let Some(shard) = known(shard.0, &load_adopted(view)?) else { return Ok(None) };

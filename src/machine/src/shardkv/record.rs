@@ -15,7 +15,7 @@ const CONFIG_KEY: &[u8] = b"c";
 const TENURES_PREFIX: &[u8] = b"h/";
 const DATA_PREFIX: &[u8] = b"d/";
 
-/// The progress of a group with the configs.
+/// A group's progress in adopting configs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Adopted {
     /// The last config; 0 before the first.

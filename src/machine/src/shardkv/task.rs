@@ -15,7 +15,7 @@ use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_proto::shardkv::{self as pb, command::Operation};
 
-/// A task for the leader of a group. Doing it twice, or by two leaders, does no harm.
+/// A migration task for the leader of a group. Tasks are idempotent, and safe even if two leaders run them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Task {
     /// Pull the data after the key `after` from the source, and insert it.
@@ -29,14 +29,14 @@ pub enum Task {
     },
     /// Ask the source to confirm that `by` has the shard.
     Tell {
-        /// The tenure that has it.
+        /// The tenure that now has the shard.
         by: TenureId,
         /// The tenure that the data came from.
         source: TenureId,
     },
-    /// Delete a part of the data under the number `born`.
+    /// Delete part of the data of epoch `born`.
     Delete {
-        /// The number.
+        /// The data epoch.
         born: ConfigNum,
     },
 }
@@ -75,7 +75,7 @@ pub struct Tasks {
     pub addresses: BTreeMap<GroupId, Addresses>,
 }
 
-/// A question to another group.
+/// A request to another group.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Question {
     /// Asks for a part of a shard.
@@ -86,14 +86,14 @@ pub enum Question {
         epoch: ConfigNum,
         /// The tenure that pulls.
         by: TenureId,
-        /// The last key that it has inserted.
+        /// The last key that the new owner has inserted.
         after: Vec<u8>,
     },
-    /// Asks the group to confirm through its log.
+    /// Asks the source to confirm the handover through its log.
     Confirm(pb::Confirm),
 }
 
-/// The answer to a question that was granted.
+/// A successful response to a [`Question`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answered {
     /// The answer to [`Question::Pull`].
@@ -103,8 +103,8 @@ pub enum Answered {
 }
 
 impl Task {
-    /// The question that the task begins with, and the group that it goes to; `None` if the task needs no other
-    /// group. Only models of groups use this: the worker sends the same requests through its client.
+    /// The task's first request and the group to send it to; `None` if the task needs no other group. Only the models
+    /// use this method; the worker sends the same requests through its client.
     pub fn question(&self, shard: ShardId) -> Option<(GroupId, Question)> {
         match self {
             Task::Pull { by, source, after } => {
@@ -122,8 +122,8 @@ impl Task {
         }
     }
 
-    /// The command to propose after `answer`; `None` if the answer does not fit the task, which then has to be done
-    /// again.
+    /// The command to propose after `answer`. `None` if the answer does not match the task, in which case the task must
+    /// be retried.
     pub fn command(&self, shard: ShardId, answer: Option<Answered>) -> Option<Operation> {
         match (self, answer) {
             (Task::Pull { by, .. }, Some(Answered::Chunk(chunk))) => {
@@ -153,7 +153,7 @@ impl Task {
     }
 }
 
-/// The identity of a task, whatever progress it has made.
+/// Identifies a task independently of its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskId {
     /// The group that is asked; `None` if the task needs no other group.
@@ -166,10 +166,11 @@ pub struct TaskId {
     pub tells: bool,
 }
 
-/// The tasks of `todo` to start beside those `under_way`, the oldest tenures first: at most `per_source_max` at a time
-/// for one source, and as many that need no other group. The caller has to leave a failed task out of `todo` for a
-/// while. Otherwise the oldest tasks could keep their places for ever, because a source that answers may itself wait
-/// for one that does not.
+/// Returns the tasks of `todo` to start in addition to those in flight (`under_way`), oldest tenures first. At most
+/// `per_source_max` tasks run concurrently per source, and the same limit applies to tasks that need no other group.
+///
+/// The caller must omit a failed task from `todo` for a while. Otherwise the oldest tasks could hold their slots
+/// indefinitely, because a responsive source may itself be waiting for an unresponsive one.
 pub fn due(
     todo: &[(ShardId, Task)],
     under_way: &BTreeSet<TaskId>,
@@ -192,8 +193,8 @@ pub fn due(
     due
 }
 
-/// As [`due`], but pulls of which a part has arrived get `per_source_max` further places. No group serves those shards,
-/// and the tasks that hold the ordinary places may be waiting for a long one to end.
+/// Like [`due`], but partially completed pulls get `per_source_max` additional slots. Their shards are unavailable, and
+/// the tasks in the regular slots may be waiting for a long pull to finish.
 pub fn due_or_begun(
     todo: &[(ShardId, Task)],
     under_way: &BTreeSet<TaskId>,

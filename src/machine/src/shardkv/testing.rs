@@ -89,7 +89,7 @@ impl Group {
         }
     }
 
-    /// The last chunk of a shard of which there is nothing more than what is here.
+    /// The final chunk of a shard whose source has lost the remaining data.
     pub fn rest(&self, shard: ShardId, by: TenureId, after: &[u8]) -> pb::Chunk {
         match self.read(ShardQuery::Rest { shard, by, after: after.to_vec() }) {
             ShardAnswer::Pulled(Pulled::Chunk(chunk)) => chunk,
@@ -125,7 +125,7 @@ impl Group {
         self.apply(command::Operation::Client(pb::Client { shard: shard.0, command: command.into() }))
     }
 
-    /// Counts the users' keys in the store of `shard`, without the help of its records.
+    /// Counts the user keys of `shard` by scanning the store.
     pub fn stored_users(&self, shard: u64) -> u64 {
         let prefix = super::record::shard_prefix(ShardId(shard));
         let pairs = self.map.page(&KeyRange::prefix(&prefix), everything()).unwrap();
@@ -133,7 +133,7 @@ impl Group {
         pairs.iter().filter(is_user).count() as u64
     }
 
-    /// Sums up the pairs in the store of `shard`, without the help of its records.
+    /// Computes the digest of `shard` by scanning the store.
     pub fn stored(&self, shard: u64) -> Content {
         let prefix = super::record::shard_prefix(ShardId(shard));
         let mut all = Batch::new();
@@ -167,7 +167,7 @@ pub struct World {
     pub groups: BTreeMap<GroupId, Group>,
     /// The most pairs in one chunk.
     pub pairs_max: usize,
-    /// Whether the members of all groups know shards that are served until they are pulled.
+    /// Whether the members of all groups support serving a shard until it is pulled.
     pub until_pulled: bool,
 }
 
@@ -311,7 +311,7 @@ impl World {
         !self.groups.values().map(|group| &group.map).eq(&before)
     }
 
-    /// Takes turns until nothing changes.
+    /// Repeats [`Self::turn`] until nothing changes.
     pub fn settle(&mut self, alive: &[u64]) {
         for _ in 0..10_000 {
             if !self.turn(alive) {
@@ -326,8 +326,8 @@ impl World {
         self.settle(&all);
     }
 
-    /// Checks what holds at every moment: at most one group serves a shard, and the data of a complete last tenure is
-    /// whole.
+    /// Checks the invariants that always hold: at most one group serves a shard, and a complete latest tenure has all
+    /// its data.
     pub fn check(&self) {
         for shard in 0..self.shards() as u64 {
             let serving: Vec<_> =
@@ -336,8 +336,8 @@ impl World {
         }
     }
 
-    /// Checks what holds once everything has settled: each shard is where the config says, and no other group has data
-    /// of it.
+    /// Checks the state after all migrations: each shard is at the group that the config assigns, and no other group
+    /// has its data.
     pub fn check_settled(&self) {
         self.check();
         for (shard, placement) in self.config().placements() {

@@ -43,8 +43,8 @@ fn log_to_file(words: String) {
     let _ = is_done.recv_timeout(LOG_PATIENCE);
 }
 
-/// Ends the process without running destructors, because other threads may be inside LevelDB, which needs its statics.
-/// Waits for the last lines of the log file, for a second at most.
+/// Exits the process without running destructors, because other threads may be inside LevelDB and need its static data.
+/// Waits up to one second for queued lines to reach the log file.
 pub fn exit_now(code: i32) -> ! {
     if let Some(file) = log_file() {
         file.finish();

@@ -27,7 +27,7 @@ pub enum Reserve {
     Usual,
     /// This many bytes.
     Bytes(u64),
-    /// This part of the disk, in percent.
+    /// This percentage of the disk's size.
     Percent(f64),
 }
 
@@ -74,12 +74,12 @@ fn shortage(disk: &StatVfs, reserve: Reserve, was_short: bool) -> Option<String>
         .then(|| format!("fewer than {files} files (inodes) free on its disk"))
 }
 
-/// The disk with the data directory of a node.
+/// The disk that holds a node's data directory.
 #[derive(Clone, Debug)]
 pub struct Disk {
     /// The data directory.
     pub directory: PathBuf,
-    /// What is to stay free on its disk.
+    /// The minimum free space on the disk.
     pub reserve: Reserve,
 }
 

@@ -35,11 +35,11 @@ const DRAINED_LOOK: Duration = Duration::from_secs(1);
 /// up to the second: if only drained members are left, they pass the leadership round, which interrupts writes.
 const TURN_PAUSE: (Duration, Duration) = (DRAINED_LOOK, Duration::from_secs(600));
 
-/// Takes a node out of service (`true`) or back into it. Returns whether it leads afterwards.
+/// Drains a node (`true`) or returns it to service (`false`). Returns whether the node is the leader afterwards.
 pub type Drain = Box<dyn Fn(bool) -> BoxFuture<Result<bool, String>> + Send + Sync>;
 
-/// Prepares a replica for its end: if it leads, lets another member take over, within `within` at most, and then waits a
-/// moment so that its clients learn the new leader.
+/// Prepares a replica for a graceful shutdown. A leader spends at most `within` on a leadership transfer, and then
+/// waits briefly so that its clients learn the new leader.
 pub async fn take_leave<M: StateMachine>(handle: &Handle<M>, clock: &Clock, within: Duration) {
     let has_led = handle.leadership().term().is_some();
     transfer(handle, clock, within, &mut BTreeSet::new(), true).await;
@@ -106,7 +106,7 @@ pub async fn lead_while_open<M: StateMachine>(handle: Handle<M>, is_open: impl F
     }
 }
 
-/// Lets an operator take the node that `watch` watches out of service while it runs.
+/// Returns the callback with which an operator drains the running node behind `watch`.
 pub fn drain_of<M: StateMachine>(handle: Handle<M>, watch: Arc<Watch>) -> Drain {
     let only = Arc::new(Mutex::new(()));
     Box::new(move |is_drained| {

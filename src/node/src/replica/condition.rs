@@ -4,16 +4,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use eraft_proto::raft as pb;
 
-/// The reason why a group takes only what frees room.
+/// The reason why a group rejects all writes except those that free space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Full {
-    /// The reason in words, for clients and operators.
+    /// A human-readable reason, for clients and operators.
     pub why: String,
     /// True if disks are low on space. Otherwise the state has reached its quota, which applies only to client writes.
     pub is_disk: bool,
 }
 
-/// The condition of one replica: its driver, its streams and its handles share it.
+/// The condition of one replica, shared by its driver, streams and handles.
 #[derive(Default)]
 pub(super) struct Condition {
     told: Mutex<pb::Condition>,
@@ -24,13 +24,13 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// What the peers are told; `None` if there is nothing to tell.
+    /// The condition to report to peers, or `None` if there is nothing to report.
     pub fn told(&self) -> Option<pb::Condition> {
         let told = lock(&self.told);
         (*told != pb::Condition::default()).then(|| told.clone())
     }
 
-    /// Changes what the peers are told.
+    /// Updates the condition that is reported to peers.
     pub fn tell(&self, change: impl FnOnce(&mut pb::Condition)) {
         change(&mut lock(&self.told));
     }

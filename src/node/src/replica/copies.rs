@@ -40,7 +40,7 @@ fn taken(node: NodeId, address: &str) -> String {
 /// A member that answered within this time may only be restarting.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// The members for which other processes wanted to stand, and when each answered last.
+/// The members that a second process has claimed to be, and when each original process last responded.
 #[derive(Default)]
 pub(super) struct Copies(Mutex<BTreeMap<NodeId, Moment>>);
 
@@ -57,7 +57,7 @@ impl Copies {
     }
 }
 
-/// What other members say of this process, if they say that another one stands for it.
+/// Tracks peers that reject this process because another process is acting as the same member.
 #[derive(Default)]
 pub(super) struct TurnedAway {
     /// The first and the last time in a row.
@@ -67,8 +67,8 @@ pub(super) struct TurnedAway {
 }
 
 impl TurnedAway {
-    /// Notes that a member has turned this process away `now`. Once that has lasted for `limit`, the process has to end. A
-    /// shorter time may only mean that the other process was just being stopped.
+    /// Records that a member rejected this process at `now`. The process must exit once the rejections have lasted for
+    /// `limit`. A shorter period may only mean that the other process was still shutting down.
     pub fn note(&self, why: &str, now: Moment, limit: Duration) {
         let mut row = self.row.lock().unwrap_or_else(PoisonError::into_inner);
         let first = row.filter(|(_, last)| now.since(*last) <= limit).map_or(now, |(first, _)| first);
@@ -103,7 +103,7 @@ async fn ask(
     ask_status(around, from, to, one_dialable(address)?, within).await
 }
 
-/// As [`ask`], for an address that is resolved already.
+/// Like [`ask`], for an address that is already resolved.
 pub(super) async fn ask_status(
     around: &Surroundings,
     from: NodeId,
@@ -140,8 +140,8 @@ fn is_ahead(speaker: &Status, run: u64, recorded: &Status) -> bool {
 }
 
 impl Context {
-    /// As [`MembershipState::admit`], but refuses a sender of `hello` that is not at its recorded address for as long as another
-    /// process answers for it there.
+    /// Like [`MembershipState::admit`], but rejects a sender of `hello` that is not at its recorded address while
+    /// another process responds for the same member at that address.
     pub(super) async fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
         if let Some(recorded) = self.membership_state.left(hello) {
             self.check_is_alone(hello, &recorded).await?;
@@ -177,9 +177,9 @@ impl Context {
     }
 }
 
-/// Returns an error if this node has left the place that the group has recorded for it, and another process stands for it
-/// there. Then the recorded places of the other members are of no use either: this is a copy, and they belong to the
-/// original.
+/// Returns an error if this node is not at its recorded address and another process is acting as the same member there.
+/// This node is then a copy, and must not contact the other members' recorded addresses, which belong to the original
+/// group.
 pub(super) async fn check_is_no_copy(
     membership_state: &MembershipState,
     around: &Surroundings,

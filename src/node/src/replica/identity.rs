@@ -7,8 +7,8 @@ use eraft_base::types::{GroupId, NodeId};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::raft as pb;
 
-/// The version of what replicas write to their logs, of which each can apply this one and those before. A leader proposes
-/// nothing of a later version than all members can apply.
+/// The version of the log entry format. A replica can apply this version and all earlier ones. A leader proposes only
+/// entries that all members can apply.
 ///
 /// | version | new in it |
 /// |---|---|
@@ -67,9 +67,9 @@ impl Service {
 /// A node's id and group, and the addresses of its peers.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The name of the cluster; nodes of another one are refused.
+    /// The cluster name. Nodes of another cluster are rejected.
     pub cluster_id: String,
-    /// The group's purpose; nodes with another one are refused.
+    /// The group's service. Nodes of another service are rejected.
     pub service: Service,
     /// This node.
     pub id: NodeId,
@@ -106,8 +106,8 @@ impl Identity {
         }
     }
 
-    /// Returns the node that says `hello` if it belongs to the same cluster and service and means this node. Otherwise
-    /// returns why this node does not talk to it.
+    /// Returns the sender of `hello` if it belongs to the same cluster and service and is addressing this node.
+    /// Otherwise returns the reason for rejecting it.
     pub(super) fn check_group(&self, hello: &pb::Hello) -> Result<NodeId, String> {
         let from = NodeId(hello.from);
         if hello.format_version != FORMAT_VERSION {

@@ -23,7 +23,7 @@ pub struct StoppedLog {
     is_blank: bool,
 }
 
-/// The stores of a stopped replica. Either may be damaged.
+/// The stores of a stopped replica. Either may be corrupt.
 #[doc(hidden)]
 pub struct Inspection {
     pub log: Result<StoppedLog, ReplicaError>,
@@ -33,7 +33,7 @@ pub struct Inspection {
     trust: Trust,
 }
 
-/// Opens the stores in `volume`, which is a copy: opening them writes.
+/// Opens the stores in `volume`. The volume must be a copy, because opening a store writes to it.
 pub(crate) async fn inspect(volume: &dyn Volume) -> Result<Inspection, ReplicaError> {
     let pointer = StatePointer::read(volume).await?;
     let log = open_log(volume).await;
@@ -60,13 +60,13 @@ async fn open_state(volume: &dyn Volume, name: &str, members: &Membership) -> Re
 }
 
 impl Inspection {
-    /// The position and the sum of the state, as it records them itself.
+    /// The applied position and checksum, as recorded in the state.
     #[doc(hidden)]
     pub fn summary(&self) -> Option<&Summary> {
         self.state.as_ref().ok().map(State::durable)
     }
 
-    /// Reads everything, and returns what is wrong, and what is only worth knowing.
+    /// Reads all data, and returns the errors found and informational notes.
     #[doc(hidden)]
     pub fn verify(&self) -> (Vec<String>, Vec<String>) {
         let (mut wrong, mut known) = (Vec::new(), Vec::new());
@@ -110,7 +110,7 @@ impl Inspection {
         self.damaged.as_ref().map_or(&self.state, |(_, state)| state)
     }
 
-    /// Whether [`Inspection::pairs`] can look for any.
+    /// Whether there is a state from which [`Inspection::pairs`] can read.
     #[doc(hidden)]
     pub fn has_pairs(&self) -> bool {
         self.data().is_ok()

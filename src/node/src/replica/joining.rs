@@ -52,7 +52,7 @@ pub(super) struct Newcomer<M: StateMachine> {
     pub opened: Opened,
     pub membership_state: Arc<MembershipState>,
     pub inbox: mpsc::Receiver<Event<M>>,
-    /// For each node that does not answer, the reason why the last question failed.
+    /// The last error for each node that does not respond.
     pub silence: BTreeMap<NodeId, String>,
 }
 
@@ -108,8 +108,8 @@ fn is_refusal(status: &tonic::Status) -> bool {
 }
 
 impl<M: StateMachine> Newcomer<M> {
-    /// Looks for the group until this node is durably a member of it. Returns `false` if the node is to shut down, or
-    /// all handles on it are dropped, before that.
+    /// Runs discovery until this node is durably a member of a group. Returns `false` if the node is shut down or all
+    /// its handles are dropped first.
     pub async fn enter(
         &mut self,
         mut shutdown: Pin<&mut impl Future<Output = ()>>,

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use eraft_base::types::Term;
 
-/// Tells whether a replica leads; see the module.
+/// Reports whether a replica is the leader; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Leadership {
     /// The term in which the replica leads; 0 if it does not.

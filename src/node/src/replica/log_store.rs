@@ -128,8 +128,8 @@ impl LogStore {
         }
     }
 
-    /// Replaces the log by an empty one above `base`, and keeps the hard state. The open-time rule repairs a log this
-    /// way, and a new member writes its first record with it.
+    /// Replaces the log with an empty one that starts after `base`, and keeps the hard state. Used to repair a log at
+    /// startup and to write a new member's first record.
     pub async fn reset(&mut self, hard: HardState, base: Base) -> Result<Log, StorageError> {
         let mut batch = Batch::new();
         self.delete(&mut batch, self.base.position.index.next(), self.last);

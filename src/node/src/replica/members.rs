@@ -54,8 +54,9 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
     nodes.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the plan for `change` of `members`, or why it is refused. `answers` says whether a node was heard lately, and
-/// `needs_state` whether it cannot confirm anything yet, because it waits for a snapshot.
+/// Returns the plan for applying `change` to `members`, or the reason for rejecting it. `answers` reports whether a
+/// node has responded recently, and `needs_state` whether it is waiting for a snapshot and cannot acknowledge entries
+/// yet.
 pub(super) fn plan(
     members: &Membership,
     change: &Change,
@@ -137,8 +138,8 @@ pub(super) fn plan(
     Ok(Plan { to: Some(to), added })
 }
 
-/// Returns the records without the data directory of `node`, whose disk is gone; `None` if they are so already. Refuses
-/// if too few of the other voters answer to record an empty one.
+/// Returns the membership records without the store ID of `node`, whose disk is lost, or `None` if that ID is already
+/// absent. Fails if too few other voters respond to commit the ID of a replacement directory.
 pub(super) fn without_disk(
     members: &Membership,
     node: NodeId,

@@ -30,7 +30,7 @@ use eraft_raft::founding::{Founding, Newcomer, Standing};
 use eraft_raft::{MemberRecord, Membership, Raft};
 use notices::has_come;
 
-/// What a node knows about its group; see the module.
+/// A node's view of its group; see the module documentation.
 pub(super) struct MembershipState {
     identity: Identity,
     /// Whether an operator adds this node to a group, so that it was not given the list of members.
@@ -53,9 +53,9 @@ pub(super) struct MembershipState {
     run: u64,
     /// The identities of the group and its cluster, and this member's fence.
     pub fencing: Fencing,
-    /// What others say of a second process on a copy of this data directory.
+    /// Rejections by peers that see a second process on a copy of this data directory.
     pub turned_away: TurnedAway,
-    /// The processes that wanted to stand for other members.
+    /// The members that a second process has claimed to be.
     pub copies: Copies,
     /// A node of another group that counts this node as a member.
     claimed_by: Mutex<Option<NodeId>>,
@@ -90,8 +90,7 @@ struct Known {
     committed: (Membership, Term),
 }
 
-/// The records that a group should have, and the member among them that starts again with an empty disk, if there is
-/// one.
+/// The membership records that a group should have, and the member that is restarting with an empty disk, if any.
 pub(super) type Records = (BTreeMap<NodeId, MemberRecord>, Option<NodeId>);
 
 impl MembershipState {
@@ -130,22 +129,22 @@ impl MembershipState {
         }
     }
 
-    /// Gives this process the name `run`.
+    /// Sets the ID of this process to `run`.
     pub fn named(self, run: u64) -> Self {
         Self { run, ..self }
     }
 
-    /// The names of this data directory and of this process.
+    /// The store ID of this data directory and the ID of this process.
     pub fn names(&self) -> (StoreId, u64) {
         (self.store, self.run)
     }
 
-    /// Whether an operator adds this node to a group. Such a node founds none.
+    /// Whether an operator is adding this node to an existing group. Such a node never bootstraps a group.
     pub fn joins(&self) -> bool {
         self.joins
     }
 
-    /// The address at which others reach this node.
+    /// This node's advertised address.
     pub fn own_address(&self) -> String {
         self.identity.nodes.get(&self.identity.id).copied().map(written).unwrap_or_default()
     }
@@ -165,7 +164,7 @@ impl MembershipState {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first frame of a stream to `to`, which says which node speaks to which.
+    /// The first frame of a stream to `to`, which identifies the sender and the receiver.
     pub fn hello(&self, to: NodeId) -> pb::Hello {
         let known_store = self.store_of(to).0;
         let (store, run, address) = (self.store.0, self.run, self.own_address());
@@ -182,8 +181,9 @@ impl MembershipState {
         }
     }
 
-    /// Returns the recorded address of the node that says `hello`, if that node speaks from another one. `None` for a process
-    /// without a name (`run`), because it cannot be told apart from another process.
+    /// Returns the recorded address of the sender of `hello`, if the sender now advertises a different one. Returns
+    /// `None` if `hello` has no process ID (`run`), because the sender cannot then be distinguished from another
+    /// process.
     pub fn left(&self, hello: &pb::Hello) -> Option<String> {
         let place = self.place();
         let Place::Group(known) = &*place else { return None };
@@ -192,7 +192,7 @@ impl MembershipState {
         has_left.then(|| record.address.clone())
     }
 
-    /// The data directory that the group has recorded for `node`; 0 if none.
+    /// The store ID that the group has recorded for `node`; 0 if none.
     pub fn store_of(&self, node: NodeId) -> StoreId {
         let place = self.place();
         let known = if let Place::Group(known) = &*place { known.members.store_of(node) } else { None };
@@ -213,8 +213,8 @@ impl MembershipState {
         known.members.records.get(&node).map(|record| record.address.clone())
     }
 
-    /// Where to reach `node`: at the address that this node was `told`, or where the group has recorded it if it was not
-    /// there.
+    /// The address at which to try `node`: the configured address (`told`), or the recorded address if the configured
+    /// one has failed.
     pub fn way_to(&self, node: NodeId, told: SocketAddr) -> SocketAddr {
         mutate!(self.mutants, (), FoundingOwnListOnly => return told);
         if !self.elsewhere().contains(&node) {
@@ -223,7 +223,8 @@ impl MembershipState {
         self.recorded_address_of(node).and_then(|address| one_dialable(&address)).unwrap_or(told)
     }
 
-    /// Notes that `node` was not where [`Self::way_to`] says. The next attempt is at its other address.
+    /// Records that `node` was unreachable at the address from [`Self::way_to`]. The next attempt uses its other
+    /// address.
     pub fn missed(&self, node: NodeId) {
         let mut elsewhere = self.elsewhere();
         if !elsewhere.remove(&node) {
@@ -237,8 +238,8 @@ impl MembershipState {
 
     /// The addresses of all members, for a client that knows this node alone.
     ///
-    /// A node that has no group yet names those of a group that has removed it, or that has recorded it at its address. Any other
-    /// group may be in its list by mistake, and its clients must not write there.
+    /// A node without a group returns the members of a group only if that group has removed it or has recorded it at
+    /// its address. Any other group may be in the node's list by mistake, and clients must not be sent there.
     pub fn addresses(&self) -> Vec<String> {
         let of = |members: &Membership| {
             let records = members.records.values().map(|record| record.address.clone());
@@ -252,17 +253,17 @@ impl MembershipState {
         if is_recorded || found.has_lost(self.id()) { of(&found) } else { Vec::new() }
     }
 
-    /// The members of the group that this node heard of last while it had none.
+    /// The members of the last group that this node discovered before it became a member.
     pub fn found(&self) -> MutexGuard<'_, Membership> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether `node` was a member and has left. It never comes back under the same id.
+    /// Whether `node` is a former member. IDs of former members are never reused.
     pub fn has_lost(&self, node: NodeId) -> bool {
         matches!(&*self.place(), Place::Group(known) if known.committed.0.has_lost(node))
     }
 
-    /// Notes that the group has said that this node is not a member any more.
+    /// Records that the group has reported this node's removal.
     pub fn removed(&self) {
         self.removed.store(true, Ordering::Relaxed);
     }
@@ -278,19 +279,19 @@ impl MembershipState {
         self.found().has_lost(self.id())
     }
 
-    /// Whether the group has said that this node is not a member any more.
+    /// Whether the group has reported this node's removal.
     pub fn is_removed(&self) -> bool {
         self.removed.load(Ordering::Relaxed)
     }
 
-    /// As [`MembershipState::hello`], but the receiver refuses unless it has the data directory that the group has recorded
-    /// for `to`.
+    /// Like [`MembershipState::hello`], but the receiver rejects the stream unless it has the store ID that the group
+    /// has recorded for `to`.
     pub fn hello_to_member(&self, to: NodeId) -> pb::Hello {
         pb::Hello { to_store: self.store_of(to).0, ..self.hello(to) }
     }
 
-    /// Returns the node that says `hello` and its data directory, or an error if this node must not talk to it. Returns
-    /// `None` as long as this node has no group, because it cannot use the messages yet.
+    /// Returns the node ID and store ID of the sender of `hello`, or an error if the sender must be rejected. Returns
+    /// `None` while this node has no group, because it cannot process messages yet.
     pub fn admit(&self, hello: &pb::Hello) -> Result<Option<(NodeId, StoreId)>, String> {
         let from = self.identity.check_group(hello)?;
         if hello.to_store != 0 && hello.to_store != self.store.0 {
@@ -350,8 +351,8 @@ impl MembershipState {
         self.log_versions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether all members can apply what is in a log of this version. A member that this node has not heard since it started
-    /// may be of any version.
+    /// Whether all members can apply entries of this log version. A member that has not contacted this node since
+    /// startup may run any version.
     pub fn all_apply(&self, log_version: u32) -> bool {
         let place = self.place();
         let Place::Group(known) = &*place else { return false };
@@ -382,7 +383,7 @@ impl MembershipState {
         members.members().iter().all(|node| *node == self.id() || knows(node))
     }
 
-    /// Answers a node that looks for its group and asks `now`. `None` means that it should ask again.
+    /// Answers a discovery request received at `now`. `None` means that the sender should retry.
     pub fn answer(&self, from: NodeId, question: &Newcomer, address: &str, now: Moment) -> Option<Standing> {
         match &*self.place() {
             Place::Nowhere(founding) => {
@@ -412,12 +413,12 @@ impl MembershipState {
         self.strangers.present(mutate!(self.mutants, now, FoundingStrangerKept => Moment::default()))
     }
 
-    /// Resolves when a question has come from a node that this node has not met yet.
+    /// Resolves when a discovery request arrives from a node that this node has not reached yet.
     pub async fn stirred(&self) {
         self.stirred.notified().await;
     }
 
-    /// Runs `step` on the search for a group; returns `None` if it is over.
+    /// Runs `step` on the bootstrap state. Returns `None` if discovery has finished.
     pub fn founding<T>(&self, step: impl FnOnce(&mut Founding) -> T) -> Option<T> {
         match &mut *self.place() {
             Place::Nowhere(founding) => Some(step(founding)),
@@ -425,19 +426,20 @@ impl MembershipState {
         }
     }
 
-    /// Ends the search, because the node is becoming a member. From here on it does not answer that it has no group.
+    /// Ends discovery because the node is becoming a member. From now on, the node never reports that it has no group.
     pub fn decide(&self) {
         *self.place() = Place::Deciding;
     }
 
-    /// Takes the members over from the log of `raft`, after they have changed or more of the log is committed.
+    /// Updates the membership from the log of `raft`. Called after a membership change or when the commit index
+    /// advances.
     pub fn belongs_as(&self, raft: &Raft) {
         *self.place() = Place::Group(Known::of(raft));
     }
 
-    /// Returns the records that the group of `membership` should have, or `None` if it has them. Three things may be new in
-    /// them: data directories that are not recorded yet, once all members have named theirs; the empty directory that a
-    /// member comes with `now`, if its old one `is_silent`; and the addresses of members that have moved.
+    /// Returns the records that the group of `membership` should have, or `None` if they are up to date. There are
+    /// three kinds of updates: unrecorded store IDs, once all members have reported theirs; the empty directory with
+    /// which a member connects `now`, if its old directory `is_silent`; and the addresses of members that have moved.
     pub fn to_record(
         &self,
         membership: &Membership,

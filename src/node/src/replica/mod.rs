@@ -124,8 +124,8 @@ impl<M: StateMachine> Replica<M> {
         Self::open_newcomer(setup, store, false).await
     }
 
-    /// As [`Replica::open_or_found`], for a node that an operator adds to a group. It never founds one, and
-    /// `setup.identity.nodes` only says where to look for it: the group's record counts for the rest.
+    /// Like [`Replica::open_or_found`], for a node that an operator is adding to a group. The node never bootstraps a
+    /// group. `setup.identity.nodes` is used only for discovery, after which the group's records take precedence.
     pub(crate) async fn open_or_join(setup: Setup<M>, store: StoreId) -> Result<Self, ReplicaError> {
         Self::open_newcomer(setup, store, true).await
     }
@@ -263,7 +263,7 @@ impl<M: StateMachine> Handle<M> {
         self.propose_timed(command, deadline).await.0
     }
 
-    /// As [`Handle::propose`]. Also returns when the proposal passed its stages.
+    /// Like [`Handle::propose`]. Also returns the time at which the proposal reached each stage.
     pub(crate) async fn propose_timed(
         &self,
         command: Bytes,
@@ -365,7 +365,7 @@ impl<M: StateMachine> Handle<M> {
         self.context.membership_state.has_left()
     }
 
-    /// The address at which others reach this replica.
+    /// This replica's advertised address.
     pub(crate) fn own_address(&self) -> String {
         self.context.membership_state.own_address()
     }
@@ -401,7 +401,7 @@ impl<M: StateMachine> Handle<M> {
         self.context.mutants
     }
 
-    /// Whether all members can apply what is in a log of this version, so that it may be proposed.
+    /// Whether all members can apply entries of this log version, so that such entries may be proposed.
     pub(crate) fn all_apply(&self, log_version: u32) -> bool {
         self.context.membership_state.all_apply(log_version)
     }
@@ -454,15 +454,15 @@ impl<M: StateMachine> Handle<M> {
         changed.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// A copy of the applied state, which later entries do not change; `None` if the replica has stopped or is no
-    /// member yet. It is up to date if a query was answered here just before.
+    /// Returns a point-in-time copy of the applied state, or `None` if the replica has stopped or is not a member yet.
+    /// The copy is up to date if this replica has just answered a linearizable query.
     pub(crate) async fn copy_state(&self) -> Option<Result<StateCopy, StorageError>> {
         let (reply, copy) = oneshot::channel();
         self.events.send(Event::CopyState { reply }).await.ok()?;
         copy.await.ok()
     }
 
-    /// Ends the replica, because a copy of its state could not be read. The next start looks at the whole state.
+    /// Stops the replica because a copy of its state could not be read. The next start verifies the whole state.
     pub(crate) async fn report_unreadable(&self, error: ViewError) {
         let _ = self.events.send(Event::Unreadable(error)).await;
     }

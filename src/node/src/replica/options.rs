@@ -11,7 +11,8 @@ pub struct Options {
     pub election_timeout_ms: (u64, u64),
     /// The maximum delay between a change to the applied state and its flush.
     pub apply_flush_ms: u64,
-    /// Above this many bytes the applied state is flushed; above twice as many, applying waits.
+    /// The applied state is flushed once this many bytes are unflushed. At twice this size, the replica stops applying
+    /// entries until the flush completes.
     pub apply_overlay_bytes_max: usize,
     /// Above this many bytes the log in memory is compacted.
     pub log_bytes_max: usize,
@@ -70,7 +71,7 @@ impl Default for Options {
     }
 }
 
-/// The options that may change while a replica runs. Each is the one of the same name in [`Options`].
+/// The options that can change at runtime. Each field corresponds to the field of the same name in [`Options`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each is described at the option of its name")]
 pub struct Tuning {

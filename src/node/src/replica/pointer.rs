@@ -11,14 +11,15 @@ use eraft_storage::{StorageError, Volume};
 /// The file's name.
 const POINTER_FILE: &str = "state";
 
-/// The state of a store, as far as this replica knows.
+/// The known integrity of a state store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// No damage is known.
+    /// No corruption is known.
     Whole,
     /// A read has failed. The store is verified before it is used again.
     Suspect,
-    /// The store began empty in place of a damaged one, so the log may begin after it ends.
+    /// The store was created empty to replace a corrupt one, so there may be a gap between the state and the start of
+    /// the log.
     Rebuilding,
 }
 
@@ -30,7 +31,7 @@ pub(super) struct StatePointer {
 }
 
 impl StatePointer {
-    /// Points to store `number`, which is whole.
+    /// Points to store `number`, which is intact.
     pub fn whole(number: u64) -> Self {
         Self { number, trust: Trust::Whole }
     }
@@ -75,14 +76,15 @@ impl StatePointer {
         store_name(self.number)
     }
 
-    /// The store of the damaged state while another one is awaited, if it is among `stores`. It is the one before.
+    /// The name of the corrupt store that is kept during a rebuild, if it is among `stores`. Its number precedes that
+    /// of the current store.
     pub fn damaged(self, stores: &[String]) -> Option<String> {
         let before = self.number.checked_sub(1).filter(|_| self.trust == Trust::Rebuilding);
         before.map(store_name).filter(|name| stores.contains(name))
     }
 }
 
-/// What is said if `store` is there and the file does not name it.
+/// The error message for a `store` that exists although the pointer file does not name it.
 pub(super) fn is_gone(store: &str) -> String {
     format!(
         "the file {POINTER_FILE:?}, which names the current state store, is missing or out of date; recreate \

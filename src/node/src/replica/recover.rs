@@ -66,8 +66,8 @@ impl Survivor {
         self.opened.raft.log().last().index.next()
     }
 
-    /// Makes this replica the only member of its group, durably, with its data directory recorded as `store`. All other
-    /// members count as removed, and their ids are not given again.
+    /// Durably makes this replica the only member of its group, with the store ID `store`. All other members count as
+    /// removed, and their IDs are never reused.
     pub(crate) async fn go_on_alone(self, store: StoreId) -> Result<Recovered, ReplicaError> {
         let Self { id, mut opened } = self;
         let (before, last) = (opened.raft.membership().clone(), opened.raft.log().last());

@@ -41,7 +41,7 @@ pub(super) struct Context {
     pub options: Options,
     pub surroundings: Surroundings,
     pub volume: Arc<dyn Volume>,
-    /// Planted bugs; of size zero without the feature `mutants`.
+    /// The active mutants; zero-sized without the `mutants` feature.
     pub mutants: Mutants,
     pub travelled: Arc<Travelled>,
     pub condition: Arc<Condition>,
@@ -166,7 +166,7 @@ impl<M: StateMachine> RaftService<M> {
 }
 
 impl<M: StateMachine> Handle<M> {
-    /// Takes the messages of a peer up to the end of its stream. The error says why it is not heard.
+    /// Receives a peer's messages until its stream ends. An error is the reason for rejecting the peer.
     pub(crate) async fn receive_messages(&self, mut frames: Payloads, caller: &Caller) -> Result<(), String> {
         let hello = hello(&mut frames).await?;
         let membership_state = &self.context.membership_state;

@@ -32,14 +32,15 @@ pub const APPLIED_KEY: &[u8] = b"\0applied";
 /// The page size for reading through the whole state.
 const WALK_PAGE: PageLimit = PageLimit { pairs_max: 4096, bytes_max: 4 << 20 };
 
-/// A key of up to 32 bytes is stored inline. Comparing keys behind pointers would take most of the time of a look-up.
+/// An overlay key, stored inline if it has at most 32 bytes. Comparing heap-allocated keys would dominate the time of a
+/// lookup.
 pub(super) type LayerKey = SmallVec<[u8; 32]>;
 type Layer = BTreeMap<LayerKey, Option<Vec<u8>>>;
 
-/// The position and the sum of a state.
+/// The applied position and checksum of a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// The last applied entry and the members there.
+    /// The last applied entry, and the membership at that entry.
     pub base: Base,
     /// Hash, number and size of the machine's pairs.
     pub content: Content,
@@ -153,7 +154,7 @@ impl State {
         self.now.content.keys.saturating_sub(self.own.1)
     }
 
-    /// Reads the whole store, and returns an error unless it adds up to the sum in the state's own record.
+    /// Reads the whole store, and returns an error unless its checksum matches the one in the applied-state record.
     pub fn verify(&self) -> Result<(), StorageError> {
         let bad =
             |reason: String| StorageError::Corrupt { path: "the state store".to_owned(), offset: 0, reason };
@@ -344,7 +345,7 @@ fn merged_page(
 pub struct StateCopy {
     /// The last entry that was applied.
     pub at: Position,
-    /// The sum as the replica keeps it up to date with each entry.
+    /// The checksum that the replica maintains incrementally as it applies entries.
     pub recorded: Content,
     pub(super) store: Arc<dyn View + Send + Sync>,
     pub(super) flushing: Arc<Layer>,
@@ -352,7 +353,7 @@ pub struct StateCopy {
 }
 
 impl StateCopy {
-    /// Leaves only what is on the disk, whose sum is `durable`. A planted bug needs it.
+    /// Discards the overlay and keeps only the durable data, whose checksum is `durable`. Used only by a mutant.
     #[cfg(feature = "mutants")]
     pub(super) fn forget_overlay(&mut self, durable: Content) {
         (self.recorded, self.flushing, self.recent) = (durable, Arc::default(), Layer::new());

@@ -15,18 +15,18 @@ use eraft_raft::MemberRecord;
 /// least every half second, unless its requests are lost.
 const GONE_AFTER: Duration = Duration::from_secs(2);
 
-/// A node that comes under a member's id with an empty data directory.
+/// A node that connects under a member's ID with an empty data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stranger {
     pub store: StoreId,
-    /// The address at which others reach it; empty if it did not say.
+    /// The node's advertised address; empty if it sent none.
     pub address: String,
 }
 
 impl Stranger {
-    /// Whether this node may become the member of `record`. If that member was added and has not come yet, only a node
-    /// at the address that was added may: another machine may have had the id before, in an addition that was taken
-    /// back.
+    /// Whether this node may become the member of `record`. If that member was added and has never connected, only a
+    /// node at the added address qualifies, because a rolled-back addition may have given the same ID to another
+    /// machine.
     pub fn may_be(&self, record: Option<&MemberRecord>) -> bool {
         record.is_none_or(|record| {
             record.store != StoreId(0) || self.address.is_empty() || record.address == self.address

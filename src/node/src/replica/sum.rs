@@ -4,8 +4,8 @@ use eraft_env::timers::Clock;
 use eraft_machine::view::{KeyRange, PageLimit, View, ViewError};
 use eraft_machine::{Content, DRIVER_PREFIX};
 
-/// The command of an entry at which the replicas are compared. No machine can decode it, so all of them refuse it and
-/// change nothing, also in versions that do not know it.
+/// The command of the entry at which replicas are compared. No state machine can decode it, so every version rejects it
+/// without changing the state.
 pub(super) const MARK: &[u8] = b"\0eraft: compare the replicas here";
 
 /// The size of the pages in which a state is read. Reading one holds up a thread.
@@ -14,7 +14,7 @@ const PAGE: PageLimit = PageLimit { pairs_max: 1024, bytes_max: 256 << 10 };
 /// Reading takes one part in this many of the time, so that the disk and the processor are free for the rest.
 const TIME_PARTS: u32 = 4;
 
-/// Reads all pairs of `state` and sums them up.
+/// Reads all pairs of `state` and returns their checksum.
 pub(super) async fn sum_of(state: &(dyn View + Sync), clock: &Clock) -> Result<Content, ViewError> {
     let mut content = Content::default();
     let mut range = KeyRange { start: vec![DRIVER_PREFIX + 1], end: None };

@@ -143,7 +143,7 @@ impl Transport {
         self.peers.remove(&node);
     }
 
-    /// Whether a peer has said that this node is not a member any more.
+    /// Whether a peer has reported that this node was removed from the group.
     pub fn is_removed(&self) -> bool {
         self.peers.values().any(|peer| peer.signs.removed.load(Ordering::Relaxed))
     }

@@ -6,8 +6,9 @@ use eraft_base::types::StoreId;
 use eraft_env::names::one_dialable;
 use eraft_raft::MemberRecord;
 
-/// Whether the member of `record` has moved to `address`, which it announces from the data directory `store`. A local address
-/// such as 127.0.0.1 does not replace one that is not local: a node may have been given such an address for itself.
+/// Whether the member of `record` has moved to `address`, which it advertises with the store ID `store`. A local
+/// address such as 127.0.0.1 never replaces a non-local one, because a node may be configured with a local address for
+/// itself.
 pub(super) fn has_moved(record: &MemberRecord, store: StoreId, address: &str) -> bool {
     let is_news = address != record.address && (!is_local(address) || is_local(&record.address));
     is_news && store != StoreId(0) && record.store == store && one_dialable(address).is_some()

@@ -30,13 +30,13 @@ const METHODS: &[(&str, Needed)] = &[
     ("/eraft.kv.v1.Kv/Call", &[Client, Operator, Peer]),
 ];
 
-/// Returns what the gRPC method at `path` needs.
+/// Returns the roles that may call the gRPC method at `path`.
 #[cfg(not(madsim))]
 pub(super) fn method(path: &str) -> Needed {
     METHODS.iter().find(|(method, _)| *method == path).map_or(&[], |(_, needed)| needed)
 }
 
-/// Returns what a request on a session needs.
+/// Returns the roles that may send a request on a client stream.
 pub(super) fn operation(operation: &request::Operation) -> Needed {
     match operation {
         request::Operation::OpenSession(_)

@@ -19,7 +19,7 @@ use crate::replica::{Decision, Denial, Recipient};
 use eraft_env::trace::Stages;
 use eraft_proto::kv::Reply;
 
-/// While replies of so many bytes wait for a stream, its further reads wait in the replica's loop.
+/// While this many bytes of replies are queued for a stream, its further reads wait in the replica's loop.
 pub(super) const REPLY_BYTES_PER_STREAM_MAX: usize = 8 << 20;
 
 /// The same bound for the replies that wait for all streams of a node. The first [`REPLY_BYTES_FREE`] bytes of each stream
@@ -47,7 +47,8 @@ struct Replies {
 }
 
 impl Answered {
-    /// For a stream of the node whose streams are counted in `all_bytes`. It has to be [closed](Self::close).
+    /// Creates the reply queue of one stream. `all_bytes` counts the queued bytes of all the node's streams. The queue
+    /// must be [closed](Self::close) after use.
     pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
         Self { replies: Mutex::default(), all_bytes }
     }
@@ -73,7 +74,7 @@ impl Answered {
         is_free || (replies.bytes < REPLY_BYTES_PER_STREAM_MAX && all_bytes() < REPLY_BYTES_MAX)
     }
 
-    /// Drops all replies, and those that are still to come.
+    /// Drops all queued and future replies.
     pub(super) fn close(&self) {
         let mut replies = self.lock();
         replies.is_closed = true;
@@ -115,7 +116,7 @@ impl Answered {
     }
 }
 
-/// Owes the reply to one request. If it is dropped without one, this node is stopping, and the reply says so.
+/// A handle for replying to one request. Dropping it without a reply tells the client that the node is shutting down.
 pub(super) struct Responder {
     /// `None` once the reply is made.
     begun: Option<Begun>,
@@ -134,14 +135,14 @@ impl Responder {
         self.begun.as_ref().map_or(0, |begun| begun.id)
     }
 
-    /// Forgets that the request is watched: its client has asked to wait for something, so its time says nothing.
+    /// Excludes the request from slow request reporting. Used for long polls, whose latency is not meaningful.
     pub(super) fn unwatch(&mut self) {
         if let Some(begun) = &mut self.begun {
             begun.watched = None;
         }
     }
 
-    /// Gives the reply to a request that has passed these stages.
+    /// Sends the reply, with the times at which the request reached each stage.
     pub(super) fn respond_after(mut self, stages: Stages, reply: Reply) {
         if let Some(watched) = self.begun.as_mut().and_then(|begun| begun.watched.as_mut()) {
             watched.stages = stages;
@@ -149,7 +150,7 @@ impl Responder {
         self.respond(reply);
     }
 
-    /// Gives the reply.
+    /// Sends the reply.
     pub(super) fn respond(mut self, reply: Reply) {
         if let Some(begun) = self.begun.take() {
             self.to.add(begun, reply);
@@ -176,7 +177,7 @@ pub(super) struct Reading<F> {
 }
 
 impl<F> Reading<F> {
-    /// `take` gets the responder and the outcome.
+    /// Creates a receiver that passes the responder and the outcome to `take`.
     pub(super) fn new(mut responder: Responder, take: F) -> Self {
         responder.is_read = true;
         Self { responder, take }

@@ -14,12 +14,12 @@ fn list<T>(all: impl IntoIterator<Item = T>, name: impl Fn(T) -> String) -> Stri
     all.into_iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-/// The outcome of a command that is done unless the reply has a reason in `refused`.
+/// The outcome of a command that succeeded unless `refused` holds a reason.
 pub(super) fn done_unless(refused: &str) -> &str {
     if refused.is_empty() { "done" } else { refused }
 }
 
-/// Describes a change of the log's levels; `None` if they were only asked for.
+/// Describes a log level change; `None` if the request only reads the levels.
 pub(super) fn log_level(request: &LogLevelRequest) -> Option<String> {
     match (request.revert, &request.filter[..]) {
         (true, _) => Some("revert the log levels".to_owned()),
@@ -71,12 +71,12 @@ pub(super) struct UnderWay {
 }
 
 impl UnderWay {
-    /// `caller` has asked `node` for `what`.
+    /// Records that `caller` has requested the change `what` from `node`.
     pub(super) fn new(node: NodeId, caller: &Caller, what: String) -> Self {
         Self { node, caller: caller.clone(), what: Some(what) }
     }
 
-    /// Logs how the change ended. `None` if this node has not decided about it, which is not logged.
+    /// Logs the outcome of the change. `None` means that this node made no decision, and is not logged.
     pub(super) fn ended(mut self, outcome: Option<&str>) {
         if let (Some(what), Some(outcome)) = (self.what.take(), outcome) {
             self.caller.audit(self.node, || what, outcome);
@@ -92,7 +92,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// The outcome of a change of the placement. `None` if another node has to decide about it.
+/// The outcome of a placement change, or `None` if another node must decide it.
 pub(super) fn outcome(reply: &Reply) -> Option<&str> {
     Some(match &reply.outcome {
         Some(reply::Outcome::Done(done)) => match &done.result {

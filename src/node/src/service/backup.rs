@@ -23,8 +23,8 @@ use eraft_machine::Content as Sum;
 use eraft_machine::view::{KeyRange, PageLimit, Pair, View as _, ViewError};
 use eraft_proto::backup::{self as pb, backup_server::Backup, piece::Content};
 
-/// The most copies that one node gives at the same time. Each keeps the store from reusing the room of what is
-/// overwritten meanwhile.
+/// The maximum number of concurrent backup streams per node. Each holds a store snapshot, which prevents the store from
+/// reclaiming the space of overwritten data.
 pub(super) const COPIES_MAX: usize = 2;
 
 /// A copy ends if its reader takes nothing for this long.

@@ -12,26 +12,26 @@ use eraft_proto::admin::{
 /// The settings of the process that runs a node.
 #[doc(hidden)]
 pub trait Controls: Send + Sync + 'static {
-    /// All settings, as they count now.
+    /// Returns all settings with their current values.
     fn settings(&self) -> Vec<Setting>;
 
-    /// Changes a setting, or returns why it stays as it is.
+    /// Changes a setting, or returns the reason for rejecting the change.
     fn set(&self, name: &str, value: &str) -> BoxFuture<Result<(), String>>;
 
-    /// Adds `filter` to the levels of the log for `time`, or returns why not.
+    /// Adds `filter` to the log filter for `time`, or returns the reason for rejecting it.
     fn log_for(&self, filter: &str, time: Duration) -> Result<(), String>;
 
-    /// Lets the log have its standing levels again.
+    /// Removes the temporary log filter.
     fn revert_log(&self);
 
     /// The current log filter and, if it is temporary, its remaining duration.
     fn log_level(&self) -> (String, Option<Duration>);
 
-    /// Takes the node out of service, or back into it. Returns whether it leads its group afterwards, or why nothing was
-    /// done.
+    /// Drains the node or returns it to service. Returns whether the node is the leader afterwards, or the reason for
+    /// the failure.
     fn drain(&self, is_drained: bool) -> BoxFuture<Result<bool, String>>;
 
-    /// Looks for so many seconds where the processor's time goes, and then at the memory.
+    /// Records a CPU profile for the given number of seconds, and then collects heap statistics.
     fn profile(&self, seconds: u64) -> BoxFuture<ProfileReply>;
 }
 

@@ -16,7 +16,7 @@ use eraft_proto::kv::{self as pb, RefusedReason, done, request};
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_proto::shardkv::ConfirmRequest;
 
-/// The reason why a request was not meant for this node's group, or does not come from the group that it has to.
+/// The reason why a request failed an identity check: it was meant for another group, or came from the wrong group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Mismatch {
     #[error("the request is for group {expected}, but this node belongs to group {own}")]

@@ -42,7 +42,7 @@ pub(super) struct InFlight {
     waiters: Arc<Mutex<BTreeMap<Key, Vec<oneshot::Sender<reply::Outcome>>>>>,
 }
 
-/// The part that a request gets when it enters.
+/// Whether a request is a first attempt or a retry.
 pub(super) enum Entry {
     /// The first attempt. It goes through the log and passes its outcome on to the others.
     First(First),
@@ -58,7 +58,7 @@ pub(super) struct First {
 }
 
 impl InFlight {
-    /// Enters a request, as the first attempt or as a retry.
+    /// Registers a request as a first attempt or as a retry.
     pub(super) fn enter(&self, shard: Option<ShardId>, command: &command::Operation) -> Entry {
         let first = |key| Entry::First(First { key, in_flight: self.clone() });
         let Some(key) = key_of(shard, command) else { return first(None) };

@@ -16,7 +16,7 @@ use eraft_proto::{
     shardkv,
 };
 
-/// Returns the name of the client's command in an entry of the log of `service`; `None` if it is none of a session.
+/// Returns the ID of the client command in a log entry of `service`, or `None` if the entry is not a session command.
 #[cfg(not(madsim))]
 pub(crate) fn command_of(service: Service, entry: &Bytes) -> Option<CommandId> {
     let entry = match service {

@@ -1,16 +1,16 @@
 //! The service of a node: everything that clients, operators and other groups reach over gRPC.
 //!
-//! | file | what |
+//! | file | responsibility |
 //! |---|---|
-//! | `streams.rs` | takes requests from client streams and single calls, and sends the replies |
-//! | `requests.rs`, `answered.rs` | has the replica execute each request, once, and takes the replies back to the streams |
-//! | `served.rs` | what a machine does for that: it translates requests into commands and queries, and replies back |
-//! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | the same for each machine |
+//! | `streams.rs` | receives requests from client streams and unary calls, and sends the replies |
+//! | `requests.rs`, `answered.rs` | execute each request once on the replica, and deliver the replies to the streams |
+//! | `served.rs` | the trait that translates requests into commands and queries, and results into replies |
+//! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | implementations of that trait for each state machine |
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
-//! | `health.rs` | whether a node lives, and whether clients should use it |
-//! | `access.rs`, `audit.rs`, `rate_limiter.rs` | what each call needs, what operators have asked for, how often clients may ask |
+//! | `health.rs` | liveness and readiness checks |
+//! | `access.rs`, `audit.rs`, `rate_limiter.rs` | authorization, the audit log, and per-client rate limits |
 //! | `fencing.rs`, [`recovery`] | identity checks on requests; forced recovery and unfencing |
-//! | `backup.rs` | a copy of all users' keys |
+//! | `backup.rs` | streams all user keys for a backup |
 //! | [`node`], `listen.rs` | a whole node, and its connections |
 
 mod access;

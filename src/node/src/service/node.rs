@@ -36,11 +36,11 @@ use eraft_proto::raft::raft_server::RaftServer;
 use eraft_raft as raft;
 use eraft_storage::{BoxFuture, StorageError, Volume};
 
-/// The small file that says which node a data directory belongs to.
+/// The small file that identifies the node that owns a data directory.
 #[doc(hidden)]
 pub const IDENTITY_FILE: &str = "identity";
 
-/// What is said of a directory without that file.
+/// The error message for a directory without an identity file.
 #[doc(hidden)]
 pub const NO_NODE: &str = "it is not a node's data directory: it has no file \"identity\"; node directories are named DIR/n1, \
  DIR/ctrler/n1 or DIR/g100/n1";
@@ -90,7 +90,7 @@ pub enum NodeError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// The operating system's words.
+        /// The operating system's error message.
         reason: String,
     },
     /// The replica failed.
@@ -104,9 +104,9 @@ impl From<StorageError> for NodeError {
     }
 }
 
-/// Runs a node with `machine`, which must be the same on all nodes of its group, until `shutdown` resolves or something
-/// fails. `ready` gets the replica's handle once the node listens. With the handle the caller can propose and read
-/// without the network.
+/// Runs a node with `machine`, which must be the same on all nodes of its group, until `shutdown` resolves or an error
+/// occurs. `ready` receives the replica's handle once the node is listening. The handle lets the caller propose and
+/// read without going through the network.
 pub async fn serve<M: Served>(
     machine: M,
     options: NodeOptions,
@@ -121,7 +121,7 @@ pub async fn serve<M: Served>(
     serve_with(node, |_| None, shutdown).await
 }
 
-/// What only the command line asks of a node.
+/// Node options that only the command line sets.
 #[derive(Clone, Default)]
 #[doc(hidden)]
 pub struct Asked {
@@ -165,7 +165,7 @@ pub struct Node<M: Served> {
     pub ready: Option<oneshot::Sender<Handle<M>>>,
 }
 
-/// As [`serve`], with further work that runs as long as the replica does.
+/// Like [`serve`], with a background task that runs as long as the replica does.
 #[doc(hidden)]
 pub async fn serve_with<M: Served>(
     node: Node<M>,
@@ -248,7 +248,7 @@ pub async fn serve_with<M: Served>(
     Ok(result?)
 }
 
-/// Reads from `volume` which node it belongs to.
+/// Reads the identity of the node that owns `volume`.
 pub(super) async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, NodeError> {
     let Some(bytes) = volume.read_file(IDENTITY_FILE).await? else {
         return Err(NodeError::Identity(NO_NODE.to_owned()));
@@ -256,7 +256,7 @@ pub(super) async fn read_identity(volume: &dyn Volume) -> Result<pb::Identity, N
     decode_identity(&bytes).map_err(NodeError::from)
 }
 
-/// Opens the stores of a stopped node in `volume`, which is a copy, and repairs nothing.
+/// Opens the stores of a stopped node without repairing them. `volume` must be a copy of the data directory.
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub async fn inspect(volume: &dyn Volume) -> Result<(pb::Identity, Inspection), NodeError> {
@@ -272,10 +272,11 @@ fn decode_identity(bytes: &[u8]) -> Result<pb::Identity, ReplicaError> {
     if found.format_version == 0 { Err(damaged("it has no format version".to_owned())) } else { Ok(found) }
 }
 
-/// Writes this node's identity and a new id into an empty data directory, or checks that an old one has the same
-/// identity. Returns the id of the directory, which stands for what its stores hold: if these were removed, it gets
-/// another one. Otherwise the node would vote as if it had forgotten nothing. For the same reason a directory that has
-/// lost its log, and not its state, is refused.
+/// Writes this node's identity and a new store ID to an empty data directory, or checks that an existing directory has
+/// the same identity. Returns the store ID.
+///
+/// A directory whose stores were deleted gets a new store ID, because the node would otherwise vote as if it still had
+/// its data. For the same reason, a directory that has a state but has lost its log is rejected.
 pub(super) async fn check_identity(
     volume: &dyn Volume,
     identity: &Identity,

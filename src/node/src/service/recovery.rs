@@ -13,7 +13,7 @@ use eraft_raft::Membership;
 use eraft_raft::Position;
 use eraft_storage::Volume;
 
-/// What the data directory of a stopped node says about it.
+/// The information in the data directory of a stopped node.
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub struct Recovery {
@@ -41,7 +41,7 @@ impl Recovery {
     }
 }
 
-/// Reads what `volume` says about its stopped node.
+/// Reads the information about the stopped node that owns `volume`.
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub async fn stopped_node(volume: &dyn Volume) -> Result<Recovery, NodeError> {
@@ -100,7 +100,7 @@ pub async fn force_new_group(
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnfenceOptions {
-    /// The epoch counter to continue with, instead of the next one above all that the node knows of.
+    /// The new epoch counter. By default it is one above the highest counter that the node knows.
     pub epoch: Option<u64>,
     /// A group ID to replace the stored one, for a group that runs on a copy of its data from before it had an ID. All
     /// members must be stopped and get the same ID.
@@ -130,8 +130,8 @@ pub enum UnfenceError {
 /// Lets the stopped node whose data is in `volume` serve again, and returns its new identity. The node keeps its data and
 /// its members, and its epoch counter is raised above the one that fenced it.
 ///
-/// The recovered group is superseded by this, and the writes that it has acknowledged are no longer served. They stay in
-/// its data directories.
+/// This supersedes the recovered group: the writes that the recovered group has acknowledged are no longer served. They
+/// remain in that group's data directories.
 pub async fn unfence(volume: &dyn Volume, options: &UnfenceOptions) -> Result<GroupIdentity, UnfenceError> {
     read_identity(volume).await?;
     let record = group_file::read(volume).await.map_err(NodeError::from)?;

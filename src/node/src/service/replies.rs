@@ -67,7 +67,7 @@ pub(super) fn decided<M: Served>(id: u64, decision: Decision<M::Reply>) -> pb::R
     }
 }
 
-/// The reply of a node that ends before it has another one.
+/// The reply for a request that is still pending when the node shuts down.
 pub(super) fn stopping(id: u64) -> pb::Reply {
     unknown(id, "this node is stopping", 0)
 }

@@ -34,7 +34,7 @@ use eraft_proto::kv::{self as pb, RefusedReason, command, reply, request};
 /// The longest deadline that a request may ask for.
 pub const DEADLINE_MS_MAX: u64 = 60_000;
 
-/// A request of which an observer wants to know where the time went, if it is slow.
+/// The tracing data of a request, which is reported to the observer if the request is slow.
 pub(super) struct Watched {
     after: Duration,
     pub stages: Stages,
@@ -42,15 +42,15 @@ pub(super) struct Watched {
     trace: Option<TraceId>,
 }
 
-/// What is kept of a request until its reply is there.
+/// The data that is kept about a request until it has a reply.
 #[derive(Default)]
 pub(super) struct Begun {
     pub id: u64,
-    /// Its name.
+    /// The name of the operation.
     pub operation: &'static str,
     pub shard: Option<ShardId>,
     pub placement: Option<Box<audit::UnderWay>>,
-    /// The time at which it came, if an observer measures it.
+    /// The arrival time, if an observer measures latency.
     pub at: Option<Moment>,
     pub watched: Option<Watched>,
 }
@@ -68,7 +68,7 @@ pub struct ClientService<M: Served> {
     in_flight: InFlight,
     stamps: Stamps,
     pub(super) streams: Arc<Semaphore>,
-    /// The bytes of the replies that wait for all streams.
+    /// The total size of the replies queued for all streams, in bytes.
     pub(super) reply_bytes: Arc<AtomicUsize>,
     /// Copies of the state that are being read.
     pub(super) copies: Arc<Semaphore>,
@@ -106,12 +106,13 @@ impl<M: Served> ClientService<M> {
         }
     }
 
-    /// Bounds the requests of each client.
+    /// Enables per-client rate limiting.
     pub(crate) fn rate_limited_by(self, rate_limiter: Option<Arc<RateLimiter>>) -> Self {
         Self { rate_limiter, ..self }
     }
 
-    /// Reports the addresses of the `ctrlers` to operators, and has them verify both sides of a migration.
+    /// Sets the group's controllers. Their addresses are reported to operators, and they verify both sides of a
+    /// migration.
     pub(crate) fn following(self, ctrlers: Option<Ctrlers>) -> Self {
         let Some(Ctrlers { addresses, client }) = ctrlers else { return self };
         Self { ctrlers: addresses.into(), ctrlers_client: Some(client), ..self }
@@ -127,8 +128,8 @@ impl<M: Served> ClientService<M> {
         Self { observer, ..self }
     }
 
-    /// Begins to execute an encoded request of `caller`. The reply comes in `answered`; if work is returned, the caller has
-    /// to run it first. `trace` is used if the request itself has none.
+    /// Starts executing an encoded request of `caller`. The reply is delivered to `answered`. If work is returned, it
+    /// must be run for the reply to arrive. `trace` is used if the request has no trace ID of its own.
     pub(super) fn begin_encoded(
         self: &Arc<Self>,
         bytes: Bytes,

@@ -3,8 +3,8 @@
 use eraft_proto::kv::command;
 use eraft_proto::kv::mutation::Operation::{Append, Cas, Put};
 
-/// Whether a command may make the state larger. That is not known of an application's own commands, which may also be
-/// its way to free room.
+/// Whether a command may grow the state. False for the commands of a custom application, because their effect is
+/// unknown and they may be the application's only way to free space.
 pub(super) fn needs_room(command: &command::Operation) -> bool {
     let command::Operation::Execute(execute) = command else { return false };
     let mutation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());

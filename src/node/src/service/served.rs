@@ -13,7 +13,7 @@ use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin;
 use eraft_proto::kv::{self as pb, RefusedReason, command, done, request};
 
-/// A machine that clients can reach. Translates their requests and its replies.
+/// A state machine that clients can reach. It translates their requests and its own replies.
 pub trait Served: StateMachine<Query: Clone + Sync> {
     /// Translates a request. `shard` is the shard that the request names, if any.
     fn take(&self, operation: request::Operation, shard: Option<ShardId>) -> Action<Self::Query>;
@@ -26,39 +26,39 @@ pub trait Served: StateMachine<Query: Clone + Sync> {
     /// Translates the reply to a command that was applied.
     fn told(reply: Self::Reply) -> Result<done::Result, Refusal>;
 
-    /// Translates an answer that reflects the log up to `index`. Also returns the index that the client is told.
+    /// Translates an answer that reflects the log up to `index`. Also returns the index to report to the client.
     fn answered(answer: Self::Answer, index: Index) -> Result<(done::Result, u64), Refusal>;
 
-    /// Whether `query` has to wait, because `answer` is not yet what it asks for.
+    /// Whether the long poll `query` must keep waiting, because `answer` does not satisfy it yet.
     fn is_awaited(_answer: &Self::Answer, _query: &Self::Query) -> bool {
         false
     }
 
-    /// Returns the entry that the group has to apply before `query` can be answered, judging by the preliminary `answer`.
-    /// Applying it twice does no harm.
+    /// Returns the entry that the group must apply before `query` can be answered, based on the preliminary `answer`.
+    /// The entry is idempotent.
     fn needed(_answer: &Self::Answer, _query: &Self::Query) -> Option<Bytes> {
         None
     }
 
-    /// The limits that decide about commands which this node proposes. They travel with each command, so that all
-    /// replicas apply it alike.
+    /// The limits for commands that this node proposes. Each command carries them, so that all replicas apply it
+    /// identically.
     fn limits(&self) -> Option<pb::Limits> {
         None
     }
 
-    /// The query for the time by which the sessions of `shard` expire. Without such a query, that time does not advance
+    /// The query for the log time that expires the sessions of `shard`. Without this query, log time does not advance
     /// while the leader's clock is behind it.
     fn time_query(_shard: Option<ShardId>) -> Option<Self::Query> {
         None
     }
 
-    /// Returns the time in the answer to that query, in milliseconds.
+    /// Extracts the log time, in milliseconds, from the answer to [`Served::time_query`].
     fn time_ms(_answer: &Self::Answer) -> Option<u64> {
         None
     }
 
-    /// Returns the prefix under which `view` has users' keys, for a backup: those of `shard`, or all if the machine knows
-    /// no shards. `None` if they are not served there.
+    /// Returns the prefix of the user keys in `view`, for a backup: the keys of `shard`, or all keys of an unsharded
+    /// state machine. Returns `None` if these keys are not served in `view`.
     fn user_prefix(&self, _view: &dyn View, _shard: Option<ShardId>) -> Result<Option<Vec<u8>>, ViewError> {
         Ok(None)
     }
@@ -81,7 +81,7 @@ pub enum Action<Q> {
     Query {
         /// The query for the machine.
         query: Q,
-        /// Whether the state applied on this node is enough, however old it is.
+        /// Whether the read may use this node's applied state, however stale it is.
         stale: bool,
         /// How long to wait for an answer that [is still awaited](Served::is_awaited).
         wait: Duration,
@@ -97,7 +97,7 @@ pub struct Refusal {
     pub reason: RefusedReason,
     /// A human-readable description of the reason.
     pub detail: String,
-    /// The config that the group has adopted, if it is one of the sharded store.
+    /// The config that the group has adopted, for a shard group.
     pub config: ConfigNum,
 }
 

@@ -18,7 +18,7 @@ use eraft_env::timers::Moment;
 /// advanced it.
 const PACE_MAX: Duration = Duration::from_secs(60);
 
-/// The times of the log that are ahead of this node's clock: of the one table of sessions, or of each shard's.
+/// The log times that are ahead of this node's clock, one per session table. A shard group has one table per shard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stamps {
     ahead: Arc<Mutex<BTreeMap<Option<ShardId>, Ahead>>>,
@@ -32,7 +32,7 @@ struct Ahead {
 }
 
 impl Stamps {
-    /// Learns that the time of the log is `time_ms`, or was a moment ago.
+    /// Records that the log time was recently `time_ms`.
     pub(super) fn learn(&self, shard: Option<ShardId>, time_ms: u64, now: Moment) {
         let mut ahead = self.ahead.lock().expect("nothing panics while it holds the stamps");
         let known = ahead.entry(shard).or_insert(Ahead { time_ms, at: now });
@@ -41,7 +41,7 @@ impl Stamps {
         }
     }
 
-    /// Returns the timestamp of an entry that is made `now`, when the wall clock says `wall_ms`.
+    /// Returns the timestamp for an entry created at `now`, when the wall clock reads `wall_ms`.
     pub(super) fn next(&self, shard: Option<ShardId>, wall_ms: u64, now: Moment) -> u64 {
         let mut ahead = self.ahead.lock().expect("nothing panics while it holds the stamps");
         let Some(known) = ahead.get_mut(&shard) else { return wall_ms };

@@ -12,7 +12,7 @@ const LOCKED: [&str; 2] = ["Resource temporarily unavailable", "Permission denie
 /// The reason in the error for a missing file that a store needs.
 pub(super) const MISSING: &str = "the file is missing";
 
-/// An error of the operating system while doing `action` to `path`.
+/// Converts an operating system error from performing `action` on `path`.
 pub(super) fn from_io(action: &str, path: &Path, error: &io::Error) -> StorageError {
     let action = format!("{action} {}", path.display());
     match error.kind() {
@@ -21,13 +21,13 @@ pub(super) fn from_io(action: &str, path: &Path, error: &io::Error) -> StorageEr
     }
 }
 
-/// An error for a file that does not hold what was written.
+/// Creates the error for a corrupt file.
 pub(super) fn corrupt(path: &Path, offset: usize, reason: impl Into<String>) -> StorageError {
     StorageError::Corrupt { path: path.display().to_string(), offset: offset as u64, reason: reason.into() }
 }
 
-/// Converts LevelDB's `message` after doing `action` to the store in `directory`. The message begins with LevelDB's
-/// status; the rest is for humans, and names the file if it knows it.
+/// Converts LevelDB's error `message` from performing `action` on the store in `directory`. The message starts with
+/// LevelDB's status. The rest is free text that may name the affected file.
 pub(super) fn from_leveldb(action: &str, directory: &Path, message: &str) -> StorageError {
     // LevelDB does not say this of a missing key, so one of the store's files is missing.
     if let Some(file) = message.strip_prefix("NotFound: ") {

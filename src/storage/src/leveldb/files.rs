@@ -15,9 +15,10 @@ pub(super) fn sync_directory(path: &Path) -> Result<(), StorageError> {
         .map_err(|error| from_io("syncing", path, &error))
 }
 
-/// Makes `path` and its missing parents. Each is synced into its parent before the next one is made.
+/// Creates `path` and its missing parents, and fsyncs the parent of each directory before creating the next.
 ///
-/// The first parent that exists is synced too: the process that made it may have ended before its sync.
+/// The entry of the deepest existing directory is also made durable, because the process that created it may have
+/// exited before the fsync.
 pub(super) fn create_directories(path: &Path) -> Result<(), StorageError> {
     if path.is_dir() {
         return sync_parent(path);
@@ -32,7 +33,7 @@ pub(super) fn create_directories(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Syncs the directory that holds the name of `path`. A parent that this process may not open is skipped.
+/// Fsyncs the parent directory of `path`. A parent that this process may not open is skipped.
 pub(super) fn sync_parent(path: &Path) -> Result<(), StorageError> {
     let parent = parent_of(path);
     match File::open(&parent) {
@@ -105,7 +106,7 @@ pub(super) fn cut(path: &Path, length: u64) -> Result<(), StorageError> {
     cut.map_err(|error| from_io("cutting", path, &error))
 }
 
-/// The names in a directory, in order. Names that are not UTF-8 are left out, because no store has one.
+/// Lists a directory in sorted order. Names that are not UTF-8 are omitted, because store names are always UTF-8.
 pub(super) fn names_in(path: &Path) -> Result<Vec<String>, StorageError> {
     let read = || -> io::Result<Vec<String>> {
         let mut names = Vec::new();
@@ -140,8 +141,8 @@ pub(super) fn bytes_below(path: &Path) -> Result<u64, StorageError> {
     Ok(bytes)
 }
 
-/// Locks `path` against every other opener, of this process too, until the returned file is dropped. The lock ends with
-/// the process, even if that is killed.
+/// Locks `path` exclusively, even within this process, until the returned file is dropped. The lock is released when
+/// the process exits or is killed.
 pub(super) fn lock(path: &Path) -> Result<File, StorageError> {
     let opened = OpenOptions::new().create(true).truncate(false).write(true).open(path);
     let file = opened.map_err(|error| from_io("opening", path, &error))?;

@@ -23,7 +23,7 @@ pub(super) struct Manifest {
     pub(super) tables: BTreeMap<u64, u64>,
 }
 
-/// Reads CURRENT in `directory` and the MANIFEST that it names, and cuts a torn edit off that.
+/// Reads CURRENT in `directory` and the MANIFEST that it names, and truncates a torn final edit of the MANIFEST.
 pub(super) fn read(directory: &Path) -> Result<Manifest, StorageError> {
     let current = directory.join("CURRENT");
     // A store gets its name only when it is complete (see `volume`), so this is not one that was being made.

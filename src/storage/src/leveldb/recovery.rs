@@ -92,7 +92,8 @@ fn check_batch(
     Ok(())
 }
 
-/// Scans the file at `path`, calls `each` with every whole record, and cuts off a torn one if `may_be_torn`.
+/// Scans the file at `path`, calls `each` with every intact record, and truncates a torn final record if `may_be_torn`
+/// is set.
 ///
 /// A file is read as a whole: a log is bounded by the write buffer and one group of writes.
 pub(super) fn check_file(

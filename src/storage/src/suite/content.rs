@@ -13,7 +13,7 @@ const QUEUED_WRITES: u32 = 300;
 /// Tokio makes a task pause after 128 polls, even if more is ready.
 const POLLS_AT_A_TIME: usize = 64;
 
-/// Larger than a page, a block, a memtable and any internal buffer of an engine.
+/// A value size that exceeds a page, a block, a memtable and every internal buffer of an engine.
 pub(super) const LARGE_VALUE_BYTES: usize = 8 << 20;
 
 pub(super) async fn put_get_overwrite_delete<H: Harness>(harness: &mut H) {
@@ -145,7 +145,7 @@ pub(super) async fn large_values_come_back<H: Harness>(harness: &mut H) {
     assert_eq!(first.len(), 1, "a large value fills its page alone");
 }
 
-/// Returns bytes that no engine can compress and that differ from place to place.
+/// Returns incompressible, non-repeating bytes.
 pub(super) fn large_value(seed: u32) -> Vec<u8> {
     (0..LARGE_VALUE_BYTES as u32)
         .map(|i| (i.wrapping_add(seed).wrapping_mul(2_654_435_761) >> 24) as u8)

@@ -48,8 +48,8 @@ async fn operators_only() -> Response {
     (StatusCode::FORBIDDEN, message).into_response()
 }
 
-/// The pages below `/debug`. If operators need a certificate (`has_roles`), the pages refuse every request, because this port
-/// asks for no certificate.
+/// The routes under `/debug`. If operators need a certificate (`has_roles`), these routes reject every request, because
+/// the admin port does not authenticate callers.
 pub fn pages(has_roles: bool) -> Router {
     let (profile, heap) = match has_roles {
         true => (get(operators_only), get(operators_only)),

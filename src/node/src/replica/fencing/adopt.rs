@@ -31,7 +31,7 @@ pub(in crate::replica) fn identities_in(entry: &Entry) -> Option<Identities> {
     Identities::decode(command.strip_prefix(PREFIX)?).ok()
 }
 
-/// Draws the identity of a new group.
+/// Generates a random identity for a new group.
 pub(in crate::replica) fn draw(surroundings: &Surroundings, node: NodeId) -> Identities {
     let id = surroundings.draws.own_site("group-id", node.0).next().between(1, u64::MAX);
     Identities { group: Some(GroupIdentity { id, epoch: 0, nonce: 0 }), cluster: None }

@@ -42,7 +42,7 @@ pub(super) enum Rejection {
 }
 
 impl Fencing {
-    /// Takes over the record that was read from the data directory.
+    /// Restores the identities and the fence from the record in the data directory.
     pub fn restore(&self, record: GroupRecord) {
         self.set(record.identities.unwrap_or_default());
         if let Some(by) = record.fenced_by {

@@ -17,7 +17,8 @@ use eraft_proto::admin::Status;
 use eraft_proto::fencing::Relation;
 use eraft_proto::raft::GroupIdentity;
 
-/// Asks `peer` at `address` in the background, and fences this node if the answer calls for it.
+/// Queries `peer` at `address` in the background, and fences this node if the response shows that its epoch was
+/// superseded.
 pub(in crate::replica) fn start(
     membership_state: &Arc<MembershipState>,
     surroundings: &Surroundings,

@@ -10,7 +10,7 @@ use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
 use eraft_raft::Membership;
 
-/// Says that a node has come under a member's id with an empty data directory.
+/// The notice that a node has connected under a member's ID with an empty data directory.
 pub(super) fn has_come(node: NodeId, membership: &Membership) -> String {
     if membership.store_of(node) == Some(StoreId(0)) {
         return format!("{node} has connected and is joining the group");
@@ -46,7 +46,8 @@ fn has_returned(node: NodeId) -> String {
 }
 
 impl MembershipState {
-    /// Remembers the sender of `hello`, and warns once, if it is of another cluster that has recorded this very data directory.
+    /// Records the sender of `hello`, and warns once, if it belongs to another cluster that has recorded this node's
+    /// store ID.
     pub fn note_returned(&self, hello: &pb::Hello) {
         let is_known = self.store != StoreId(0) && hello.known_store == self.store.0;
         if !is_known || hello.cluster_id == self.identity.cluster_id {
@@ -58,7 +59,7 @@ impl MembershipState {
         }
     }
 
-    /// Remembers that `from` belongs to another group that this node is a member of, with another data directory.
+    /// Records that `from` belongs to another group that lists this node as a member with a different store ID.
     pub(super) fn note_claim(&self, from: NodeId) {
         let mut claimed_by = self.claimed_by.lock().unwrap_or_else(PoisonError::into_inner);
         if claimed_by.replace(from) != Some(from) {
@@ -66,7 +67,7 @@ impl MembershipState {
         }
     }
 
-    /// Describes for operators how the group differs `now` from this node's configuration; empty if it does not.
+    /// Describes for operators how the group differs from this node's configuration at `now`; empty if they match.
     pub fn notice(&self, now: Moment) -> String {
         if self.is_removed() {
             return format!(

@@ -34,9 +34,9 @@ use super::state::Summary;
 use eraft_machine::view::View;
 use eraft_proto::raft as pb;
 
-/// A durable state that is being sent, or may be asked for again.
+/// A durable state that is being sent, or is retained in case the transfer resumes.
 pub(super) struct Snapshot {
-    /// The position that it covers, and its sum.
+    /// The snapshot's position and checksum.
     pub summary: Summary,
     /// Its pairs.
     pub view: Arc<dyn View + Send + Sync>,

@@ -30,7 +30,7 @@ use eraft_storage::Store;
 pub(in crate::replica) struct Staged {
     /// The sender's term in its offer.
     pub term: Term,
-    /// The position that it covers, with the members there.
+    /// The last entry that the snapshot covers, and the membership at that entry.
     pub base: Base,
     /// The name of the store that holds it.
     pub name: String,

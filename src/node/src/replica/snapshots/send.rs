@@ -37,8 +37,8 @@ const CHUNK_PAIRS_MAX: usize = 16 << 10;
 /// After the last chunk the receiver has this many times `snapshot_silence_ms` to install the snapshot.
 const INSTALL_SILENCES: u32 = 6;
 
-/// The reason that a receiver gives while it believes another snapshot stream to be alive. That may be an earlier stream of
-/// the same snapshot, of which the receiver then has a part.
+/// The error that a receiver returns while it considers another snapshot stream active. That stream may be an earlier
+/// attempt for the same snapshot, in which case the receiver has a partial copy.
 pub(in crate::replica) const BUSY: &str = "another snapshot is being received";
 
 /// The snapshot to send, and its receiver.
@@ -47,7 +47,7 @@ pub(in crate::replica) struct Sending {
     pub term: Term,
     pub snapshot: Arc<Snapshot>,
     pub travelled: Arc<Travelled>,
-    /// What the snapshot gives way to.
+    /// The client load, which is used to throttle the transfer.
     pub load: Arc<Load>,
     pub membership_state: Arc<MembershipState>,
     /// Notified when the receiver reopens its stream to this node, which may mean that its process restarted.
@@ -71,8 +71,8 @@ impl From<String> for SendError {
     }
 }
 
-/// Streams `sending` to its receiver. `Ok(true)` means that it is installed there, `Ok(false)` that the receiver did
-/// not want it.
+/// Streams `sending` to its receiver. Returns `Ok(true)` if the receiver installed the snapshot, and `Ok(false)` if it
+/// declined it.
 pub(in crate::replica) async fn send(
     sending: Sending,
     identity: Identity,

@@ -39,7 +39,7 @@ const PAUSE_PER_REQUEST: Duration = Duration::from_millis(20);
 /// is below `peer_silence_ms`, after which a receiver that knows of a later leader gives the stream up.
 const ROUND_MAX: Duration = Duration::from_millis(1_600);
 
-/// What a driver tells the snapshots that it sends.
+/// The load figures that a driver publishes for its snapshot streams.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Load {
     requests: AtomicU64,
@@ -47,8 +47,8 @@ pub(in crate::replica) struct Load {
 }
 
 impl Load {
-    /// Notes how many requests the driver has taken so far, and how many bytes the log may still grow before entries are
-    /// cut off that the receiver of a snapshot needs.
+    /// Publishes the number of requests that the driver has accepted so far, and the number of bytes by which the log
+    /// may grow before compaction discards entries that a snapshot's receiver needs.
     pub fn tell(&self, requests: u64, log_room_bytes: u64) {
         self.requests.store(requests, Ordering::Relaxed);
         self.log_room_bytes.store(log_room_bytes, Ordering::Relaxed);

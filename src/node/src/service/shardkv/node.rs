@@ -65,7 +65,7 @@ pub async fn serve(
     serve_at(Asked::default(), options, volume, surroundings, observer, ready, shutdown).await
 }
 
-/// As [`serve`], as the command line has `asked`.
+/// Like [`serve`], with the command-line options in `asked`.
 #[doc(hidden)]
 pub async fn serve_at(
     asked: Asked,

@@ -14,24 +14,24 @@ pub(super) const TOLD_AFTER_FAILURES: u32 = 6;
 pub(super) enum Topic {
     /// The group does not follow the configs.
     Configs,
-    /// The controllers record another identity for the group.
+    /// The controllers have recorded a different identity for the group.
     Identity,
-    /// The group's data is older than it was.
+    /// The group's data was rolled back.
     Older,
     /// Shard migrations are stalled.
     Shards {
-        /// The group that has to do something; `None` if it is this one.
+        /// The group that the migration is waiting for; `None` if it is this group.
         source: Option<GroupId>,
-        /// It has to confirm that the shards are here, and not to hand them over.
+        /// Whether the migration is waiting for the source's confirmation rather than for its data.
         confirms: bool,
     },
 }
 
-/// What operators are told, by topic.
+/// The current notices for operators, by topic.
 pub(super) type Concerns = BTreeMap<Topic, String>;
 
 impl Worker {
-    /// Replaces what operators are told of the topics for which `replaces` is true.
+    /// Replaces the notices of the topics for which `replaces` is true.
     pub(super) fn tell(&self, replaces: impl Fn(&Topic) -> bool, now: Concerns) {
         let mut told = self.concerns.lock().expect("nothing panics while it holds them");
         if now.is_empty() && !told.keys().any(&replaces) {

@@ -40,7 +40,7 @@ struct Reported {
 }
 
 impl Worker {
-    /// Follows the configs; never ends.
+    /// Follows the configs. Never returns.
     pub(super) async fn follow_configs(&self) {
         let clock = &self.surroundings.clock;
         let poll = Duration::from_millis(self.options.config_poll_ms);

@@ -39,21 +39,21 @@ use sources::Sources;
 /// The timeouts, rate limit and concurrency of shard migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MigrationOptions {
-    /// The group waits for the next config at any controller, and asks for it linearizably this often.
+    /// The interval between linearizable queries for the next config. In between, the group long-polls any controller.
     pub config_poll_ms: u64,
-    /// A node of another group has half of this time for an answer, and more if data comes slowly. A call fails after this
-    /// time, or once each node of the group has had its own.
+    /// The timeout of a call to another group. Each node of that group gets half of this time to respond, or more on a
+    /// slow link. The call fails after this time, or once every node has used up its share.
     pub call_timeout_ms: u64,
     /// The pause after a failed step grows from the first value to the second, with jitter.
     pub backoff_ms: (u64, u64),
-    /// The tasks that are due are looked up after the first time if entries were applied, and after the second in any
-    /// case.
+    /// The interval between checks for pending tasks: the first value if entries were applied since the last check, and
+    /// the second otherwise.
     pub look_ms: (u64, u64),
     /// The maximum number of concurrent tasks per source, plus as many again that continue a partially received shard.
     /// It also limits the number of old copies that are deleted here concurrently. Each shard being pulled needs memory
     /// for two chunks.
     pub errands_per_source_max: usize,
-    /// The most bytes of keys and values that the group pulls per second, for all shards together.
+    /// The rate limit for incoming migrations, in bytes of keys and values per second across all shards.
     pub pull_bytes_per_second_max: u64,
 }
 
@@ -71,7 +71,7 @@ impl Default for MigrationOptions {
 }
 
 impl MigrationOptions {
-    /// Returns an error in words if an option is out of its range.
+    /// Returns an error message if an option is out of range.
     pub fn check(&self) -> Result<(), String> {
         let bounds = [
             ("call_timeout_ms", self.call_timeout_ms),
@@ -117,7 +117,7 @@ impl From<Failed> for String {
     }
 }
 
-/// The work of a leader; see the module.
+/// The background work of a leader; see the module documentation.
 pub(super) struct Worker {
     group: GroupId,
     node: NodeId,

@@ -102,7 +102,7 @@ struct Progress {
 }
 
 impl Worker {
-    /// Does the tasks of all shards; never ends.
+    /// Runs the migration tasks of all shards. Never returns.
     pub(super) async fn move_shards(&self) {
         let clock = &self.surroundings.clock;
         let (look_min, look_max) = self.options.look_ms;

@@ -1,13 +1,13 @@
 //! A bandwidth limit, in bytes per second, shared by all shards that are being pulled.
 //!
-//! The limit is enforced afterwards: after a chunk was pulled, the next one waits for the time that the chunk takes at
-//! the rate.
+//! The limit is enforced after the fact: the next pull is delayed by the time that the previous chunk would take at the
+//! configured rate.
 
 use std::time::Duration;
 
 use eraft_env::timers::Moment;
 
-/// Bounds the bytes per second; see the module.
+/// A bandwidth limiter; see the module documentation.
 #[derive(Debug)]
 pub(super) struct Rate {
     bytes_per_second_max: u64,

@@ -1,7 +1,8 @@
 //! Registers the group's identity with the controllers, and reacts if they record another one.
 //!
-//! The leader claims the record only if one of the group's addresses in the config leads to this group. So a copy of a
-//! data directory that was recovered elsewhere, or a group of another cluster with a wrong `--ctrlers`, takes nothing over.
+//! The leader claims the record only if one of the group's addresses in the config leads to this group. The record
+//! therefore cannot be taken over by a copy of a data directory that was recovered elsewhere, or by a group of another
+//! cluster with a wrong `--ctrlers`.
 
 use futures_util::future::join_all;
 
@@ -18,7 +19,7 @@ use eraft_proto::raft::{GroupIdentity, Identities};
 pub(super) struct Checked {
     /// The latest config at that time.
     pub latest: ConfigNum,
-    /// Set if the controllers record another identity under this group's number; says what to do about it.
+    /// Set if the controllers have recorded another identity under this group's ID. Holds the advice for operators.
     pub conflict: Option<String>,
 }
 
@@ -43,8 +44,8 @@ impl Worker {
         Ok(Checked { latest, conflict })
     }
 
-    /// Asks the controllers once whether the group was recovered while this node was down. The answer normally comes before
-    /// an election does, so a majority of old members does not serve at all.
+    /// Asks the controllers once whether the group was force-recovered while this node was down. The response normally
+    /// arrives before an election completes, so a majority of old members never starts serving.
     pub(super) async fn check_at_start(&self) {
         let own = self.handle.identities();
         if own.cluster.is_some()

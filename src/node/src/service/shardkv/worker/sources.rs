@@ -44,7 +44,7 @@ pub(super) struct PullLimits {
 impl PullLimits {
     const PAIRS_MAX: u64 = CHUNK_LIMIT.pairs_max as u64;
 
-    /// The most pairs to ask for; 0 leaves that to the source.
+    /// The maximum number of pairs to request; 0 lets the source decide.
     pub fn pairs_max(self) -> u64 {
         if self.pairs_max == Self::PAIRS_MAX { 0 } else { self.pairs_max }
     }
@@ -73,11 +73,13 @@ impl PullLimits {
     }
 }
 
-/// The turn of a shard at its source. A source serves a shard until it is asked for it, so it is asked for one after the other.
+/// A shard's turn to be pulled from its source. A source stops serving a shard as soon as it is requested, so shards
+/// are requested one at a time.
 pub(super) enum Turn {
-    /// The others wait until this is dropped.
+    /// Other shards wait until this guard is dropped.
     Held { _until_dropped: OwnedMutexGuard<()> },
-    /// The next one has its turn, because all of this shard's data has come. It may yet be lost here.
+    /// All of this shard's data has been received, so the next shard may start. The received data may not be committed
+    /// yet.
     Over,
 }
 
@@ -136,13 +138,13 @@ impl Source {
         &self.client
     }
 
-    /// The client for small questions while data may be late.
+    /// The client for small requests, which must not queue behind delayed data.
     pub fn for_small(&self) -> Arc<Client> {
         let new = || connect(&self.options, &self.surroundings, self.options.attempt_ms);
         self.state().small.get_or_insert_with(new).clone()
     }
 
-    /// The client for data, and the pace at which to ask for it.
+    /// The client for data requests, and the size and timeout to use for them.
     pub fn for_data(&self) -> (Arc<Client>, PullLimits) {
         let mut state = self.state();
         let pace = state.pace;
@@ -153,7 +155,7 @@ impl Source {
         (state.patient.get_or_insert_with(new).clone(), pace)
     }
 
-    /// Notes that a question for data at this `pace` was answered after `took`.
+    /// Records that a data request with the limits `pace` got a response after `took`.
     pub fn answered(&self, pace: PullLimits, took: Duration) {
         let mut state = self.state();
         state.silent_since = None;
@@ -163,12 +165,13 @@ impl Source {
         }
     }
 
-    /// Notes that a question for data was not answered in time.
+    /// Records that a data request timed out.
     pub fn did_not_answer(&self, now: Moment) {
         self.state().silent_since.get_or_insert(now);
     }
 
-    /// Notes that a small question was answered. If the last question for data of `shard` was not, slows the pace down.
+    /// Records that a small request got a response. If the last data request for `shard` timed out, the source is slow,
+    /// so later requests are smaller or get a longer timeout.
     pub fn is_there(&self, shard: Content) {
         let mut state = self.state();
         if state.silent_since.take().is_some() {
@@ -177,7 +180,7 @@ impl Source {
         }
     }
 
-    /// Whether the last question for data was not answered in time.
+    /// Whether the last data request timed out.
     pub fn is_silent(&self) -> bool {
         self.state().silent_since.is_some()
     }
@@ -205,7 +208,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Of the `options` for clients, each source gets its own nodes.
+    /// Creates an empty set. Each source's client uses `options` with that source's nodes.
     pub fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
         Self { options, surroundings, known: Mutex::default() }
     }
