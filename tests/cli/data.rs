@@ -110,7 +110,7 @@ fn another_cluster_is_refused() {
     let begun = std::time::Instant::now();
     for arguments in [&["get", "a"][..], &["put", "a", "2"], &["delete", "a"]] {
         node.run(&[arguments, &["--cluster-id", "other", "--timeout", "60s"]].concat())
-            .failed(1, &["refused", ": this is cluster \"eraft\", not \"other\""]);
+            .failed(1, &["refused", ": this node belongs to cluster \"eraft\", not \"other\""]);
     }
     assert!(begun.elapsed() < Duration::from_secs(30), "it is told at once, not at the timeout");
 }

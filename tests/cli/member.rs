@@ -81,7 +81,7 @@ fn leadership_goes_where_the_operator_says_and_nowhere_else() {
         "--timeout",
         "1s",
     ]);
-    other.failed(1, &["member transfer", "this is cluster \"eraft\", not \"other\""]);
+    other.failed(1, &["cannot make n", "this node belongs to cluster \"eraft\", not \"other\""]);
 
     // Two of three nodes are gone, so no leader can be found.
     for number in [second, third] {

@@ -63,6 +63,9 @@ async fn calls_by_themselves() {
     let refused = simple.call(frame("other")).await.expect_err("another cluster");
     assert_eq!(
         (refused.code(), refused.message()),
-        (Code::FailedPrecondition, "this is cluster \"in-memory\", not \"other\"")
+        (
+            Code::FailedPrecondition,
+            "cluster mismatch: this node belongs to cluster \"in-memory\", not \"other\""
+        )
     );
 }

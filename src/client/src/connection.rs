@@ -146,7 +146,8 @@ impl Connection {
         let clock = &self.surroundings.clock;
         let now = clock.now();
         let until = now.after(left);
-        let ended = || Lost::NotSent("the connection's task ended".to_owned());
+        let ended =
+            || Lost::NotSent("the client's background task for this connection has exited".to_owned());
         let queued = match self.line.send_alone(Asked { request, waiter, until }, now) {
             Some(order) => self.requests.try_send(order),
             None => Ok(()),
@@ -166,7 +167,9 @@ impl Connection {
             AsyncDeadlineWithoutTimer => Some(reply.await));
         match answered {
             Some(Ok(reply)) => reply,
-            Some(Err(_)) => Err(Lost::Sent("the connection's task ended".to_owned())),
+            Some(Err(_)) => {
+                Err(Lost::Sent("the client's background task for this connection has exited".to_owned()))
+            }
             None => Err(Lost::Sent(timed_out(self.address, format!("no answer within {left:?}")))),
         }
     }
@@ -288,7 +291,7 @@ impl Task {
     }
 
     fn connect_timed_out(&self) -> Lost {
-        Lost::NotSent(timed_out(self.address, "no answer to the attempt to connect".to_owned()))
+        Lost::NotSent(timed_out(self.address, "the connection attempt timed out".to_owned()))
     }
 
     fn stream(
@@ -330,7 +333,7 @@ impl Task {
             }
             Some(Err(())) => Err("the node closed the stream".to_owned()),
             // The write is stalled. The callers time out at their own deadlines.
-            None => Err("the node does not read its stream".to_owned()),
+            None => Err("sending timed out because the node is not reading from the connection".to_owned()),
         }
     }
 
@@ -351,7 +354,7 @@ impl Task {
                 let now = clock.now();
                 if line.is_dead(now) {
                     next = Some(asked);
-                    break "the node has stopped answering on its stream".to_owned();
+                    break "the node has stopped responding on this connection".to_owned();
                 }
                 let sent = line.send(asked, now);
                 if let Err(reason) = self.check(Some(sent), line.is_alone(), &mut replies).await {
@@ -371,7 +374,7 @@ impl Task {
                     match reply.map(|reply| reply.map(pb::Reply::decode)) {
                         Ok(None) => {}
                         Ok(Some(Ok(reply))) => line.answer(reply),
-                        Ok(Some(Err(error))) => break format!("a reply that does not decode: {error}"),
+                        Ok(Some(Err(error))) => break format!("cannot decode the node's reply: {error}"),
                         Err(reason) => break reason,
                     }
                 }

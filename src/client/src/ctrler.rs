@@ -121,8 +121,8 @@ impl Client {
         let registry = answer.registry.unwrap_or_default();
         match sender.cluster {
             Some(cluster) if registry.controllers.unwrap_or_default().id != cluster.id => Err(format!(
-                "this group belongs to cluster {cluster}, but the controllers have no identity: --ctrlers names another cluster, \
-                 or they run on an old copy of their data"
+                "this group belongs to cluster {cluster}, but the controllers do not report that cluster \
+                 ID: --ctrlers names another cluster, or the controllers run on an old copy of their data"
             )),
             _ => Ok((registry, ConfigNum(answer.latest))),
         }
@@ -170,7 +170,8 @@ impl Client {
                 })
             }
             Target::Group(..) => {
-                let detail = "a single group keeps all keys: there is no config".to_owned();
+                let detail =
+                    "the client is connected to an unsharded cluster, which has no shard config".to_owned();
                 Outcome::Refused(Refused { unavailable: false, detail })
             }
         }
@@ -198,7 +199,9 @@ fn found(done: Done) -> Outcome<Found> {
             let (latest, oldest) = (ConfigNum(answer.latest), ConfigNum(answer.oldest));
             Outcome::Ok(Found { config, latest, oldest })
         }
-        Err(reason) => Outcome::Unknown(format!("an answer that is no config: {reason}")),
+        Err(reason) => {
+            Outcome::Unknown(format!("the controllers returned an invalid shard config: {reason}"))
+        }
     }
 }
 
@@ -288,7 +291,9 @@ impl ConfigCache {
         }
         self.ctrlers.query(Which::Latest).await.and_then(|found| {
             let Some(config) = found.config.map(Arc::new) else {
-                return Outcome::Unknown("the controllers have no latest config".to_owned());
+                return Outcome::Unknown(
+                    "the controllers did not return their latest shard config".to_owned(),
+                );
             };
             let doubtful_from = self.ctrlers.context.clock().now().after(ADOPTED_WITHIN);
             *self.lock() = Some(Known { config: config.clone(), doubtful_from });

@@ -322,7 +322,7 @@ impl Client {
 
 /// The outcome of an operation whose answer is of another kind.
 fn unexpected<T>(answer: &impl std::fmt::Debug) -> Outcome<T> {
-    Outcome::Unknown(format!("the answer does not fit the question: {answer:?}"))
+    Outcome::Unknown(format!("unexpected response type for this request: {answer:?}"))
 }
 
 fn done_or_unexpected(result: OperationResult) -> Outcome<()> {

@@ -36,7 +36,7 @@ pub async fn look_up(address: &str) -> Result<SocketAddr, String> {
         return Ok(address);
     }
     let mut found = tokio::net::lookup_host(address).await.map_err(|error| error.to_string())?;
-    found.next().ok_or_else(|| "the name has no address".to_owned())
+    found.next().ok_or_else(|| "the host name does not resolve to an address".to_owned())
 }
 
 /// The simulated network has no names.

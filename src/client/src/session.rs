@@ -147,7 +147,7 @@ impl Session {
     ) -> Result<(SemaphorePermit<'_>, Number<'_>), Refused> {
         let clock = self.context.clock();
         let too_many = || {
-            let detail = "too many operations of this client still wait for their answers".to_owned();
+            let detail = "this client has too many operations in flight".to_owned();
             Refused { unavailable: true, detail }
         };
         let place = match self.places.try_acquire() {
@@ -205,7 +205,8 @@ impl Session {
                 let left = deadline.since(clock.now());
                 // The operation that opens the session may have a later deadline than this one.
                 clock.timeout(left, self.opening.lock()).await.ok_or_else(|| {
-                    let detail = "another operation still waits for the session".to_owned();
+                    let detail =
+                        "timed out waiting for another operation to open the client's session".to_owned();
                     Refused { unavailable: true, detail }
                 })?
             }

@@ -116,7 +116,7 @@ impl Shards {
             return Ok(config);
         }
         let unavailable = |detail| Refused { unavailable: true, detail };
-        let nobody = || unavailable("no group has joined".to_owned());
+        let nobody = || unavailable("no group has joined the cluster".to_owned());
         let clock = self.context.clock();
         let mut config = match clock.timeout(deadline.since(clock.now()), self.configs.get()).await {
             Some(Outcome::Ok(config)) => config,
@@ -169,7 +169,7 @@ impl Shards {
     /// says whether the latter takes the request.
     fn asked(&self, config: &Config, shard: ShardId, last_takes: bool) -> Result<Asked, String> {
         let Placement { owner, epoch, source, .. } = config.placement(shard).copied().unwrap_or_default();
-        let owner = owner.ok_or_else(|| format!("shard {shard} is at no group"))?;
+        let owner = owner.ok_or_else(|| format!("shard {shard} is not assigned to any group"))?;
         let may_serve = last_takes && self.lock().lasts.get(&shard) == Some(&(epoch, Last::MayServe));
         let last =
             source.map(|source| source.group).filter(|last| may_serve && config.addresses(*last).is_some());
@@ -224,7 +224,7 @@ impl Shards {
 impl Router for Shards {
     async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
         let Some(shard) = request.shard else {
-            let detail = "the operation names no shard".to_owned();
+            let detail = "the operation does not specify a shard".to_owned();
             return Outcome::Refused(Refused { unavailable: false, detail });
         };
         let mut config = match self.config(deadline).await {

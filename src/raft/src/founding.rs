@@ -171,7 +171,10 @@ impl Founding {
     /// group.
     pub fn leave_out(&mut self, nodes: &BTreeSet<NodeId>) -> Result<(), String> {
         if nodes.contains(&self.id) {
-            return Err(format!("{} is the node that received this request", self.id));
+            return Err(format!(
+                "{} received this request, so it is running and cannot be excluded from the bootstrap",
+                self.id
+            ));
         }
         if let Some(node) = nodes.iter().find(|node| self.belongs_to_a_group(**node)) {
             return Err(format!(

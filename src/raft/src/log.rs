@@ -24,7 +24,7 @@ pub struct Log {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// An entry's index does not directly follow its predecessor's.
-    #[error("entry {found} follows entry {previous}")]
+    #[error("the Raft log is not contiguous: entry {found} follows entry {previous}")]
     Hole {
         /// The predecessor's index.
         previous: Index,
@@ -32,7 +32,9 @@ pub enum LogError {
         found: Index,
     },
     /// An entry has a lower term than its predecessor.
-    #[error("entry {index} has term {found} after term {previous}")]
+    #[error(
+        "Raft log entry {index} has term {found}, which is lower than the previous entry's term {previous}"
+    )]
     TermGoesBack {
         /// The index of the later entry.
         index: Index,

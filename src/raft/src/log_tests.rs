@@ -136,5 +136,8 @@ proptest! {
 fn a_term_that_goes_back_is_refused() {
     let base = Base { position: Position::default(), membership: Membership::of(BTreeSet::new()) };
     let error = Log::restore(base, [entry(1, 2, false), entry(2, 1, false)]).unwrap_err();
-    assert_eq!(error.to_string(), "entry 2 has term 1 after term 2");
+    assert_eq!(
+        error.to_string(),
+        "Raft log entry 2 has term 1, which is lower than the previous entry's term 2"
+    );
 }

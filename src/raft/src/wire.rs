@@ -20,7 +20,7 @@ fn malformed<T>(what: &str) -> Result<T, Malformed> {
 
 /// Returns `number`, which is a term or an index, unless no group reaches it.
 fn reachable(number: u64) -> Result<u64, Malformed> {
-    if number < NUMBER_MAX { Ok(number) } else { malformed("a term or an index that is out of range") }
+    if number < NUMBER_MAX { Ok(number) } else { malformed("a Raft term or log index is out of range") }
 }
 
 /// Converts what a peer has sent.
@@ -59,7 +59,7 @@ impl TryFrom<pb::Membership> for Membership {
             removed: set(membership.removed),
         };
         if membership.members().contains(&NodeId(0)) || membership.records.contains_key(&NodeId(0)) {
-            return malformed("a membership that names node 0");
+            return malformed("the membership contains the invalid node ID 0");
         }
         Ok(membership)
     }
@@ -88,10 +88,10 @@ impl TryFrom<pb::Entry> for Entry {
             Some(pb::entry::Payload::Noop(_)) => Payload::Noop,
             Some(pb::entry::Payload::Command(command)) => Payload::Command(command),
             Some(pb::entry::Payload::Membership(membership)) => Payload::Membership(membership.try_into()?),
-            None => return malformed("an entry without a payload"),
+            None => return malformed("a Raft log entry has no payload"),
         };
         if entry.index == 0 || entry.term == 0 {
-            return malformed("an entry at index 0 or of term 0");
+            return malformed("a Raft log entry has index 0 or term 0");
         }
         Ok(Self { index: Index(reachable(entry.index)?), term: Term(reachable(entry.term)?), payload })
     }
@@ -169,7 +169,7 @@ pub fn hard_state(hard: HardState) -> pb::HardState {
 /// The reverse of [`hard_state_record`].
 pub fn from_hard_state_record(record: pb::HardState) -> Result<(HardState, Base), Malformed> {
     let (Some(position), Some(membership)) = (record.base, record.base_membership) else {
-        return malformed("a hard state without a base");
+        return malformed("the Raft hard state lacks the position or membership at which the log starts");
     };
     let vote = (record.vote != 0).then_some(NodeId(record.vote));
     let hard = HardState { term: Term(record.term), vote };
@@ -216,11 +216,11 @@ impl TryFrom<pb::Message> for Message {
         use pb::message::Body as From;
         let at = |place: Option<pb::Position>| match place {
             Some(place) => position(place),
-            None => malformed("a message without a position"),
+            None => malformed("a Raft message has no log position"),
         };
         let index = |number| reachable(number).map(Index);
         let body = match message.body {
-            None => return malformed("a message without a body"),
+            None => return malformed("a Raft message has no body"),
             Some(From::PreVote(vote)) => Body::PreVote { last: at(vote.last)? },
             Some(From::PreVoteReply(reply)) => Body::PreVoteReply { granted: reply.granted },
             Some(From::Vote(vote)) => Body::Vote { last: at(vote.last)?, transfer: vote.transfer },
@@ -242,7 +242,7 @@ impl TryFrom<pb::Message> for Message {
             Some(From::TimeoutNow(pb::TimeoutNow {})) => Body::TimeoutNow,
         };
         if message.term == 0 || message.term >= NUMBER_MAX {
-            return malformed("a message with an out-of-range term");
+            return malformed("a Raft message has an out-of-range term");
         }
         Ok(Self { term: Term(message.term), body })
     }
@@ -295,11 +295,14 @@ mod tests {
     #[test]
     fn what_a_peer_may_not_send_is_refused_in_words() {
         let refused = |message: pb::Message| Message::try_from(message).unwrap_err().to_string();
-        assert_eq!(refused(pb::Message { term: 1, body: None }), "a message without a body");
+        assert_eq!(refused(pb::Message { term: 1, body: None }), "a Raft message has no body");
         let vote = pb::message::Body::Vote(pb::Vote { last: None, transfer: false });
-        assert_eq!(refused(pb::Message { term: 1, body: Some(vote) }), "a message without a position");
+        assert_eq!(refused(pb::Message { term: 1, body: Some(vote) }), "a Raft message has no log position");
         let beat = pb::message::Body::HeartbeatReply(pb::HeartbeatReply { round: 0, lacks_state: false });
-        assert_eq!(refused(pb::Message { term: 0, body: Some(beat) }), "a message with an out-of-range term");
+        assert_eq!(
+            refused(pb::Message { term: 0, body: Some(beat) }),
+            "a Raft message has an out-of-range term"
+        );
         let (far, place) = (u64::MAX, pb::Position { index: u64::MAX, term: 1 });
         for body in [
             // After this one a leader looked for the next index, and its process ended.
@@ -309,14 +312,14 @@ mod tests {
             pb::message::Body::PreVote(pb::Vote { last: Some(place), transfer: false }),
         ] {
             let message = pb::Message { term: 1, body: Some(body) };
-            assert_eq!(refused(message), "a term or an index that is out of range");
+            assert_eq!(refused(message), "a Raft term or log index is out of range");
         }
         // A new member began with this term, and its process ended at its first election.
         let membership = Some((&Membership::of([NodeId(1)])).into());
         let belongs =
             pb::batch::Content::Belongs(pb::Belongs { store: 1, membership, term: far, identities: None });
         let answer = pb::Batch { content: Some(belongs) }.encode_to_vec();
-        assert_eq!(standing(answer.into()), Err("a term or an index that is out of range".to_owned()));
+        assert_eq!(standing(answer.into()), Err("a Raft term or log index is out of range".to_owned()));
     }
 
     #[test]

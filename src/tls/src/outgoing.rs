@@ -152,7 +152,7 @@ fn explain(error: io::Error, host: &str, files: &Files) -> io::Error {
                 format!("the node's certificate was not issued by a CA in {ca}; use the cluster's CA file")
             }
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                "the node's certificate has expired, or an intermediate CA has; renew it on the node"
+                "the node's certificate or an intermediate CA certificate has expired; renew it on the node"
                     .to_owned()
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {

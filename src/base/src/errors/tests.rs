@@ -54,8 +54,10 @@ fn for_display_changes_the_wording_and_keeps_the_code() {
 #[test]
 fn for_display_keeps_values_and_client_context() {
     assert_eq!(
-        for_display("[::1]:80: config 3 is not there; 6 to 8 are kept; n2 leads, give its address too"),
-        "[::1]:80: config 3 does not exist; configs 6 to 8 are available; n2 leads, give its address too"
+        for_display(
+            "[::1]:80: config 3 is not there; 6 to 8 are kept; the leader is n2, so add its address to the list of nodes"
+        ),
+        "[::1]:80: config 3 does not exist; configs 6 to 8 are available; the leader is n2, so add its address to the list of nodes"
     );
     assert_eq!(for_display("db1:80: connection refused"), "db1:80: connection refused");
 }

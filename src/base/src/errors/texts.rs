@@ -54,7 +54,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the key has * bytes; at most * are allowed", KeyTooLarge),
     ("the value has * bytes; at most * are allowed", ValueTooLarge),
     ("the command has * bytes; at most * are allowed", RequestTooLarge),
-    ("a request of * bytes; at most * are allowed", RequestTooLarge),
+    ("the request has * bytes; at most * are allowed", RequestTooLarge),
     ("the answer has * bytes; at most * are allowed", ReplyTooLarge),
     ("this client exceeded the node's per-client rate limit *", RateLimited),
     ("the node is overloaded: *", Overloaded),
@@ -62,7 +62,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the session is not open", SessionExpired),
     ("* sessions are open, and none is idle", TooManySessions),
     ("number * is *, the lowest one that is not acknowledged", InvalidSequence),
-    ("this is cluster *, not *", WrongCluster),
+    ("cluster mismatch: this node belongs to cluster *, not *", WrongCluster),
     ("the request is for *, but this node belongs to *", WrongCluster),
     ("* needs a certificate with the role *", PermissionDenied),
     ("the caller claims to be *, but its certificate was issued to *", PermissionDenied),
@@ -90,8 +90,8 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("this node is fenced*", Fenced),
     ("the shard belongs to another group (config *)", ShardMoved),
     ("the shard is still migrating to this group (config *)", ShardMigrating),
-    ("no group has joined", ShardUnassigned),
-    ("shard * is at no group", ShardUnassigned),
+    ("no group has joined the cluster", ShardUnassigned),
+    ("shard * is not assigned to any group", ShardUnassigned),
     ("another membership change or a leadership transfer is in progress", ChangeInProgress),
     ("* is not a member; the members are *", MemberNotFound),
     ("cannot promote *: it has not connected to the group yet", MemberNotConnected),
@@ -107,6 +107,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
 pub(super) const EARLIER: &[(&str, ErrorCode)] = &[
     ("this client makes more requests in a second than the node allows", RateLimited),
     ("too much is waiting", Overloaded),
+    ("this is cluster *, not *", WrongCluster),
     ("it says that it is *, and its certificate is of *", PermissionDenied),
     ("this node wants TLS: *", TlsRequired),
     ("this node keeps keys*", WrongService),
@@ -156,14 +157,14 @@ pub(super) const REWORDED: &[(&str, &str)] = &[
 
 /// The context that the client puts before the error of its last attempt, besides the node's address.
 const CLIENT_PREFIXES: &[&str] = &[
-    "no node accepted it before the deadline; last attempt: ",
+    "no node accepted the request before the deadline; last attempt: ",
     "no answer before the deadline; last attempt: ",
-    "an earlier attempt may have been executed; the last answer: ",
+    "an earlier attempt may have been executed; last attempt: ",
     "cannot connect: ",
 ];
 
 /// The end of the hint that the client appends if it does not know the leader's address.
-const CLIENT_HINT: &str = " leads, give its address too";
+const CLIENT_HINT: &str = ", so add its address to the list of nodes";
 
 /// Returns the code of `message`, in its original or its reworded form.
 pub(super) fn code_of(message: &str) -> Option<ErrorCode> {

@@ -81,9 +81,10 @@ impl<'a> Attempts<'a> {
                 group.forget(node);
                 (Some(Attempt::Again(None)), detail)
             }
-            Err(Lost::Crowded) => {
-                (Some(Attempt::Again(None)), "too many requests wait for the connection".to_owned())
-            }
+            Err(Lost::Crowded) => (
+                Some(Attempt::Again(None)),
+                "too many requests are queued on the connection to this node".to_owned(),
+            ),
             Err(Lost::Sent(detail)) => {
                 group.turn(node);
                 // Still connecting after a whole attempt, so the node counts as unreachable. A node outside the
@@ -129,7 +130,7 @@ impl<'a> Attempts<'a> {
         let request = Traced { request, trace: self.context.trace.get().copied() };
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
-            let detail = format!("a request of {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
+            let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
             return Err(Lost::TurnedAway(detail));
         }
         connection.call(request, left).await
@@ -151,7 +152,10 @@ impl<'a> Attempts<'a> {
             Some(reply::Outcome::Refused(refused)) => refused,
             None => {
                 self.maybe_taken |= self.request.session.is_some();
-                return (Some(Attempt::Again(None)), "a reply without an outcome".to_owned());
+                return (
+                    Some(Attempt::Again(None)),
+                    "the node's reply contains neither a result nor an error".to_owned(),
+                );
             }
         };
         group.learn(&refused.members);
@@ -187,7 +191,7 @@ impl<'a> Attempts<'a> {
     }
 
     fn last(&self) -> &str {
-        self.last.as_deref().unwrap_or("no node could be asked")
+        self.last.as_deref().unwrap_or("no node could be contacted")
     }
 
     /// Remembers the last error.
@@ -203,7 +207,10 @@ impl<'a> Attempts<'a> {
             self.turn.get_or_insert(node);
         }
         if let (None, Some(Referral { leader, address: None })) = (followed, referral) {
-            self.note(format!("{}; {leader} leads, give its address too", self.last()));
+            self.note(format!(
+                "{}; the leader is {leader}, so add its address to the list of nodes",
+                self.last()
+            ));
         }
         if followed.is_none() || self.backoff_ms > self.context.options.backoff_ms.0 {
             self.pause().await;
@@ -257,7 +264,7 @@ impl<'a> Attempts<'a> {
     fn refused(&self, unavailable: bool) -> Outcome<pb::Done> {
         let detail = self.last();
         if self.maybe_taken {
-            Outcome::Unknown(format!("an earlier attempt may have been executed; the last answer: {detail}"))
+            Outcome::Unknown(format!("an earlier attempt may have been executed; last attempt: {detail}"))
         } else {
             Outcome::Refused(Refused { unavailable, detail: detail.to_owned() })
         }
@@ -269,7 +276,7 @@ impl<'a> Attempts<'a> {
         if self.maybe_taken {
             Outcome::Unknown(format!("no answer before the deadline; last attempt: {last}"))
         } else {
-            let detail = format!("no node accepted it before the deadline; last attempt: {last}");
+            let detail = format!("no node accepted the request before the deadline; last attempt: {last}");
             Outcome::Refused(Refused { unavailable: true, detail })
         }
     }

@@ -51,7 +51,7 @@ fn a_config_does_not_follow_on_that_of_another_cluster() {
     let other = Change::Join([(GroupId(100), at(100, 1)), (GroupId(101), at(101, 1))].into());
     for change in [leave(&[101]), move_to(0, 101), move_to(0, 100), join(&[102])] {
         let there = config_after(&[other.clone(), change.clone()], 10);
-        assert!(there.follows(&here).unwrap_err().contains("group 100 was at"), "{change:?}");
+        assert!(there.follows(&here).unwrap_err().contains("group 100, which was at"), "{change:?}");
         assert_eq!(
             config_after(&[join(&[100, 101]), change.clone()], 10).follows(&here),
             Ok(()),
@@ -60,7 +60,7 @@ fn a_config_does_not_follow_on_that_of_another_cluster() {
     }
     let moved = config_after(&[join(&[100, 101]), move_to(0, 101)], 10);
     let anew = config_after(&[join(&[100]), join(&[101]), join(&[102])], 10);
-    assert!(anew.follows(&moved).unwrap_err().contains("shards"), "the controllers began anew");
+    assert!(anew.follows(&moved).unwrap_err().contains("shard placement"), "the controllers were reset");
     let fewer = config_after(&[join(&[100, 101]), leave(&[101])], 4);
     assert!(fewer.follows(&here).is_err());
 }

@@ -34,7 +34,7 @@ impl TryFrom<pb::Config> for Config {
         let columns = [&config.epochs, &config.source_groups, &config.source_epochs];
         if !(1..=SHARDS_MAX).contains(&shards) || columns.iter().any(|column| column.len() != shards) {
             return Err(format!(
-                "config {}: its lists do not have one entry for each of 1 to {SHARDS_MAX} shards",
+                "config {}: the per-shard lists must all have the same length, between 1 and {SHARDS_MAX}",
                 config.num
             ));
         }

@@ -146,7 +146,7 @@ impl Config {
         if self.shards.len() != before.shards.len()
             || !places.all(|(now, then)| stays(now, then) || moves(now, then))
         {
-            return Err("no command places the shards like this".to_owned());
+            return Err("no config change could produce its shard placement".to_owned());
         }
         // A command that changes addresses changes nothing else.
         let mut places = self.shards.iter().zip(&before.shards);
@@ -155,7 +155,9 @@ impl Config {
         let is_elsewhere =
             |(group, then): &(&GroupId, &Addresses)| self.addresses(**group).is_some_and(|now| now != *then);
         match before.groups.iter().find(is_elsewhere) {
-            Some((group, then)) if !is_update => Err(format!("group {group} was at {then}")),
+            Some((group, then)) if !is_update => {
+                Err(format!("it lists different addresses for group {group}, which was at {then}"))
+            }
             _ => Ok(()),
         }
     }
@@ -165,16 +167,23 @@ impl Config {
         let mut sources = BTreeSet::new();
         for (shard, placement) in self.placements() {
             if placement.epoch > self.num {
-                return Err(format!("shard {shard} has epoch {} in config {}", placement.epoch, self.num));
+                return Err(format!(
+                    "shard {shard} is recorded as assigned in config {}, which is later than config {}",
+                    placement.epoch, self.num
+                ));
             }
             if placement.source.is_some_and(|source| source.epoch >= placement.epoch) {
-                return Err(format!("shard {shard} comes from a later tenure than its own"));
+                return Err(format!(
+                    "shard {shard} was not assigned to its previous owner before its current owner"
+                ));
             }
             match placement.owner {
                 Some(owner) if !self.groups.contains_key(&owner) => {
-                    return Err(format!("shard {shard} is at group {owner}, which is not joined"));
+                    return Err(format!("shard {shard} is assigned to group {owner}, which has not joined"));
                 }
-                None if !self.groups.is_empty() => return Err(format!("shard {shard} is at no group")),
+                None if !self.groups.is_empty() => {
+                    return Err(format!("shard {shard} is not assigned to any group"));
+                }
                 None if placement.pinned => return Err(format!("shard {shard} is pinned, but has no owner")),
                 _ => {}
             }
@@ -183,12 +192,13 @@ impl Config {
         let left: BTreeSet<GroupId> = sources.into_iter().filter(|g| !self.groups.contains_key(g)).collect();
         if !left.iter().eq(self.left.keys()) {
             return Err(format!(
-                "{left:?} left and are a source, but there are addresses of {:?}",
+                "the departed groups that are still migration sources are {left:?}, but the recorded \
+                 addresses of departed groups are {:?}",
                 self.left
             ));
         }
         match self.groups.contains_key(&GroupId(0)) {
-            true => Err("group 0 is joined".to_owned()),
+            true => Err("the reserved group ID 0 is listed as joined".to_owned()),
             false => Ok(()),
         }
     }

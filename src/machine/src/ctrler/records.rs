@@ -66,12 +66,12 @@ pub(super) fn load_config(
         return Ok(Some(Config::empty(SHARDS_DEFAULT)));
     }
     let key = config_key(num);
-    let record = view.get(&key)?.ok_or_else(|| damaged(&key, "it is missing"))?;
+    let record = view.get(&key)?.ok_or_else(|| damaged(&key, "the shard config is missing"))?;
     let config = pb::Config::decode(&record[..]).map_err(|error| damaged(&key, &error.to_string()))?;
     let config = Config::try_from(config).map_err(|error| damaged(&key, &error))?;
     match config.num == num {
         true => Ok(Some(config)),
-        false => Err(damaged(&key, &format!("it is config {}", config.num))),
+        false => Err(damaged(&key, &format!("it holds the wrong shard config, number {}", config.num))),
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) fn load_progress(view: &dyn View) -> Result<BTreeMap<GroupId, ConfigN
         range = range.after(last);
         for (key, record) in &page {
             let group = key[PROGRESS_PREFIX.len()..].try_into().map(u64::from_be_bytes);
-            let group = group.map_err(|_| damaged(key, "it names no group"))?;
+            let group = group.map_err(|_| damaged(key, "the key contains no valid group ID"))?;
             let progress =
                 pb::Progress::decode(&record[..]).map_err(|error| damaged(key, &error.to_string()))?;
             groups.insert(GroupId(group), ConfigNum(progress.reached));
@@ -120,7 +120,8 @@ fn progress_key(group: GroupId) -> Vec<u8> {
 pub(super) fn damaged(key: &[u8], reason: &str) -> ViewError {
     let key = key.escape_ascii();
     ViewError(format!(
-        "the record at key `{key}` of the state store is damaged: {reason}; rebuild this replica's state store"
+        "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \
+         store"
     ))
 }
 

@@ -71,7 +71,7 @@ impl Default for KvLimits {
 
 /// A limit is outside its allowed range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{limit} is {value}; it must be {least} to {most}")]
+#[error("{limit} is {value}; it must be between {least} and {most}")]
 pub struct LimitError {
     /// The name of the field in [`KvLimits`].
     pub limit: &'static str,
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(KvLimits::default().validate(), Ok(()));
         let limits = KvLimits { value_bytes_max: (8 << 20) + 1, ..KvLimits::default() };
         let error = limits.validate().unwrap_err().to_string();
-        assert_eq!(error, "value_bytes_max is 8388609; it must be 1 to 8388608");
+        assert_eq!(error, "value_bytes_max is 8388609; it must be between 1 and 8388608");
         let sessions = SessionLimits { session_window: 0, ..SessionLimits::default() };
         let limits = KvLimits { sessions, ..KvLimits::default() };
         assert_eq!(limits.validate().unwrap_err().limit, "session_window");

@@ -209,8 +209,9 @@ impl<'a> Sessions<'a> {
 
     fn count_one_less(&mut self) -> Result<(), ViewError> {
         let fewer = self.table.sessions.checked_sub(1);
-        self.table.sessions =
-            fewer.ok_or_else(|| damaged(TABLE_KEY, "it counts fewer sessions than there are"))?;
+        self.table.sessions = fewer.ok_or_else(|| {
+            damaged(TABLE_KEY, "the session count is lower than the number of stored sessions")
+        })?;
         Ok(())
     }
 }
@@ -281,16 +282,16 @@ fn session_key(client: &ClientId) -> Vec<u8> {
 fn decode_session(key: &[u8], record: &[u8]) -> Result<Session, ViewError> {
     let session = Session::decode(record).map_err(|error| damaged(key, &error.to_string()))?;
     if !session.replies.is_sorted_by(|left, right| left.sequence < right.sequence) {
-        return Err(damaged(key, "its replies are not in order"));
+        return Err(damaged(key, "the session's cached replies are not in order"));
     }
     if session.replies.first().is_some_and(|reply| reply.sequence < session.acknowledged_below) {
-        return Err(damaged(key, "it keeps a reply that was acknowledged"));
+        return Err(damaged(key, "the session still caches a reply that the client has acknowledged"));
     }
     if !session.replies.iter().all(Kept::has_result) {
-        return Err(damaged(key, "a reply has no result"));
+        return Err(damaged(key, "a cached reply has no result"));
     }
     if session.closed && !session.replies.is_empty() {
-        return Err(damaged(key, "it is closed and keeps a reply"));
+        return Err(damaged(key, "the session is closed but still caches a reply"));
     }
     Ok(session)
 }
@@ -298,7 +299,8 @@ fn decode_session(key: &[u8], record: &[u8]) -> Result<Session, ViewError> {
 fn damaged(key: &[u8], reason: &str) -> ViewError {
     let key = key.escape_ascii();
     ViewError(format!(
-        "the record at key `{key}` of the state store is damaged: {reason}; rebuild this replica's state store"
+        "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \
+         store"
     ))
 }
 

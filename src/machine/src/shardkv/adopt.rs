@@ -42,7 +42,10 @@ impl ShardMachine {
             return Ok(ShardReply::Refused(detail));
         }
         if adopted.shards != 0 && adopted.shards != config.shards.len() {
-            let detail = format!("config {} is of another number of shards", config.num);
+            let detail = format!(
+                "config {} has a different number of shards than this group's current config",
+                config.num
+            );
             return Ok(ShardReply::Refused(detail));
         }
         let mut changes = Batch::new();
@@ -79,21 +82,21 @@ impl ShardMachine {
         let me = self.group;
         let (from, to) = (adopted.config, config.num);
         let detail = if to > oldest {
-            "those in between are kept"
+            "the controllers still retain the configs in between"
         } else if self.holds(view)? {
             "the group holds shards"
         } else if load_config(view)?.is_some_and(|before| before.groups.contains_key(&me)) {
-            "the group was joined"
+            "the group is part of its current config"
         } else if config.groups.contains_key(&me) {
-            "the group was joined in between"
+            "the group joined in one of the configs in between"
         } else if config.placements().any(|(_, placement)| {
             placement.source.is_some_and(|source| source.group == me && source.epoch > from)
         }) {
-            "the group had a shard in between"
+            "the group owned a shard in one of the configs in between"
         } else {
             return Ok(Ok(()));
         };
-        Ok(Err(format!("config {to} does not follow on config {from}, and {detail}")))
+        Ok(Err(format!("cannot skip from config {from} to config {to}, because {detail}")))
     }
 
     /// Whether the group owns a shard, or keeps data that another group has yet to pull.

@@ -49,17 +49,20 @@ fn a_config_is_left_out_only_if_it_is_dropped_and_the_group_holds_nothing() {
     world.leave(2); // 4
     world.join(3); // 5
     world.pin(0, 3); // 6
-    refused(&world.adopt_oldest(1, 4, 4), "config 4 does not follow on config 1, and the group holds shards");
-    refused(&world.adopt_oldest(3, 4, 3), "those in between are kept");
-    refused(&world.adopt_oldest(3, 6, 6), "the group was joined in between");
+    refused(
+        &world.adopt_oldest(1, 4, 4),
+        "cannot skip from config 1 to config 4, because the group holds shards",
+    );
+    refused(&world.adopt_oldest(3, 4, 3), "the controllers still retain the configs in between");
+    refused(&world.adopt_oldest(3, 6, 6), "the group joined in one of the configs in between");
     assert_eq!(world.adopt_oldest(3, 4, 4), ShardReply::Adopted(ConfigNum(4)), "it is new");
     refused(
         &world.adopt_oldest(2, 4, 4),
-        "config 4 does not follow on config 0, and the group had a shard in between",
+        "from config 0 to config 4, because the group owned a shard in one of the configs in between",
     );
     world.adopt(2, 1);
     world.adopt(2, 2);
-    refused(&world.adopt_oldest(2, 4, 4), "and the group was joined");
+    refused(&world.adopt_oldest(2, 4, 4), "because the group is part of its current config");
     assert_eq!(world.adopt(2, 3), ShardReply::Adopted(ConfigNum(3)));
     world.settle_all();
     world.check_settled();

@@ -103,7 +103,7 @@ impl ShardMachine {
         let is_awaited = |tenure: &&Tenure| matches!(&tenure.stage, Stage::Pulling(here) if here == after);
         let Some(here) = tenures.0.get(&by.epoch).filter(is_awaited) else {
             return Ok(Pulled::NotYet(
-                "it is not awaited, or what came before is not inserted yet".to_owned(),
+                "this group is not pulling the shard, or has not stored the previous chunk yet".to_owned(),
             ));
         };
         // The sessions may have arrived without their table, whose key sorts after theirs.

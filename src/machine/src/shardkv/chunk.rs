@@ -48,8 +48,10 @@ pub(super) fn check(shard: ShardId, by: TenureId, chunk: &pb::Chunk) -> Result<(
         return Err("the chunk's keys are not in order");
     }
     match &chunk.whole {
-        Some(pb::Whole { content: None, .. }) => Err("the last chunk lacks the sum of all"),
-        None if chunk.pairs.is_empty() => Err("the chunk is empty and not the last"),
+        Some(pb::Whole { content: None, .. }) => Err("the last chunk lacks the checksum of the whole shard"),
+        None if chunk.pairs.is_empty() => {
+            Err("the chunk is empty, but only the last chunk of a shard may be empty")
+        }
         _ => Ok(()),
     }
 }

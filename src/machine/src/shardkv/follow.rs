@@ -91,9 +91,11 @@ impl Follower {
             _ if !self.is_stranger() => {}
             Past::Lost(reached) if !self.data_lost => {
                 return Err(format!(
-                    "the controllers know group {me} with shards, as of config {reached}, and this group has nothing: it \
-                     runs without its data, or --ctrlers names another cluster. Start it with its data, or if that is gone \
-                     for good, with --data-lost"
+                    "the controllers record that group {me} had shards as of shard config {reached}, but \
+                     its nodes hold none. Either the group runs without its data, or --ctrlers names \
+                     another cluster. Correct --ctrlers, or start the nodes on their original data \
+                     directories. If those are permanently lost, start all nodes with --data-lost, which \
+                     gives up every key that no other group has a copy of"
                 ));
             }
             Past::Left(last) => {
@@ -114,16 +116,19 @@ impl Follower {
         }
         if !self.is_stranger() && !is_next {
             return Err(format!(
-                "they keep no config before {} any more, and this group is at config {adopted}: an older copy of its disks was put \
-                 back, and it may serve what others have by now. Start it with the disks that it had last, or if these are gone \
-                 for good, with --data-lost",
+                "the oldest shard config that the controllers retain is {}, but this group is still at \
+                 config {adopted}. The group was restored from an older copy of its disks and may be \
+                 serving shards that other groups now own. Start its nodes on their most recent disks. If \
+                 those are permanently lost, start all nodes with --data-lost, which gives up the missing \
+                 keys",
                 config.num
             ));
         }
         if let Some(before) = self.config.as_ref().filter(|_| is_next) {
             config.follows(before).map_err(|why| {
                 format!(
-                    "their config {} does not follow on config {adopted} here, {why}: {OTHERS}",
+                    "the controllers' shard config {} is not a valid successor of this group's config \
+                     {adopted} ({why}): {OTHERS}",
                     config.num
                 )
             })?;
@@ -138,7 +143,8 @@ impl Follower {
             return Ok(());
         }
         Err(format!(
-            "their latest config is {latest}, and this group has adopted {}: {OTHERS}",
+            "the controllers' latest shard config is {latest}, but this group has already applied config \
+             {}: {OTHERS}",
             self.adopted()
         ))
     }

@@ -121,7 +121,7 @@ impl ShardMachine {
     ) -> Result<ShardReply, ViewError> {
         let Some(shard) = known(insert.shard, &load_adopted(view)?) else { return Ok(unknown_shard()) };
         let Some(chunk) = &insert.chunk else {
-            return Ok(ShardReply::Refused("there is no chunk".to_owned()));
+            return Ok(ShardReply::Refused("the command to insert shard data contains no chunk".to_owned()));
         };
         let born = ConfigNum(insert.born);
         if let Err(detail) = check(shard, TenureId { group: self.group, epoch: born }, chunk) {
@@ -185,7 +185,7 @@ impl ShardMachine {
         let content = tenure.content.after(hash_delta(&within, &writes)?);
         let content = mutate!(self.mutants, content, ShardkvDeleteReturned if all => Content::default());
         if all && content != Content::default() {
-            return Err(damaged(&prefix, "what was there is not what its record says"));
+            return Err(damaged(&prefix, "the deleted shard data does not match its recorded checksum"));
         }
         let mut tenures = before.clone();
         if let Some(tenure) = tenures.0.get_mut(&born) {

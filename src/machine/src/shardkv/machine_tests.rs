@@ -301,7 +301,10 @@ fn chunks_that_do_not_make_up_what_the_source_had_are_refused() {
     let insert = pb::Insert { shard: 2, born: by.epoch.0, chunk: Some(chunk) };
     let reply = world.group(2).apply(command::Operation::Insert(insert));
     let ShardReply::Refused(why) = reply else { panic!("{reply:?}") };
-    assert!(why.contains("what arrived (1 keys, 8 bytes) is not what the source had"), "{why}");
+    assert!(
+        why.contains("the received data (1 keys, 8 bytes) differs from the source group's data"),
+        "{why}"
+    );
 }
 
 #[test]

@@ -274,7 +274,8 @@ impl Tenures {
             }
             if mine && placement.epoch != num {
                 return Err(format!(
-                    "config {num} says that shard {shard} is here since config {}, and it is not",
+                    "config {num} says that this group has owned shard {shard} since config {}, but the \
+                     group has no record of that",
                     placement.epoch
                 ));
             }
@@ -296,7 +297,8 @@ impl Tenures {
             None if source == before => Next::Nobody,
             _ => {
                 return Err(format!(
-                    "config {num} does not know that shard {shard} is here since config {}",
+                    "config {num} contradicts this group's record that it has owned shard {shard} since \
+                     config {}",
                     last.epoch
                 ));
             }
@@ -325,7 +327,8 @@ impl Tenures {
         let leaving = |tenure: &&mut Tenure| tenure.epoch == epoch && tenure.stage == Stage::Leaving;
         match self.0.values_mut().find(leaving) {
             Some(tenure) if tenure.next != Next::Group(by) => Err(format!(
-                "the tenure since config {epoch} is followed by {:?}, not by {by:?}",
+                "cannot hand over the shard: the source group, its owner since config {epoch}, records \
+                 the next owner as {:?}, but the request came from {by:?}",
                 tenure.next
             )),
             Some(tenure) => {
@@ -382,7 +385,8 @@ impl Tenures {
             && mutate!(mutants, whole != content, ShardkvSessionsNotMoved => false)
         {
             return Err(format!(
-                "what arrived ({} keys, {} bytes) is not what the source had ({} keys, {} bytes)",
+                "checksum mismatch: the received data ({} keys, {} bytes) differs from the source group's \
+                 data ({} keys, {} bytes)",
                 content.keys, content.bytes, whole.keys, whole.bytes
             ));
         }
@@ -410,7 +414,7 @@ impl Tenures {
             return if by.epoch <= adopted {
                 Ok(())
             } else {
-                Err(format!("config {} is not adopted here", by.epoch))
+                Err(format!("the source group has not applied config {} yet", by.epoch))
             };
         };
         match (&tenure.stage, tenure.next) {
@@ -420,7 +424,8 @@ impl Tenures {
                 Ok(())
             }
             (_, next) => Err(format!(
-                "the tenure since config {epoch} is {} and followed by {next:?}, not by {by:?}",
+                "cannot confirm the handover to {by:?}: the source group's copy from config {epoch} is in \
+                 state {}, and its recorded next owner is {next:?}",
                 tenure.state().name()
             )),
         }

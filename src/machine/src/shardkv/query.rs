@@ -238,15 +238,20 @@ impl ShardMachine {
     ) -> Result<Pulled, ViewError> {
         let adopted = load_adopted(view)?;
         if adopted.config < by.epoch {
-            return Ok(Pulled::NotYet(format!("config {} is not adopted here", by.epoch)));
+            return Ok(Pulled::NotYet(format!("the source group has not applied config {} yet", by.epoch)));
         }
         let tenures = load_tenures(view, shard)?;
         let Some(tenure) = tenures.of_epoch(epoch) else { return Ok(Pulled::Gone) };
         match (&tenure.stage, tenure.next) {
             (Stage::Deleting, _) => return Ok(Pulled::Gone),
-            (Stage::Pulling(_), _) => return Ok(Pulled::NotYet("it has not arrived here".to_owned())),
+            (Stage::Pulling(_), _) => {
+                return Ok(Pulled::NotYet("the source group is itself still pulling the shard".to_owned()));
+            }
             (Stage::Here | Stage::Leaving, next) if next != Next::Group(by) => {
-                return Ok(Pulled::NotYet(format!("it is followed by {next:?}, not by {by:?}")));
+                return Ok(Pulled::NotYet(format!(
+                    "the source group records the shard's next owner as {next:?}, but the request came \
+                     from {by:?}"
+                )));
             }
             (Stage::Leaving, _) => mutate!(self.mutants, return Ok(Pulled::Served),
                 ShardkvPullWhileServed => ()),

@@ -78,7 +78,7 @@ pub(super) fn load_all_tenures(view: &dyn View) -> Result<Vec<(ShardId, Tenures)
     let (records, _) = collect(view, KeyRange::prefix(TENURES_PREFIX), limit)?;
     let of = |(key, record): Pair| {
         let shard = key[TENURES_PREFIX.len()..].try_into().map(u16::from_be_bytes);
-        let shard = shard.map_err(|_| damaged(&key, "it names no shard"))?;
+        let shard = shard.map_err(|_| damaged(&key, "the key contains no valid shard ID"))?;
         Ok((ShardId(shard.into()), decode_tenures(&key, &record)?))
     };
     records.into_iter().map(of).collect()
@@ -87,7 +87,7 @@ pub(super) fn load_all_tenures(view: &dyn View) -> Result<Vec<(ShardId, Tenures)
 fn decode_tenures(key: &[u8], record: &[u8]) -> Result<Tenures, ViewError> {
     let tenures = pb::Tenures::decode(record).map_err(|error| damaged(key, &error.to_string()))?;
     let tenures = tenures.tenures.into_iter().map(|tenure| {
-        let tenure = decode(tenure).ok_or_else(|| damaged(key, "a tenure lacks a part"))?;
+        let tenure = decode(tenure).ok_or_else(|| damaged(key, "a shard ownership record is incomplete"))?;
         Ok((tenure.born, tenure))
     });
     Ok(Tenures(tenures.collect::<Result<_, ViewError>>()?))
@@ -114,7 +114,8 @@ pub(super) fn save_tenures(shard: ShardId, before: &Tenures, tenures: &Tenures, 
 pub(super) fn damaged(key: &[u8], reason: &str) -> ViewError {
     let key = key.escape_ascii();
     ViewError(format!(
-        "the record at key `{key}` of the state store is damaged: {reason}; rebuild this replica's state store"
+        "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \
+         store"
     ))
 }
 

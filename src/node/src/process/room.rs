@@ -97,7 +97,7 @@ impl Disk {
                     told.clone_from(&why);
                     match &why {
                         Some(why) => {
-                            tracing::warn!(target: "eraft::node", "this node has {why} (--disk-reserve)")
+                            tracing::warn!(target: "eraft::node", "low on disk space: this node has {why} (--disk-reserve)")
                         }
                         None => {
                             tracing::info!(target: "eraft::node", "free disk space is above --disk-reserve again")

@@ -158,7 +158,11 @@ impl Context {
         let now = self.surroundings.clock.now();
         let Some(status) = status else {
             if self.membership_state.copies.must_wait(from, now) {
-                return Err(format!("{from} was recently active at {recorded} and may be restarting"));
+                return Err(format!(
+                    "rejecting {from} at its new address for now: a process recently answered as {from} \
+                     at the recorded address {recorded} and may be restarting. If that process stays \
+                     down, the new address is accepted within a minute"
+                ));
             }
             return Ok(());
         };

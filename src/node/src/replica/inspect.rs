@@ -49,7 +49,9 @@ pub(crate) async fn inspect(volume: &dyn Volume) -> Result<Inspection, ReplicaEr
 async fn open_log(volume: &dyn Volume) -> Result<StoppedLog, ReplicaError> {
     let stores = volume.list().await?;
     if !stores.is_empty() && !stores.iter().any(|store| store == LOG_STORE) {
-        return Err(ReplicaError::Inconsistent("it is missing; only the state store exists".to_owned()));
+        return Err(ReplicaError::Inconsistent(
+            "the log store is missing; only the state store exists".to_owned(),
+        ));
     }
     let (store, hard, log) = LogStore::open(volume.open(LOG_STORE).await?, &Membership::default())?;
     Ok(StoppedLog { hard, log, is_blank: store.was_blank() })

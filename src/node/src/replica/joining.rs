@@ -346,7 +346,7 @@ impl Question {
     async fn ask(&self) -> Reply {
         let newcomer = self.membership_state.founding(|founding| founding.newcomer().clone());
         let newcomer = newcomer.ok_or("this node already belongs to a group")?;
-        let address = self.address.ok_or("its address is unknown")?;
+        let address = self.address.ok_or("the peer's address is unknown")?;
         let Surroundings { link, clock, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
         let mut split = |content| splitter.split(&pb::Batch { content: Some(content) });

@@ -76,7 +76,10 @@ impl LogStore {
                     .and_then(Entry::try_from)
                     .map_err(|error| corrupt(&key, error.to_string()))?;
                 if entry_key(entry.index) != key {
-                    return Err(corrupt(&key, format!("holds entry {}", entry.index)));
+                    return Err(corrupt(
+                        &key,
+                        format!("the key holds entry {}, which belongs under a different key", entry.index),
+                    ));
                 }
                 entries.push(entry);
             }
@@ -84,7 +87,11 @@ impl LogStore {
         let log = Log::restore(base.clone(), entries)
             .map_err(|error| corrupt(&[ENTRY_PREFIX], format!("{error}; entries are missing")))?;
         if hard.term < log.last().term {
-            let reason = format!("term {} below the last entry's {}", hard.term, log.last().term);
+            let reason = format!(
+                "the stored term {} is lower than the last log entry's term {}",
+                hard.term,
+                log.last().term
+            );
             return Err(corrupt(HARD_STATE_KEY, reason));
         }
         let (base_record, last) = (base_record(&base), log.last().index);

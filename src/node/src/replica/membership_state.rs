@@ -315,7 +315,10 @@ impl MembershipState {
         if known.committed.0.has_lost(from) {
             // A node that gets this error counts as removed until it restarts. So a node of another group must not get it.
             let is_told = is_of_group || hello.known_store == 0;
-            return Err(format!("{from} {}", if is_told { REMOVED } else { "is no member of this group" }));
+            return Err(format!(
+                "{from} {}",
+                if is_told { REMOVED } else { "is not a member of this group" }
+            ));
         }
         let is_known = known.members.members().contains(&from) || self.identity.nodes.contains_key(&from);
         // Of two members of a group, the one that is further in its log knows the other's data directory. If neither does,
@@ -332,7 +335,7 @@ impl MembershipState {
             if hello.known_store != 0 {
                 self.note_claim(from);
             }
-            return Err(format!("{from} is no member of this group"));
+            return Err(format!("{from} is not a member of this group"));
         }
         if known.members.store_of(from).is_none() && store != StoreId(0) {
             self.heard.lock().unwrap_or_else(PoisonError::into_inner).insert(from, store);

@@ -125,7 +125,9 @@ impl<M: StateMachine> Founding for RaftService<M> {
         let nodes: BTreeSet<NodeId> = nodes.into_iter().map(NodeId).collect();
         let context = &self.handle.context;
         let left = match &context.identity.cluster_id {
-            own if !cluster_id.is_empty() && *own != cluster_id => Err(format!("this is cluster {own:?}")),
+            own if !cluster_id.is_empty() && *own != cluster_id => {
+                Err(format!("cluster mismatch: this node belongs to cluster {own:?}"))
+            }
             _ => context
                 .membership_state
                 .founding(|founding| founding.leave_out(&nodes))
@@ -219,7 +221,7 @@ impl<M: StateMachine> Handle<M> {
         let hello = first_message(frames, HANDSHAKE_MAX).await?;
         let content = pb::SnapshotFrame::decode(hello).map_err(|error| error.to_string())?.content;
         let Some(pb::snapshot_frame::Content::Hello(hello)) = content else {
-            return Err("protocol error: the stream did not start with a hello".to_owned());
+            return Err("protocol error: the stream did not start with a Hello message".to_owned());
         };
         self.context.check_caller(caller, &hello)?;
         let admitted = self.admit(&hello).await?;
@@ -300,7 +302,7 @@ async fn hello(frames: &mut Payloads) -> Result<pb::Hello, String> {
         .content
     {
         Some(pb::batch::Content::Hello(hello)) => Ok(hello),
-        _ => Err("protocol error: the stream did not start with a hello".to_owned()),
+        _ => Err("protocol error: the stream did not start with a Hello message".to_owned()),
     }
 }
 

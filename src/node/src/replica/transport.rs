@@ -395,7 +395,7 @@ impl Outbound {
                 ended = answers.next() => return Err(why(ended)),
                 () = &mut alarm => {
                     if buggify.forces(Point::ReopenedStream) {
-                        return Err("reconnecting without a reason".into());
+                        return Err("reconnect forced by fault injection".into());
                     }
                     let now = clock.now();
                     let (answered, peer_opened) = (self.signs.answered(), self.signs.opened());

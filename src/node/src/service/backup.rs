@@ -84,9 +84,13 @@ impl<M: Served> ClientService<M> {
                 return Ok(Err(self.address_of(leader.map_or(0, |NodeId(id)| id))));
             }
             Decision::Refused(denial) => {
-                return Err(Status::unavailable(format!("the state cannot be read now: {denial}")));
+                return Err(Status::unavailable(format!(
+                    "cannot start the backup on this node now: {denial}"
+                )));
             }
-            Decision::Unknown(_) => return Err(Status::unavailable("the state cannot be read now")),
+            Decision::Unknown(_) => {
+                return Err(Status::unavailable("cannot start the backup on this node now; try again"));
+            }
         };
         let copy =
             self.handle.copy_state().await.ok_or_else(|| Status::unavailable("the node is stopping"))?;

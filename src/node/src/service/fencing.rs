@@ -160,7 +160,7 @@ impl<M: Served> ClientService<M> {
         let asked =
             clock.timeout(deadline.since(clock.now()), ctrlers.registry(self.handle.identities(), &groups));
         let Some(Ok((registry, _))) = asked.await else {
-            let detail = "the controllers, which have to verify the move, did not answer";
+            let detail = "cannot verify the shard migration: the controllers did not answer";
             return Err(refusal(id, RefusedReason::RefusedDeadline, detail, 0));
         };
         registry.of(group).check(found).map_err(|recorded| {

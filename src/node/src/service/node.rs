@@ -49,7 +49,8 @@ pub const NO_NODE: &str = "it is not a node's data directory: it has no file \"i
 const PUT_IT_BACK: &str = "restore it, or move the data directory aside so that the node rejoins as it would after a disk replacement";
 
 /// What is said of a data directory that has a state and no log.
-const LOG_IS_MISSING: &str = "the state store exists but the Raft log is missing, and with it this node's votes and acknowledged entries";
+const LOG_IS_MISSING: &str = "the state store exists but the Raft log is missing, so this node has lost its \
+     votes and acknowledged entries";
 
 /// gRPC messages are at most this large, in both directions; larger ones are cut into frames.
 pub const GRPC_MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -176,7 +177,11 @@ pub async fn serve_with<M: Served>(
     let NodeOptions { identity, raft, replica: replica_options } = options;
     replica_options.check().map_err(NodeError::Options)?;
     let address = *identity.nodes.get(&identity.id).ok_or_else(|| {
-        NodeError::Options(format!("{} is not one of the {} nodes", identity.id, identity.nodes.len()))
+        NodeError::Options(format!(
+            "node ID {} is not among the {} configured nodes",
+            identity.id,
+            identity.nodes.len()
+        ))
     })?;
     let listener = listen(asked.listen.unwrap_or(address)).await?;
     #[cfg(not(madsim))]
@@ -304,7 +309,10 @@ pub(super) async fn check_identity(
     };
     let found = decode_identity(&bytes)?;
     let differs = |what: &str, found: &dyn std::fmt::Display, own: &dyn std::fmt::Display| {
-        Err(NodeError::Identity(format!("it belongs to {what} {found}, but this is {what} {own}")))
+        Err(NodeError::Identity(format!(
+            "{what} mismatch: the stored data was written for {what} {found}, but this process is \
+             configured for {what} {own}"
+        )))
     };
     let quoted = |name: &str| format!("{name:?}");
     if found.format_version != own.format_version {

@@ -73,7 +73,7 @@ impl<M: Served> Admin for ClientService<M> {
                 Outcome::NotLeader(leader.map_or(0, |node| node.0))
             }
             Decision::Refused(denial) => Outcome::Refused(denial.to_string()),
-            Decision::Unknown(_) => Outcome::Refused("the leader is changing".to_owned()),
+            Decision::Unknown(_) => Outcome::Refused("a leader change interrupted the request".to_owned()),
         };
         under_way.ended(match &outcome {
             Outcome::Index(_) => Some("begun"),

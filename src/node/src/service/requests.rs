@@ -381,7 +381,8 @@ impl<M: Served> ClientService<M> {
                         Ok(outcome) => pb::Reply { id, outcome: Some(outcome) },
                         Err(_) => {
                             let detail =
-                                "this node dropped the first attempt of this request without an outcome";
+                                "this node stopped tracking an earlier attempt of this request, which may \
+                                 or may not have been executed";
                             unknown(id, detail, 0)
                         }
                     });

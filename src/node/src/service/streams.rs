@@ -65,7 +65,10 @@ impl<M: Served> ClientService<M> {
         if cluster.has_id(cluster_id) {
             return Ok(());
         }
-        Err(format!("this is cluster {:?}, not {cluster_id:?}", self.identity.cluster_id))
+        Err(format!(
+            "cluster mismatch: this node belongs to cluster {:?}, not {cluster_id:?}",
+            self.identity.cluster_id
+        ))
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn read(directory: &Path) -> Result<Manifest, StorageError> {
     };
     let path = directory.join(name);
     if !path.try_exists().map_err(|error| from_io("looking for", &path, &error))? {
-        return Err(corrupt(&path, 0, "CURRENT names it, but the file is missing"));
+        return Err(corrupt(&path, 0, "LevelDB's CURRENT file names this MANIFEST, but the file is missing"));
     }
     let (mut log_number, mut tables) = (None, BTreeMap::new());
     let mut bad_edit = None;
@@ -54,7 +54,7 @@ pub(super) fn read(directory: &Path) -> Result<Manifest, StorageError> {
         return Err(corrupt(&path, offset, reason));
     }
     let Some(log_number) = log_number else {
-        return Err(corrupt(&path, 0, "no version edit in it names a log file"));
+        return Err(corrupt(&path, 0, "no LevelDB MANIFEST record names a write-ahead log file"));
     };
     Ok(Manifest { path, log_number, tables })
 }
@@ -97,7 +97,7 @@ impl Edit {
                     input.skip_bytes()?;
                     input.skip_bytes()?;
                 }
-                tag => return Err(format!("a version edit has the unknown tag {tag}")),
+                tag => return Err(format!("a LevelDB MANIFEST record has the unknown tag {tag}")),
             }
         }
         Ok(edit)
@@ -111,21 +111,22 @@ impl Input<'_> {
     fn varint(&mut self) -> Result<u64, String> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or("a version edit is truncated inside a number")?;
+            let (byte, rest) =
+                self.0.split_first().ok_or("a LevelDB MANIFEST record is truncated inside a number")?;
             self.0 = rest;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err("a version edit contains an overlong varint".to_string())
+        Err("a LevelDB MANIFEST record contains an overlong varint (variable-length integer)".to_string())
     }
 
     fn skip_bytes(&mut self) -> Result<(), String> {
         let length = usize::try_from(self.varint()?).ok();
         self.0 = length
             .and_then(|length| self.0.get(length..))
-            .ok_or("a version edit is truncated inside a key")?;
+            .ok_or("a LevelDB MANIFEST record is truncated inside a key")?;
         Ok(())
     }
 }

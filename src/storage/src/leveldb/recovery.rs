@@ -30,7 +30,11 @@ pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<(), StorageE
     if !live.contains_key(&manifest.log_number) {
         let named = manifest.path.display();
         let missing = directory.join(format!("{:06}.log", manifest.log_number));
-        return Err(corrupt(&missing, 0, format!("{named} names it as a live log, but the file is missing")));
+        return Err(corrupt(
+            &missing,
+            0,
+            format!("{named} lists this write-ahead log as in use, but the file is missing"),
+        ));
     }
     let mut sequence = None;
     let newest = live.keys().next_back().copied();
@@ -52,7 +56,11 @@ fn check_tables(directory: &Path, manifest: &Manifest) -> Result<(), StorageErro
         let named = manifest.path.display();
         match length_if_there(&path)? {
             None => {
-                return Err(corrupt(&path, 0, format!("{MISSING}, and {named} names it as a live table")));
+                return Err(corrupt(
+                    &path,
+                    0,
+                    format!("{MISSING}, and {named} lists it as an SSTable in use"),
+                ));
             }
             Some(length) if length < *bytes => {
                 let reason = format!("the file is truncated here; {named} records a size of {bytes} bytes");
@@ -81,11 +89,13 @@ fn check_batch(
     let Some((&[s0, s1, s2, s3, s4, s5, s6, s7, c0, c1, c2, c3], _)) =
         record.split_first_chunk::<BATCH_HEADER_BYTES>()
     else {
-        return Err(corrupt(path, offset, "the record is too short for a batch"));
+        return Err(corrupt(path, offset, "the write-ahead log record is too short to hold a write batch"));
     };
     let found = u64::from_le_bytes([s0, s1, s2, s3, s4, s5, s6, s7]);
     if let Some(expected) = sequence.filter(|expected| *expected != found) {
-        let reason = format!("the record starts at sequence number {found}, but {expected} was expected");
+        let reason = format!(
+            "the write-ahead log record starts at sequence number {found}, but {expected} was expected"
+        );
         return Err(corrupt(path, offset, reason));
     }
     *sequence = Some(found.saturating_add(u32::from_le_bytes([c0, c1, c2, c3]).into()));
@@ -115,12 +125,16 @@ pub(super) fn check_file(
         DiskTornTailAccepted if matches!(verdict, Verdict::Torn { .. }) => Verdict::Whole);
     match verdict {
         Verdict::Whole => Ok(()),
-        Verdict::Corrupt { offset, flaw, next } => {
-            Err(corrupt(path, offset, format!("{flaw}, and a valid record follows at byte {next}")))
-        }
-        Verdict::Torn { offset, flaw } if !may_be_torn => {
-            Err(corrupt(path, offset, format!("{flaw}, and a newer log follows")))
-        }
+        Verdict::Corrupt { offset, flaw, next } => Err(corrupt(
+            path,
+            offset,
+            format!("{flaw}, and a valid record follows at byte {next}, so this is not a torn write"),
+        )),
+        Verdict::Torn { offset, flaw } if !may_be_torn => Err(corrupt(
+            path,
+            offset,
+            format!("{flaw}, and a newer log follows, so this is not a torn write"),
+        )),
         Verdict::Torn { offset, flaw } => {
             let (path_shown, bytes) = (path.display(), content.len() - offset);
             tracing::warn!(path = %path_shown, offset, bytes, %flaw, "truncating a torn write");

@@ -72,7 +72,7 @@ impl LevelDbVolume {
             }
         };
         let thread = thread::Builder::new().name("leveldb-volume".to_string()).spawn(run);
-        let thread = thread.map_err(|error| from_io("starting the thread of", path, &error))?;
+        let thread = thread.map_err(|error| from_io("starting the I/O thread for", path, &error))?;
         Ok(Self { requests: Some(requests), thread: Some(thread) })
     }
 
@@ -97,7 +97,7 @@ impl Drop for LevelDbVolume {
         let Some(thread) = self.thread.take() else { return };
         // The volume may be dropped on its own thread, which cannot join itself.
         if thread.thread().id() != thread::current().id() && thread.join().is_err() {
-            tracing::error!("the thread of a data directory panicked");
+            tracing::error!("the data directory's I/O thread panicked");
         }
     }
 }

@@ -70,7 +70,7 @@ fn explain(error: &io::Error) -> Option<(Why, String)> {
                 "the caller's certificate was issued by a CA that this node does not trust",
             ),
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                words(Why::Expired, "the caller's certificate has expired, or an intermediate CA has")
+                words(Why::Expired, "the caller's certificate or an intermediate CA certificate has expired")
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => words(
                 Why::Expired,

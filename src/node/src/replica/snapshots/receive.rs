@@ -71,7 +71,7 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
         let staging = Staging::open(&*context.volume, &name, summary.clone(), context.mutants).await;
         let mut staging = staging.map_err(|error| error.to_string())?;
         let wanted = staging.wanted();
-        tracing::debug!(%from, pairs = wanted.pairs, "receiving a snapshot, starting after the given number of pairs");
+        tracing::debug!(%from, pairs = wanted.pairs, "receiving a snapshot; `pairs` is the number of key-value pairs already stored");
         // If the sender is gone, its frames end, and the loop below notices.
         let _ = receiving.answers.send(answer_frame(Answer::Wanted(wanted))).await;
         loop {
@@ -118,8 +118,8 @@ impl Receiving<'_> {
                 };
             }
             let frame = frame
-                .ok_or("timed out waiting for data from the sender")?
-                .ok_or("the stream ended early")??;
+                .ok_or("timed out waiting for snapshot data from the sender")?
+                .ok_or("the snapshot stream ended early")??;
             if let Some(message) = joiner.join(frame)? {
                 let frame = pb::SnapshotFrame::decode(message).map_err(|error| error.to_string())?;
                 return frame.content.ok_or_else(|| "protocol error: empty frame".to_owned());

@@ -150,7 +150,7 @@ pub(in crate::replica) async fn send(
     let installed = tokio::select! {
         biased;
         answer = stream.answer(silence * INSTALL_SILENCES) => answer?,
-        () = sending.reopened.notified() => return Err(format!("{to} may have restarted").into()),
+        () = sending.reopened.notified() => return Err(format!("{to} reconnected before confirming the snapshot and may have restarted").into()),
     };
     match installed {
         Answer::Result(result) => Ok(stream.ended(&result)),
@@ -178,7 +178,7 @@ impl Stream {
             match clock.timeout(*silence, frames.send(frame)).await {
                 Some(Ok(())) => {}
                 Some(Err(_)) => return Ok(false),
-                None => return Err(format!("{to} accepted no data for {silence:?}")),
+                None => return Err(format!("{to} accepted no snapshot data for {silence:?}")),
             }
         }
         Ok(true)

@@ -128,7 +128,8 @@ impl Staging {
         }
         if chunk.before != self.content.keys {
             return Err(format!(
-                "snapshot chunk starts after {} pairs, but {} have been received",
+                "snapshot chunk out of sequence: it starts after {} key-value pairs, but this node has \
+                 received {}",
                 chunk.before, self.content.keys
             ));
         }
@@ -262,7 +263,9 @@ mod tests {
         let mut staging = open(&volume, &offered).await;
         let flipped = pb::SnapshotChunk { checksum: 1, ..chunk(0, &pairs) };
         assert!(staging.add(flipped).await.is_err_and(|error| error.contains("checksum")));
-        assert!(staging.add(chunk(1, &pairs)).await.is_err_and(|error| error.contains("after 1 pairs")));
+        assert!(
+            staging.add(chunk(1, &pairs)).await.is_err_and(|error| error.contains("after 1 key-value pairs"))
+        );
         let twice = chunk(0, &[pairs[0].clone(), pairs[0].clone()]);
         assert!(staging.add(twice).await.is_err_and(|error| error.contains("out of order")));
         drop(staging);

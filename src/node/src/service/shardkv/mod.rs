@@ -108,7 +108,9 @@ impl Served for ShardMachine {
                 let what = match pulled {
                     Pulled::Chunk(chunk) => pb::pulled::What::Chunk(chunk),
                     Pulled::NotYet(why) => pb::pulled::What::NotYet(why),
-                    Pulled::Served => pb::pulled::What::NotYet("the shard is still being served".to_owned()),
+                    Pulled::Served => pb::pulled::What::NotYet(
+                        "the source group has not stopped serving the shard yet".to_owned(),
+                    ),
                     Pulled::Gone => pb::pulled::What::Gone(true),
                 };
                 Ok((done::Result::Pulled(pb::Pulled { what: Some(what) }), index.0))
@@ -183,11 +185,13 @@ fn tenures_of_move(
     };
     let (source, by) = (TenureId::from(source), TenureId::from(by));
     if source.group != group {
-        let detail = format!("this is group {}, not group {}", group, source.group);
+        let detail = format!("this node belongs to group {}, but the request is for group {}", group, source.group);
         return Err(Refusal::new(RefusedReason::RefusedNotServed, detail));
     }
     if by.group == GroupId(0) || by.epoch <= source.epoch {
-        return Err(Refusal::malformed(format!("{by:?} is not a valid successor of {source:?}")));
+        return Err(Refusal::malformed(format!(
+                "invalid shard migration request: {by:?} cannot be the next owner after {source:?}"
+            )));
     }
     Ok((source, by))
 }

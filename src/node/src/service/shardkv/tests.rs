@@ -72,7 +72,7 @@ fn another_group_is_answered_if_it_means_this_one() {
     };
     assert!(matches!(machine.take(confirm(tenure(1, 4), tenure(2, 5)), None), Action::Entry(_)));
     for (source, by, detail) in [
-        (tenure(7, 4), tenure(2, 5), "this is group 1, not group 7"),
+        (tenure(7, 4), tenure(2, 5), "this node belongs to group 1, but the request is for group 7"),
         (None, tenure(2, 5), "a shard migration request must name both the source and the new owner"),
         (tenure(1, 4), None, "a shard migration request must name both the source and the new owner"),
     ] {

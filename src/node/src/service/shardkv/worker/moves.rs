@@ -297,7 +297,7 @@ impl Worker {
             Ok(reply) => Ok(reply == ShardReply::Inserted(true)),
             Err(failed) => {
                 let reason = &failed.reason;
-                tracing::warn!(group = %self.group, %shard, reason, "a chunk of a shard was not inserted");
+                tracing::warn!(group = %self.group, %shard, reason, "a chunk of a migrating shard was not stored");
                 Err(failed)
             }
         }
@@ -333,7 +333,7 @@ impl Worker {
         match answer? {
             pulled::What::Chunk(_) if self.surroundings.buggify.forces(Point::LostChunk) => {
                 source.did_not_answer(now);
-                Err("the chunk was lost".to_owned().into())
+                Err("the chunk was dropped by fault injection".to_owned().into())
             }
             // The source's operator has declared the frozen data lost, and the source has restarted from empty state.
             pulled::What::Chunk(chunk) if !after.is_empty() && is_of_nothing(&chunk) => {
@@ -396,7 +396,10 @@ impl Worker {
         match self.look(ShardQuery::Rest { shard, by, after: after.to_vec() }).await? {
             ShardAnswer::Pulled(Pulled::Chunk(chunk)) => {
                 let keys = self.held(shard, by).await.map_or(0, |held| held.user_keys);
-                tracing::warn!(target: "eraft::node", node = %self.node, %shard, keys, "the remaining data of a shard is lost");
+                tracing::warn!(
+                    target: "eraft::node", node = %self.node, %shard, keys,
+                    "the source group has lost the rest of a migrating shard; keeping the keys received so far"
+                );
                 Ok(chunk)
             }
             ShardAnswer::Pulled(Pulled::NotYet(reason)) => Err(reason.into()),

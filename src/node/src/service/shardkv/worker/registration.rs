@@ -109,13 +109,13 @@ impl Worker {
 pub(super) fn explain(group: GroupId, own: GroupIdentity, recorded: GroupIdentity) -> String {
     let advice = match own.relation_to(recorded) {
         Relation::Later => format!(
-            "it was recovered, and the config lists none of its addresses; run `eraft update {group}=HOST:PORT`, unless this is \
-             a drill"
+            "the group was force-recovered, and the shard config lists none of its addresses; run `eraft \
+             update {group}=HOST:PORT`, unless this is a drill"
         ),
         Relation::Conflicting => {
             "two survivors were recovered independently; stop one of the two groups and keep its data directories".to_owned()
         }
-        Relation::Earlier => "a forced recovery has replaced it; stop its nodes and keep their data directories".to_owned(),
+        Relation::Earlier => "a forced recovery has replaced this group; stop its nodes and keep their data directories".to_owned(),
         Relation::Same => "this node has not applied its group's ID yet".to_owned(),
         Relation::Foreign => format!(
             "check --gid, --ctrlers and the data directories; if the recorded group's data is gone permanently, start these \
@@ -123,6 +123,7 @@ pub(super) fn explain(group: GroupId, own: GroupIdentity, recorded: GroupIdentit
         ),
     };
     format!(
-        "group {group} moves no shards, because it is {own} and the controllers record {recorded}: {advice}"
+        "group {group} moves no shards, because its identity is {own} but the controllers record \
+         {recorded}: {advice}"
     )
 }
