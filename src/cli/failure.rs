@@ -86,7 +86,7 @@ impl Failure {
         let told = told.join(" ").replace(" tip: ", "; ");
         let told = told.strip_prefix("error: ").unwrap_or(&told);
         if let Some(variable) = variable(error) {
-            return Self::usage(format!("{told}; the value is that of {variable}"));
+            return Self::usage(format!("{told}; the value comes from {variable}"));
         }
         let hint = match error.kind() {
             ErrorKind::UnknownArgument if !told.contains("; ") => {
@@ -95,7 +95,7 @@ impl Failure {
             }
             ErrorKind::InvalidSubcommand if !told.contains("; ") => meant_command(error),
             ErrorKind::MissingRequiredArgument if told.ends_with(" --cluster <A,B,C>") => {
-                Some("--cluster says which group is meant; `eraft status` shows its addresses".to_owned())
+                Some("--cluster selects the group; `eraft status` shows its addresses".to_owned())
             }
             _ => None,
         };
@@ -149,7 +149,7 @@ fn commands_below() -> Option<String> {
     let command = named_command(&all);
     let below: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
     let is_begun = command.get_name() != all.get_name() && !below.is_empty();
-    is_begun.then(|| format!("after `{}` comes one of {}", command.get_name(), below.join(", ")))
+    is_begun.then(|| format!("`{}` needs a subcommand: {}", command.get_name(), below.join(", ")))
 }
 
 /// Returns the environment variable that supplied an invalid value. Clap's message names only the flag.
@@ -175,8 +175,8 @@ pub(super) fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<
 pub(super) fn from_node(error: &NodeError, directory: &Path) -> Failure {
     let mut failure = from_directory(error, directory);
     failure.message += match (error, failure.code) {
-        (NodeError::Replica(ReplicaError::Storage(StorageError::InUse { .. })), _) => " or give another --db",
-        (_, Code::Unhealthy) => "; this node acknowledges nothing any more",
+        (NodeError::Replica(ReplicaError::Storage(StorageError::InUse { .. })), _) => " or use another --db",
+        (_, Code::Unhealthy) => "; this node has stopped serving requests",
         _ => "",
     };
     failure
@@ -188,13 +188,13 @@ pub(super) fn from_directory(error: &NodeError, directory: &Path) -> Failure {
     match error {
         NodeError::Options(_) | NodeError::Limits(_) => Failure::usage(error.to_string()),
         NodeError::Identity(reason) => Failure::usage(format!(
-            "data directory {shown}: {reason}; give the --id and --cluster-id that it was made with, or another --db"
+            "data directory {shown}: {reason}; use the --id and --cluster-id that the directory was created with, or a different --db"
         )),
         NodeError::Listen { .. } => Failure::new(
             Code::Unavailable,
             format!(
-                "{error}; stop what uses the address, give another one in --cluster on all nodes, or --listen if the \
-                 node's address is not of this machine"
+                "{error}; stop the process that uses the address, or change the address in --cluster on \
+                 all nodes; if it is not a local address of this machine, pass --listen"
             ),
         ),
         NodeError::Replica(ReplicaError::Storage(StorageError::InUse { .. })) => {
@@ -218,10 +218,10 @@ fn advice(reason: &ReplicaError, directory: &Path) -> String {
             let (user, quoted) = (geteuid().as_raw(), command_line([&*directory.to_string_lossy()]));
             match directory.exists() {
                 true => {
-                    format!("; it has files of another user, and this is user {user}: chown -R {user} {quoted}")
+                    format!("; it has files of another user, but eraft runs as user {user}; run: chown -R {user} {quoted}")
                 }
                 false => format!(
-                    "; give another --db, or have root make it for this user: install -d -o {user} {quoted}"
+                    "; use a different --db, or create the directory as root: install -d -o {user} {quoted}"
                 ),
             }
         }
@@ -252,7 +252,7 @@ mod tests {
         ] {
             let failure = from_node(&error, &directory);
             assert_eq!(failure.code, Code::Unhealthy);
-            let end = format!(": {cure}; this node acknowledges nothing any more");
+            let end = format!(": {cure}; this node has stopped serving requests");
             assert!(failure.message.ends_with(&end), "{failure:?}");
         }
     }

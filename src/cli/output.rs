@@ -54,7 +54,7 @@ impl Output {
     /// Prints one JSON object on one line.
     pub(super) fn json(self, value: &impl Serialize) -> Result<(), Failure> {
         let text = serde_json::to_string(value)
-            .map_err(|error| Failure::new(Code::Internal, format!("making JSON: {error}")))?;
+            .map_err(|error| Failure::new(Code::Internal, format!("cannot encode JSON: {error}")))?;
         self.bytes(format!("{text}\n").as_bytes())
     }
 

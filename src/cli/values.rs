@@ -32,7 +32,7 @@ pub(super) async fn own_address(id: NodeId, known: SocketAddr) -> SocketAddr {
                 is_told = true;
                 tracing::warn!(
                     target: "eraft::node", node = %id, name, reason,
-                    "waiting for this node's own name to have an address; --listen ADDRESS starts without one"
+                    "waiting for this node's host name to resolve; pass --listen ADDRESS to start without waiting"
                 );
             }
             Err(_) => {}
@@ -43,7 +43,7 @@ pub(super) async fn own_address(id: NodeId, known: SocketAddr) -> SocketAddr {
 
 /// Parses a duration such as `10s`, `300ms` or `1m 30s`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|error| format!("{error}; write it like 10s, 300ms or 2m"))
+    humantime::parse_duration(text).map_err(|error| format!("{error}; expected 10s, 300ms, 2m or similar"))
 }
 
 /// Parses a duration into milliseconds. It must not be zero.
@@ -54,7 +54,7 @@ pub(super) fn positive_ms(text: &str) -> Result<u64, String> {
 
 /// Parses a range of durations such as `300ms..600ms`.
 pub(super) fn range_ms(text: &str) -> Result<(u64, u64), String> {
-    let (low, high) = text.split_once("..").ok_or("write it like 300ms..600ms")?;
+    let (low, high) = text.split_once("..").ok_or("expected a range such as 300ms..600ms")?;
     let range = (positive_ms(low)?, positive_ms(high)?);
     if range.0 > range.1 { Err(format!("{low} is more than {high}")) } else { Ok(range) }
 }
@@ -62,9 +62,9 @@ pub(super) fn range_ms(text: &str) -> Result<(u64, u64), String> {
 /// Parses the id of a group, which is 1 or more.
 pub(super) fn group_id(text: &str) -> Result<GroupId, String> {
     match text.parse() {
-        Ok(0) => Err("group 0 is nobody; the first group may be 1".to_owned()),
+        Ok(0) => Err("group ID 0 is reserved; group IDs start at 1".to_owned()),
         Ok(group) => Ok(GroupId(group)),
-        Err(_) => Err("it should be a number, 1 or more".to_owned()),
+        Err(_) => Err("a group ID must be a whole number, 1 or more".to_owned()),
     }
 }
 
@@ -92,9 +92,9 @@ impl ValueSource {
     /// Reads the value from the file, from standard input if the argument is `-`, or from the argument itself.
     pub(super) fn read(&self, text: Option<&str>) -> Result<Bytes, Failure> {
         match (text, &self.file) {
-            (Some(_), Some(_)) => Err(Failure::usage("a VALUE and a --file are too much; give one of them")),
+            (Some(_), Some(_)) => Err(Failure::usage("VALUE and --file cannot be used together")),
             (None, None) => {
-                Err(Failure::usage("no VALUE: give one, or - for standard input, or --file PATH"))
+                Err(Failure::usage("no VALUE given; pass a value, - for standard input, or --file PATH"))
             }
             (Some("-"), None) => read_value(Ok(std::io::stdin().lock()), "standard input"),
             (Some(text), None) => argument("VALUE", text, self.hex),

@@ -64,7 +64,7 @@ fn leadership_goes_where_the_operator_says_and_nowhere_else() {
     let dead = trio.run(&["member", "transfer", "--to", &first.to_string()]);
     dead.failed(
         1,
-        &["member transfer", &format!("n{first}"), "did not take over within an election timeout"],
+        &[&format!("cannot make n{first} the leader"), "did not take over within an election timeout"],
     );
     assert_eq!(trio.leader(), third);
     trio.run(&["put", "a", "2"]).printed("OK\n");

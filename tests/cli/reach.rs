@@ -101,7 +101,7 @@ fn a_node_waits_for_its_own_name_and_says_so() {
     let out = BufReader::new(child.stdout.take().expect("piped"));
     let mut node = Server { child, out };
     let (mut line, begun) = (String::new(), Instant::now());
-    while !line.contains("waiting for this node's own name") {
+    while !line.contains("waiting for this node's host name") {
         line.clear();
         assert!(log.read_line(&mut line).expect("text") > 0, "it ended without a word");
         assert!(begun.elapsed() < PATIENCE, "{line}");

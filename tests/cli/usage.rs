@@ -10,7 +10,7 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
         (&["get", "a"], &["required", "--cluster <A,B,C>"]),
         (&["get", "--cluster", "a:1"], &["required", "<KEY>"]),
         (&["put", "a", "--cluster", "a:1"], &["no VALUE", "--file"]),
-        (&["put", "a", "b", "--file", "c", "--cluster", "a:1"], &["VALUE and a --file"]),
+        (&["put", "a", "b", "--file", "c", "--cluster", "a:1"], &["VALUE and --file"]),
         (&["put", "a", "--file", "/none", "--cluster", "a:1"], &["/none", "No such file"]),
         (&["put", "a", "0g", "--hex", "--cluster", "a:1"], &["VALUE", "not hexadecimal"]),
         (&["get", "abc", "--key-hex", "--cluster", "a:1"], &["KEY", "3 hexadecimal digits"]),
@@ -30,7 +30,7 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
         ),
         (&["gte", "a"], &["'gte'", "a similar subcommand exists: 'get'"]),
         (&["member", "ADD"], &["'ADD'", "a similar subcommand exists: 'add'"]),
-        (&["serve", "--id", "1"], &["'--id'", "after `serve` comes one of kv, ctrler, shard"]),
+        (&["serve", "--id", "1"], &["'--id'", "`serve` needs a subcommand: kv, ctrler, shard"]),
         (&["member", "transfer", "2"], &["'2'", "usage: eraft member transfer", "--to <N>"]),
         (&["member", "list"], &["--cluster <A,B,C>", "`eraft status` shows"]),
         (&["serve", "kv", "--id", "3", "--cluster", "127.0.0.1:1,127.0.0.1:2"], &["--id 3", "nodes 1 to 2"]),
@@ -78,7 +78,7 @@ fn a_wrong_value_from_the_environment_is_told_with_its_variable() {
         run(eraft().args(["get", "a", "--cluster", "a:1"]).args(more).env(variable, value))
     };
     for (variable, value) in [("ERAFT_TIMEOUT", "10"), ("ERAFT_TLS_CA", ""), ("ERAFT_KEY_HEX", "maybe")] {
-        get(&[], variable, value).failed(2, &[&format!("the value is that of {variable}")]);
+        get(&[], variable, value).failed(2, &[&format!("the value comes from {variable}")]);
     }
     get(&["--timeout", "10"], "ERAFT_TIMEOUT", "10s").failed(2, &["--timeout", "see --help"]);
     // The user has not typed the flags that these messages are about.

@@ -29,7 +29,7 @@ fn assert_says_why(cluster: &Cluster, id: u64) {
     let errors: Vec<&str> = said.lines().filter(|line| line.starts_with("eraft: ")).collect();
     let [error] = errors[..] else { panic!("one line says why n{id} ended: {said}") };
     let directory = cluster.directory(id);
-    for words in [directory.to_str().expect("text"), "Input/output error", "acknowledges nothing any more"] {
+    for words in [directory.to_str().expect("text"), "Input/output error", "has stopped serving requests"] {
         assert!(error.contains(words), "{words:?} in {error}");
     }
     let disk = cluster.disk(id);

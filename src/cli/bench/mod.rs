@@ -63,7 +63,7 @@ fn exponent(text: &str) -> Result<f64, String> {
     if (0.0..=10.0).contains(&exponent) {
         Ok(exponent)
     } else {
-        Err("the exponent must be between 0 and 10".to_owned())
+        Err("the Zipf exponent must be between 0 and 10".to_owned())
     }
 }
 

@@ -36,12 +36,12 @@ impl Cluster {
         let mut nodes = BTreeMap::new();
         for part in text.split(',') {
             let (id, address) = part.split_once('=').ok_or_else(|| {
-                format!("{part:?} has no number, and others have one; write it like 1=HOST:PORT,4=HOST:PORT")
+                format!("{part:?} has no node ID, but other entries do; expected 1=HOST:PORT,4=HOST:PORT")
             })?;
             let id = id.trim().parse().ok().filter(|id| *id > 0).map(NodeId);
-            let id = id.ok_or_else(|| format!("{part:?} does not begin with a node's number, 1 or more"))?;
+            let id = id.ok_or_else(|| format!("{part:?} does not begin with a node ID of 1 or more"))?;
             if nodes.insert(id, address.trim().to_owned()).is_some() {
-                return Err(format!("{id} is there twice"));
+                return Err(format!("node {id} is listed twice"));
             }
         }
         Self::numbered(nodes).map_err(|error| error.to_string())
@@ -95,10 +95,10 @@ mod tests {
         assert_eq!(cluster.nodes().into_keys().collect::<Vec<_>>(), [NodeId(2), NodeId(6)]);
         assert_eq!("2=b:1,1=a:1".parse::<Cluster>().unwrap().to_string(), "a:1,b:1", "no number is missing");
         for (bad, reason) in [
-            ("1=a:1,b:1", "\"b:1\" has no number"),
+            ("1=a:1,b:1", "\"b:1\" has no node ID"),
             ("0=a:1", "1 or more"),
-            ("x=a:1", "a node's number"),
-            ("1=a:1,1=b:1", "n1 is there twice"),
+            ("x=a:1", "a node ID"),
+            ("1=a:1,1=b:1", "n1 is listed twice"),
             ("1=a:1,2=a:1", "a:1 is there twice"),
             ("1=a", "HOST:PORT"),
         ] {

@@ -62,14 +62,14 @@ pub fn outcome<T>(what: &str, outcome: Outcome<T>, look: &str) -> Result<T, Erro
         Outcome::Refused(Refused { unavailable: true, detail }) => Err(Error::new(
             ErrorKind::Unavailable,
             format!(
-                "{what}: not executed: {}; try `eraft status`, or a longer --timeout",
+                "{what}: not executed: {}; check `eraft status` or increase --timeout",
                 for_display(&detail)
             ),
         )),
         Outcome::Unknown(detail) => Err(Error::new(
             ErrorKind::OutcomeUnknown,
             format!(
-                "{what}: outcome unknown: {}; it may have been executed, {look} before trying again",
+                "{what}: outcome unknown: {}; it may have been executed, so {look} before trying again",
                 for_display(&detail)
             ),
         )),

@@ -9,7 +9,7 @@ use shlex::try_quote;
 
 /// Parses a size such as `1048576`, `64KiB` or `1MiB`.
 pub fn byte_count(text: &str) -> Result<usize, String> {
-    let size = bytesize::ByteSize::from_str(text).map_err(|_| "write it like 4096, 64KiB or 1MiB")?;
+    let size = bytesize::ByteSize::from_str(text).map_err(|_| "expected a size such as 4096 or 1MiB")?;
     usize::try_from(size.as_u64()).map_err(|_| "too large".to_owned())
 }
 
@@ -17,7 +17,7 @@ pub fn byte_count(text: &str) -> Result<usize, String> {
 pub fn parse_hex(text: &str) -> Result<Bytes, String> {
     let text = text.trim();
     if !text.len().is_multiple_of(2) {
-        return Err(format!("{} hexadecimal digits; two make one byte", text.len()));
+        return Err(format!("{} hexadecimal digits; the count must be even", text.len()));
     }
     let byte = |pair: &[u8]| {
         let digits = std::str::from_utf8(pair).ok().filter(|digits| !digits.starts_with('+'));

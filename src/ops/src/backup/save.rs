@@ -328,7 +328,7 @@ impl Save<'_> {
         let found = source.opened.identities.unwrap_or_default().of_group();
         if let Some(recorded) = recorded.filter(|recorded| !found.is_exactly(*recorded)) {
             return Err(Trouble::Lost(format!(
-                "group {found} answered, but the controllers record {recorded}"
+                "the responding group has the identity {found}, but the controllers record {recorded}"
             )));
         }
         copy.check_origin(&source.opened, group)?;

@@ -87,7 +87,7 @@ impl Pin {
             if let Some(other) = members.find(|other| other.service == first.service && !pinned.has(other)) {
                 let (first, other) = (describe(first), describe(other));
                 let message = format!(
-                    "member: refused: the addresses lead to two groups, {first} and {other}; give only addresses of the group that you mean"
+                    "member: refused: the addresses lead to two groups, {first} and {other}; pass the addresses of only one group"
                 );
                 return Err(Error::new(ErrorKind::Refused, message));
             }

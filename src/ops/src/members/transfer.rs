@@ -47,7 +47,7 @@ pub async fn transfer_leadership(connection: &Connection, to: NodeId) -> Result<
     loop {
         let left = deadline.since(around.clock.now());
         if left.is_zero() {
-            return Err(Error::new(ErrorKind::Unavailable, format!("member transfer: {last}")));
+            return Err(Error::new(ErrorKind::Unavailable, format!("member transfer: timed out: {last}")));
         }
         let within = left.min(rpc::ANSWER_MAX);
         let asked = known.iter().map(|address| rpc::answer(*address, within, around));
@@ -79,7 +79,7 @@ pub async fn transfer_leadership(connection: &Connection, to: NodeId) -> Result<
                 return Err(Error::new(ErrorKind::Refused, message));
             }
             Reply::Refused(why) => {
-                return Err(Error::new(ErrorKind::Refused, format!("member transfer: to {to}: {why}")));
+                return Err(Error::new(ErrorKind::Refused, format!("cannot make {to} the leader: {why}")));
             }
             Reply::Unknown(why) => {
                 let asked = written(known[asked]);
@@ -118,7 +118,7 @@ async fn ask(connection: &Connection, address: SocketAddr, to: NodeId, pin: &Pin
         Ok(Some(Outcome::NotLeader(_))) => Reply::NotLeader(leader),
         Ok(Some(Outcome::Refused(why))) => Reply::Refused(why),
         Ok(Some(Outcome::Unknown(why))) => Reply::Unknown(why),
-        Ok(None) => Reply::Unknown("the response has no outcome".to_owned()),
+        Ok(None) => Reply::Unknown("the response has no result".to_owned()),
         Err(status) if is_refusal(&status) => Reply::Refused(status.message().to_owned()),
         Err(status) => Reply::Unknown(status.message().to_owned()),
     }

@@ -53,7 +53,7 @@ async fn probe(
     match clock.timeout(LOOKUP_MAX, lookup).await {
         Some(Ok(Lookup::Found)) => {}
         Some(Ok(Lookup::NoSuchHost)) => return None,
-        _ => return Some(format!("{id} at {address} may be running, but no name server answers for it")),
+        _ => return Some(format!("{id} at {address} may be running, but its DNS lookup got no answer")),
     }
     // Connecting looks the name up again.
     let within = ANSWER_MAX + 2 * clock.now().since(began);
@@ -138,7 +138,7 @@ mod tests {
         let unknown = probe(&node, (NodeId(2), &record), &around, |_| Lookup::Failed).await;
         assert_eq!(
             unknown.as_deref(),
-            Some("n2 at db2.test:5001 may be running, but no name server answers for it")
+            Some("n2 at db2.test:5001 may be running, but its DNS lookup got no answer")
         );
         assert_eq!(look_up("127.0.0.1"), Lookup::Found);
     }

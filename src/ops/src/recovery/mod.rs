@@ -135,7 +135,7 @@ pub async fn recover(
     let cluster_id = &options.new_cluster_id;
     if !node.may_become(cluster_id) {
         return Err(Error::invalid_input(format!(
-            "--new-cluster-id: it must differ from {:?}",
+            "--new-cluster-id must differ from {:?}, the current cluster ID",
             node.cluster_id
         ))
         .into());

@@ -19,8 +19,9 @@ pub fn split_brain(nodes: &[Node]) -> Option<String> {
         .filter(|(one, other)| one.id != other.id && is_one_service(one, other))
         .find(|(one, other)| !knows(one, other))?;
     Some(format!(
-        "{} and {} lead two groups, and clients with the addresses of both write to either: stop the nodes of one group and \
-         keep their data directories; `eraft inspect` lists the steps",
+        "{} and {} lead two groups (split brain), and clients with the addresses of both may write to \
+         either: stop the nodes of one group and keep their data directories; `eraft inspect` lists the \
+         steps",
         one.name(),
         other.name()
     ))
