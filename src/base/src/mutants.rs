@@ -55,19 +55,6 @@ pub struct Mutant {
     pub seen_in: &'static str,
 }
 
-/// Runs the statement after the arrow only in a node where the mutant is active.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! planted {
-    ($mutants:expr, $mutant:ident => $bug:expr) => {
-        if $mutants.is($crate::mutants::MutantId::$mutant) {
-            $bug
-        }
-    };
-}
-#[doc(hidden)]
-pub use planted;
-
 /// Evaluates to `correct`, or to the expression after an arrow if that mutant is active and its optional
 /// guard is true.
 ///

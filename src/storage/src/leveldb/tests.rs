@@ -225,7 +225,7 @@ async fn a_table_that_is_emptied_while_the_store_is_open_is_damage() {
     assert!(error.contains("corrupt at byte"), "{error}");
 }
 
-/// Checks that each planted bug in the check before opening shows: a damaged or torn log then has another result.
+/// Checks that each mutant of the pre-open check changes the result for a corrupt or torn log.
 #[cfg(feature = "mutants")]
 mod exam {
     use super::*;

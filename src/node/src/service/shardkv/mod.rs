@@ -185,13 +185,14 @@ fn tenures_of_move(
     };
     let (source, by) = (TenureId::from(source), TenureId::from(by));
     if source.group != group {
-        let detail = format!("this node belongs to group {}, but the request is for group {}", group, source.group);
+        let detail =
+            format!("this node belongs to group {}, but the request is for group {}", group, source.group);
         return Err(Refusal::new(RefusedReason::RefusedNotServed, detail));
     }
     if by.group == GroupId(0) || by.epoch <= source.epoch {
         return Err(Refusal::malformed(format!(
-                "invalid shard migration request: {by:?} cannot be the next owner after {source:?}"
-            )));
+            "invalid shard migration request: {by:?} cannot be the next owner after {source:?}"
+        )));
     }
     Ok((source, by))
 }
