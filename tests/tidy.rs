@@ -262,6 +262,29 @@ fn node_code_does_nothing_that_a_seed_does_not_decide() {
     ban(&node, &clocks, "clock faults reach only what goes through src/env/src/timers.rs", may_read_clocks);
 }
 
+/// The default target of a log event is its module path, which starts with the name of its crate. Operators' filters, such
+/// as `replica=debug`, rely on targets that start with `eraft::`.
+#[test]
+fn log_events_in_library_crates_name_their_target() {
+    let lines = code_below("src");
+    let events = ["error", "warn", "info", "debug", "trace"].map(|level| format!("tracing::{level}!("));
+    let mut checked = 0;
+    for (line, next) in lines.iter().zip(&lines[1..]).filter(|(line, _)| line.file.contains("/src/")) {
+        let Some((_, arguments)) = events.iter().find_map(|event| line.code.split_once(event)) else {
+            continue;
+        };
+        let arguments = if arguments.is_empty() { next.code.trim() } else { arguments };
+        assert!(
+            arguments.starts_with("target:"),
+            "{}:{}: add `target: \"eraft::…\"`",
+            line.file,
+            line.number
+        );
+        checked += 1;
+    }
+    assert!(checked > 30, "only {checked} log events were found");
+}
+
 #[test]
 fn every_select_is_biased() {
     for directory in ["src", "sim/src", "sim/pure/src", "torture/src"] {

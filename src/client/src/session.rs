@@ -99,7 +99,7 @@ impl Session {
                 acknowledged_below: number.acknowledged_below,
                 mutation: Some(pb::Mutation { operation: Some(mutation.clone()) }),
             };
-            tracing::debug!(command = %CommandId::of(&execute), "sending");
+            tracing::debug!(target: "eraft::client::session", command = %CommandId::of(&execute), "sending");
             let operation = request::Operation::Execute(execute);
             let outcome =
                 router.send(&Request { operation, shard: self.shard, session: Some(self) }, deadline).await;

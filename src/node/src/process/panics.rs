@@ -37,7 +37,7 @@ fn log_to_file(words: String) {
     // In another thread, because this one may hold a lock of the log.
     let _ = thread::Builder::new().spawn(move || {
         file.finish(); // so that there is room for the line
-        tracing::error!("{words}");
+        tracing::error!(target: "eraft::process::panics", "{words}");
         drop(done);
     });
     let _ = is_done.recv_timeout(LOG_PATIENCE);

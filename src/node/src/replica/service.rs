@@ -234,7 +234,7 @@ impl<M: StateMachine> Handle<M> {
         let receiving = Receiving { from, frames, answers: &answers, context };
         let result = receive(receiving, &self.events).await;
         if let Err(reason) = &result {
-            tracing::debug!(%from, reason, "snapshot not installed");
+            tracing::debug!(target: "eraft::replica::service", %from, reason, "snapshot not installed");
         }
         let installed = result.is_ok();
         let result = pb::SnapshotResult { installed, reason: result.err().unwrap_or_default() };

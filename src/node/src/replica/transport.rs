@@ -254,7 +254,11 @@ impl Outbound {
                         let limit = ms(TURNED_AWAY_SILENCES * self.options.peer_silence_ms);
                         self.membership_state.turned_away.note(&error, self.surroundings.clock.now(), limit);
                     }
-                    tracing::debug!(from = %self.membership_state.id(), to = %self.to, error, "peer stream ended");
+                    tracing::debug!(
+                        target: "eraft::replica::transport",
+                        from = %self.membership_state.id(), to = %self.to, error,
+                        "peer stream ended"
+                    );
                 }
             }
             // The backoff starts again after a stream that held for a while, even if the peer did not answer in time.

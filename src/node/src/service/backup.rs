@@ -57,7 +57,11 @@ impl<M: Served> Backup for ClientService<M> {
                 caller.audit(self.identity.id, || "copy all data for a backup".to_owned(), "begun");
                 drop(spawn(async move {
                     if let Err(error) = copy.send_all(&state, &shards, &known).await {
-                        tracing::warn!(%error, "a backup stream ended early");
+                        tracing::warn!(
+                            target: "eraft::service::backup",
+                            %error,
+                            "a backup stream ended early"
+                        );
                     }
                 }));
             }

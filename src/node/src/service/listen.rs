@@ -79,7 +79,7 @@ mod simulated {
         stopped: impl Future<Output = ()> + Send,
     ) {
         if let Err(error) = router.serve_with_shutdown(address, stopped).await {
-            tracing::error!(%error, "the server stopped");
+            tracing::error!(target: "eraft::service::listen", %error, "the server stopped");
         }
     }
 }

@@ -38,7 +38,11 @@ pub(super) fn sync_parent(path: &Path) -> Result<(), StorageError> {
     let parent = parent_of(path);
     match File::open(&parent) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            tracing::warn!(path = %parent.display(), "cannot fsync the parent of the data directory: {error}");
+            tracing::warn!(
+                target: "eraft::storage::leveldb::files",
+                path = %parent.display(),
+                "cannot fsync the parent of the data directory: {error}"
+            );
             Ok(())
         }
         Err(error) => Err(from_io("opening", &parent, &error)),

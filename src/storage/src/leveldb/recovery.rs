@@ -137,7 +137,11 @@ pub(super) fn check_file(
         )),
         Verdict::Torn { offset, flaw } => {
             let (path_shown, bytes) = (path.display(), content.len() - offset);
-            tracing::warn!(path = %path_shown, offset, bytes, %flaw, "truncating a torn write");
+            tracing::warn!(
+                target: "eraft::storage::leveldb::recovery",
+                path = %path_shown, offset, bytes, %flaw,
+                "truncating a torn write"
+            );
             cut(path, offset as u64)
         }
     }

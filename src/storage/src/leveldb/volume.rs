@@ -97,7 +97,10 @@ impl Drop for LevelDbVolume {
         let Some(thread) = self.thread.take() else { return };
         // The volume may be dropped on its own thread, which cannot join itself.
         if thread.thread().id() != thread::current().id() && thread.join().is_err() {
-            tracing::error!("the data directory's I/O thread panicked");
+            tracing::error!(
+                target: "eraft::storage::leveldb::volume",
+                "the data directory's I/O thread panicked"
+            );
         }
     }
 }
@@ -178,7 +181,11 @@ impl Directory {
     fn sweep(&self) -> Result<(), StorageError> {
         for name in names_in(&self.stores)?.iter().filter(|name| name.starts_with('.')) {
             let path = self.stores.join(name);
-            tracing::warn!(path = %path.display(), "deleting a store whose creation or deletion was interrupted by a crash");
+            tracing::warn!(
+                target: "eraft::storage::leveldb::volume",
+                path = %path.display(),
+                "deleting a store whose creation or deletion was interrupted by a crash"
+            );
             delete_directory(&path)?;
         }
         Ok(())

@@ -148,7 +148,7 @@ impl Drop for Writer {
         // The completion of a write may run its caller's task on this store's own thread and drop the store there. A
         // thread cannot join itself.
         if thread.thread().id() != thread::current().id() && thread.join().is_err() {
-            tracing::error!("a store's writer thread panicked");
+            tracing::error!(target: "eraft::storage::leveldb::writer", "a store's writer thread panicked");
         }
     }
 }
@@ -181,7 +181,11 @@ impl Worker {
                 None => self.write(&group),
             };
             if let (Err(error), None) = (&outcome, &self.failed) {
-                tracing::error!(%error, "a write failed; the store rejects all further writes");
+                tracing::error!(
+                    target: "eraft::storage::leveldb::writer",
+                    %error,
+                    "a write failed; the store rejects all further writes"
+                );
                 self.failed = Some(error.to_string());
             }
             for job in group {

@@ -112,6 +112,7 @@ async fn open_stores(
     let is_alone = members.members().len() < 2;
     if has_gap && position == Position::default() && pointer.trust != Trust::Rebuilding && !is_alone {
         tracing::warn!(
+            target: "eraft::replica::driver::open",
             store = pointer.store(),
             "the state store is missing; waiting for a snapshot from the leader"
         );
@@ -136,7 +137,11 @@ async fn open_stores(
     }
     let corrupt_store = pointer.damaged(&stores);
     if let Some(store) = &corrupt_store {
-        tracing::warn!(store, "keeping the corrupt state store until another member sends a snapshot");
+        tracing::warn!(
+            target: "eraft::replica::driver::open",
+            store,
+            "keeping the corrupt state store until another member sends a snapshot"
+        );
     }
     for name in earlier.into_iter().filter(|name| corrupt_store.as_ref() != Some(*name)) {
         volume.remove(name).await?;
@@ -211,7 +216,11 @@ async fn open_state(
     if !has_copies || is_resource_error(&error) {
         return Err(error.into());
     }
-    tracing::warn!(%error, store = pointer.store(), "the state store is corrupt; rebuilding from an empty store");
+    tracing::warn!(
+        target: "eraft::replica::driver::open",
+        %error, store = pointer.store(),
+        "the state store is corrupt; rebuilding from an empty store"
+    );
     // A store that waits for a snapshot holds no data, so its number is reused and the older corrupt store is kept.
     let is_rebuilding = pointer.damaged(&volume.list().await?).is_some();
     let rebuilding =

@@ -108,7 +108,11 @@ impl SnapshotSender {
         let task = inbox.spawn(async move {
             let result = stream.await;
             if let Err(error) = &result {
-                tracing::debug!(%to, %error, "snapshot not delivered");
+                tracing::debug!(
+                    target: "eraft::replica::driver::snapshot_sender",
+                    %to, %error,
+                    "snapshot not delivered"
+                );
             }
             Event::SnapshotSent { to, index, result }
         });

@@ -56,7 +56,11 @@ impl StateStores {
     pub async fn mark_suspect(&self, context: &Context) {
         let suspect = StatePointer { number: self.current, trust: Trust::Suspect };
         if let Err(error) = suspect.write(&*context.volume).await {
-            tracing::warn!(%error, "the state store is not marked as suspect");
+            tracing::warn!(
+                target: "eraft::replica::driver::state_stores",
+                %error,
+                "the state store is not marked as suspect"
+            );
         }
     }
 
@@ -91,7 +95,11 @@ pub(super) fn delete(name: String, context: &Context) {
     spawn(async move {
         // A snapshot stream may still hold the store open. In that case the next start deletes it.
         if let Err(error) = removal.await {
-            tracing::debug!(name, %error, "cannot remove an unused store");
+            tracing::debug!(
+                target: "eraft::replica::driver::state_stores",
+                name, %error,
+                "cannot remove an unused store"
+            );
         }
     });
 }

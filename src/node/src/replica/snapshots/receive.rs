@@ -71,7 +71,11 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
         let staging = Staging::open(&*context.volume, &name, summary.clone(), context.mutants).await;
         let mut staging = staging.map_err(|error| error.to_string())?;
         let wanted = staging.wanted();
-        tracing::debug!(%from, pairs = wanted.pairs, "receiving a snapshot; `pairs` is the number of key-value pairs already stored");
+        tracing::debug!(
+            target: "eraft::replica::snapshots::receive",
+            %from, pairs = wanted.pairs,
+            "receiving a snapshot; `pairs` is the number of key-value pairs already stored"
+        );
         // If the sender is gone, its frames end, and the loop below notices.
         let _ = receiving.answers.send(answer_frame(Answer::Wanted(wanted))).await;
         loop {
@@ -82,7 +86,11 @@ pub(in crate::replica) async fn receive<M: StateMachine>(
                     context.travelled.received_bytes.fetch_add(bytes, Ordering::Relaxed);
                 }
                 Content::End(end) => return staging.finish(&end).await,
-                _ => return Err("protocol error: unexpected offer or hello during a snapshot transfer".to_owned()),
+                _ => {
+                    return Err(
+                        "protocol error: unexpected offer or hello during a snapshot transfer".to_owned()
+                    );
+                }
             }
         }
     }

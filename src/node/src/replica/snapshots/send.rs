@@ -200,7 +200,11 @@ impl Stream {
 
     fn ended(&self, result: &pb::SnapshotResult) -> bool {
         if !result.installed {
-            tracing::debug!(to = %self.to, reason = result.reason, "snapshot not installed");
+            tracing::debug!(
+                target: "eraft::replica::snapshots::send",
+                to = %self.to, reason = result.reason,
+                "snapshot not installed"
+            );
         }
         result.installed
     }

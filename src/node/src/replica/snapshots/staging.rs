@@ -63,7 +63,11 @@ impl Staging {
         let found = match volume.open(name).await {
             Ok(store) => Self::resume(store, &summary, mutants).await,
             Err(error) => {
-                tracing::warn!(name, %error, "the partially received snapshot cannot be resumed");
+                tracing::warn!(
+                    target: "eraft::replica::snapshots::staging",
+                    name, %error,
+                    "the partially received snapshot cannot be resumed"
+                );
                 None
             }
         };

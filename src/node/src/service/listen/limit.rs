@@ -159,6 +159,7 @@ impl ConnectionState {
             let ConnectionLimit { node, files_max, shares: Shares { clients_max, .. }, .. } = &**limit;
             if !limit.has_refused.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
+                    target: "eraft::service::listen::limit",
                     %node, clients_max, files_max,
                     "rejecting clients because the connection limit is reached; raise the open file limit (ulimit -n, LimitNOFILE)"
                 );

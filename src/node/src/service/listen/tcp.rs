@@ -102,7 +102,7 @@ pub async fn serve_router(
         }
     };
     if let Err(error) = served {
-        tracing::error!(%error, "the server stopped");
+        tracing::error!(target: "eraft::service::listen::tcp", %error, "the server stopped");
     }
 }
 
@@ -142,7 +142,11 @@ fn connections<S: Send>(
                     let now = clock.now();
                     if said.is_none_or(|said| now.since(said) >= ACCEPT_SILENCE) {
                         said = Some(now);
-                        tracing::error!(%node, %error, "cannot accept connections; retrying");
+                        tracing::error!(
+                            target: "eraft::service::listen::tcp",
+                            %node, %error,
+                            "cannot accept connections; retrying"
+                        );
                     }
                     limit.evict_one();
                     clock.sleep(ACCEPT_PAUSE).await;

@@ -149,7 +149,11 @@ impl Worker {
                             let (before, since) =
                                 waiting.get(&id).map_or((0, now), |waiting| (waiting.failures, waiting.since));
                             let failures = before + 1;
-                            tracing::debug!(group = %self.group, ?id, failures, reason, "a shard migration is blocked");
+                            tracing::debug!(
+                                target: "eraft::service::shardkv::worker::moves",
+                                group = %self.group, ?id, failures, reason,
+                                "a shard migration is blocked"
+                            );
                             let until = now.after(self.pause(failures));
                             let is_first = matches!(turn, Some(Turn::Held { .. }));
                             waiting.insert(id, Waiting { until, failures, since, reason, turn, is_first });
@@ -297,7 +301,11 @@ impl Worker {
             Ok(reply) => Ok(reply == ShardReply::Inserted(true)),
             Err(failed) => {
                 let reason = &failed.reason;
-                tracing::warn!(group = %self.group, %shard, reason, "a chunk of a migrating shard was not stored");
+                tracing::warn!(
+                    target: "eraft::service::shardkv::worker::moves",
+                    group = %self.group, %shard, reason,
+                    "a chunk of a migrating shard was not stored"
+                );
                 Err(failed)
             }
         }
