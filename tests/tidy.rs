@@ -112,7 +112,7 @@ const SIM_LAYERS: Layers = &[
     &["plural", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded"],
     &["scene", "artifact", "runner"],
-    &["timing", "buggify", "disk", "partition", "net", "observer", "world"],
+    &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison"],
     &["cli", "main"],
 ];
@@ -220,6 +220,9 @@ fn is_real_only(file: &str) -> bool {
         "src/env/src/resolver.rs",
         "src/env/src/system.rs",
         "src/node/src/process/",
+        "src/ops/src/backup",
+        "src/ops/src/import",
+        "src/ops/src/recovery",
         "src/proto/build.rs",
         "src/storage/src/leveldb",
         "src/tls/",
