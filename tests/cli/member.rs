@@ -99,9 +99,12 @@ fn a_new_group_waits_for_all_its_nodes_or_is_told_who_will_not_come() {
     let _nodes: Vec<Server> =
         [1, 2].map(|id| Server::start(&mut serve(id, &cluster, directory.path())).0).into();
     let ask = |arguments: &[&str]| run(eraft().args(arguments).args(["--cluster", &cluster]));
-    let node = &ask(&["status", "-o", "json"]).json()["nodes"][0];
-    let notice = node["notice"].as_str().unwrap_or_default();
-    assert!(node["role"] == "waiting" && notice.contains("member found --without 3"), "{node}");
+    // Until n1 has reached n2, it reports both other nodes as missing.
+    wait_for("n1 waits for n3 only", || {
+        let node = &ask(&["status", "-o", "json"]).json()["nodes"][0];
+        let notice = node["notice"].as_str().unwrap_or_default();
+        (node["role"] == "waiting" && notice.contains("member found --without 3")).then_some(())
+    });
     ask(&["put", "a", "1", "--timeout", "500ms"]).failed(3, &["not executed"]);
     ask(&["member", "found", "--without", "3"]).printed("OK: bootstrapping with n1, n2\n");
     ask(&["put", "a", "1"]).printed("OK\n");
