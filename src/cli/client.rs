@@ -64,7 +64,7 @@ pub(super) struct GroupArgs {
 /// The flags for requests to any node.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Reach {
-    /// Expected cluster name; nodes of other clusters are rejected.
+    /// Expected cluster name, or the cluster_uid from `eraft status -o json`; nodes of other clusters are rejected.
     #[arg(long, value_name = "NAME")]
     pub cluster_id: Option<String>,
     /// Request timeout, including retries.

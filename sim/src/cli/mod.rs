@@ -91,8 +91,8 @@ enum Command {
     Model(model::Arguments),
     /// Print a shell completion script for `eraft-sim`.
     #[command(
-        after_help = "The script completes the binary target/sim/release/eraft-sim, which `cargo sim` builds. It does \
-                      not work for the `cargo sim` alias itself.\n\nExamples:\n  \
+        after_help = "The script completes the binary target/sim/release/eraft-sim, which `cargo sim-release` builds. \
+                      It does not work for the `cargo sim` alias itself.\n\nExamples:\n  \
                       cargo sim completion bash > ~/.local/share/bash-completion/completions/eraft-sim\n  \
                       cargo sim completion zsh > ~/.zfunc/_eraft-sim"
     )]
