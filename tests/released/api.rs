@@ -1132,7 +1132,7 @@ fn eraft__proto__ctrler() {
     { fn f(Progress { reached, .. }: &Progress) { Of((reached,)).is::<(&u64,)>() } }
     { fn f(x: &Progress) -> &(impl ?Sized + Clone + Copy + Default + Eq + PartialEq + Send + Sync + prost::Message + std::fmt::Debug + std::hash::Hash) { x } }
     { fn f(Query { stale, wait_ms, group, which, .. }: &Query) { Of((stale, wait_ms, group, which)).is::<(&bool, &u64, &u64, &Option<eraft::proto::ctrler::query::Which>)>() } }
-    { fn f(x: &Query) -> &(impl ?Sized + Clone + Default + Eq + PartialEq + Send + Sync + prost::Message + std::fmt::Debug + std::hash::Hash) { x } }
+    { fn f(x: &Query) -> &(impl ?Sized + Clone + Copy + Default + Eq + PartialEq + Send + Sync + prost::Message + std::fmt::Debug + std::hash::Hash) { x } }
     { fn f(Report { group, reached, holds, .. }: &Report) { Of((group, reached, holds)).is::<(&u64, &u64, &bool)>() } }
     { fn f(x: &Report) -> &(impl ?Sized + Clone + Copy + Default + Eq + PartialEq + Send + Sync + prost::Message + std::fmt::Debug + std::hash::Hash) { x } }
     { fn f(State { latest, oldest, .. }: &State) { Of((latest, oldest)).is::<(&u64, &u64)>() } }

@@ -70,7 +70,7 @@ impl Client {
         let wait_ms = if waits { self.context.options.attempt_ms / 2 } else { 0 };
         let (which, sender) = (Some(Asked::After(after.0)), Some(sender));
         let query =
-            pb::Query { which, stale: waits, wait_ms, group: group.0, sender, identities_of: Vec::new() };
+            pb::Query { which, stale: waits, wait_ms, group: group.0, sender, ..pb::Query::default() };
         self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(|done| {
             let past = match &done.result {
                 Some(done::Result::Query(answer)) if answer.lost != 0 => Past::Lost(ConfigNum(answer.lost)),
@@ -110,10 +110,30 @@ impl Client {
         sender: Identities,
         groups: &[GroupId],
     ) -> Result<(pb::Registry, ConfigNum), String> {
-        let identities_of = groups.iter().map(|group| group.0).collect();
+        let mut pairs = groups.chunks(2);
+        let (mut registry, latest) = self.registry_of_pair(sender, pairs.next().unwrap_or_default()).await?;
+        for pair in pairs {
+            registry.groups.append(&mut self.registry_of_pair(sender, pair).await?.0.groups);
+        }
+        Ok((registry, latest))
+    }
+
+    /// Sends one query of [`Client::registry`], for at most two groups.
+    async fn registry_of_pair(
+        &self,
+        sender: Identities,
+        pair: &[GroupId],
+    ) -> Result<(pb::Registry, ConfigNum), String> {
+        let [identity_of, second_identity_of] = [0, 1].map(|index| pair.get(index).map(|group| group.0));
         // Controllers of an earlier version answer that there is no such config.
         let which = Some(Asked::Num(u64::MAX));
-        let query = pb::Query { which, sender: Some(sender), identities_of, ..pb::Query::default() };
+        let query = pb::Query {
+            which,
+            sender: Some(sender),
+            identity_of,
+            second_identity_of,
+            ..pb::Query::default()
+        };
         let done = self.send_to_ctrlers(request::Operation::Query(query)).await.into_result()?;
         let Some(done::Result::Query(answer)) = done.result else {
             return unexpected(&done.result).into_result();

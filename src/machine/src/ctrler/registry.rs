@@ -16,9 +16,6 @@ use eraft_proto::ctrler::{self as pb, Claim};
 use eraft_proto::fencing::Relation;
 use eraft_proto::raft::GroupIdentity;
 
-/// The most groups that one query is answered for.
-const GROUPS_PER_QUERY_MAX: usize = 4096;
-
 fn key(group: GroupId) -> Vec<u8> {
     [b"i/", &group.0.to_be_bytes()[..]].concat()
 }
@@ -74,7 +71,7 @@ pub fn look_up(view: &dyn View, groups: &[u64], controllers: GroupIdentity) -> R
     let state = load_state(view)?;
     let (config, progress) = (latest_config(view, &state)?, load_progress(view)?);
     let mut registry = pb::Registry { controllers: Some(controllers), groups: Vec::new() };
-    for group in groups.iter().take(GROUPS_PER_QUERY_MAX).copied().map(GroupId) {
+    for group in groups.iter().copied().map(GroupId) {
         let listed = config.groups.get(&group).or(config.left.get(&group));
         let addresses = listed.map(|addresses| addresses.as_slice().to_vec()).unwrap_or_default();
         let active = progress.contains_key(&group);

@@ -113,7 +113,8 @@ impl<M: Served> ClientService<M> {
             return denied(id, &denial);
         }
         let Some(Ok(state)) = self.handle.copy_state().await else { return denied(id, &Denial::Unhealthy) };
-        match registry::look_up(&state, &query.identities_of, self.handle.identities().of_group()) {
+        let groups: Vec<u64> = query.identity_of.into_iter().chain(query.second_identity_of).collect();
+        match registry::look_up(&state, &groups, self.handle.identities().of_group()) {
             Ok(answer) => accepted(id, done::Result::Query(answer), state.at.index.0),
             Err(error) => {
                 self.handle.report_unreadable(error).await;

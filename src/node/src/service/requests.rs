@@ -305,7 +305,7 @@ impl<M: Served> ClientService<M> {
         }
         match operation {
             request::Operation::Query(query)
-                if !query.identities_of.is_empty() && self.identity.service == Service::Ctrler =>
+                if query.identity_of.is_some() && self.identity.service == Service::Ctrler =>
             {
                 let service = self.clone();
                 Some(Box::pin(async move { responder.respond(service.registry(id, &query, deadline).await) }))
