@@ -74,10 +74,7 @@ clippy-sim:
 	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-torture --all-targets -- -D warnings
 
 docs:
-	cargo rustdoc -p eraft --lib -- -D warnings
-	cargo rustdoc -p eraft-sim --lib -- -D warnings
-	cargo rustdoc -p eraft-checker --lib -- -D warnings
-	cargo rustdoc -p eraft-torture --lib -- -D warnings
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --lib
 
 deny:
 	@if command -v cargo-deny >/dev/null; then cargo deny check bans licenses sources; \
