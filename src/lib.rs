@@ -36,8 +36,9 @@
 //! # }
 //! ```
 //!
-//! The modules are layered: each uses only those listed above it. The layers up to and including [`machine`]
-//! are pure, with no access to clocks, randomness or disks.
+//! This crate re-exports smaller ones, such as `eraft-client` and `eraft-raft`, which can also be used alone. Each
+//! module uses only those listed above it. The modules up to and including [`machine`] are pure, with no access to
+//! clocks, randomness or disks.
 //!
 //! | Module | Contents |
 //! |---|---|

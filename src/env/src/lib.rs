@@ -2,7 +2,7 @@
 //!
 //! Production builds use the system clock, the operating system's randomness and TCP. In the simulator, the same types
 //! are driven by the seed and inject faults. Code above this layer accesses its environment only through a
-//! [`Surroundings`], and its disk only through a [`Volume`](eraft_storage::Volume).
+//! [`Surroundings`], and its disk only through a `Volume` of the storage crate.
 
 pub mod buggify;
 pub mod caller;

@@ -1,7 +1,7 @@
 //! Represents host names as socket addresses.
 //!
 //! A name is resolved only when a connection is opened, because it may not exist yet and may later point to another
-//! host. Wherever the code needs a [`SocketAddr`], as in [`Identity::nodes`](eraft_node::replica::Identity), a *stand-in*
+//! host. Wherever the code needs a [`SocketAddr`], as in a replica's `Identity::nodes`, a *stand-in*
 //! represents the name. A stand-in is an address in the discard-only prefix of RFC 6666, computed from the name alone.
 //! This module maps stand-ins back to their names.
 
