@@ -463,9 +463,9 @@ impl NodeArgs {
                     Box::pin(async move { status(&handle, &clock).await })
                 }));
                 let changed = handle.clone();
-                paced.opened(Box::new(move |pace| {
+                paced.opened(Box::new(move |tuning| {
                     let handle = changed.clone();
-                    Box::pin(async move { handle.tune(pace).await })
+                    Box::pin(async move { handle.tune(tuning).await })
                 }));
                 paced.drained_by(drain_of(handle.clone(), watched));
                 let _ = open.send(handle);

@@ -59,9 +59,9 @@ impl<B: Backend> Interpreter<B> {
             Outcome::Refused(refused) if is_out_of_space(&refused.detail) => Ok(Some(refused.detail)),
             // The outcome is unknown because the first attempt went to a leader that has crashed.
             Outcome::Unknown(detail) if is_out_of_space(&detail) => Ok(Some(detail)),
-            other => {
-                Err(format!("the put of {key} was neither taken nor refused for lack of room: {other:?}"))
-            }
+            other => Err(format!(
+                "the put of {key} neither succeeded nor failed because of the quota or disk space: {other:?}"
+            )),
         }
     }
 

@@ -47,7 +47,7 @@ const AGREE_MS: u64 = 2_000;
 const NOTICE_EVERY_MS: u64 = 5_000;
 
 /// A replica that has an empty data directory and no group yet.
-pub(super) struct Newcomer<M: StateMachine> {
+pub(super) struct JoiningNode<M: StateMachine> {
     pub setup: Setup<M>,
     pub opened: Opened,
     pub membership_state: Arc<MembershipState>,
@@ -107,7 +107,7 @@ fn is_refusal(status: &tonic::Status) -> bool {
     matches!(status.code(), FailedPrecondition | PermissionDenied | Unauthenticated | Unimplemented)
 }
 
-impl<M: StateMachine> Newcomer<M> {
+impl<M: StateMachine> JoiningNode<M> {
     /// Runs discovery until this node is durably a member of a group. Returns `false` if the node is shut down or all
     /// its handles are dropped first.
     pub async fn enter(
@@ -344,14 +344,14 @@ struct Question {
 
 impl Question {
     async fn ask(&self) -> Reply {
-        let newcomer = self.membership_state.founding(|founding| founding.newcomer().clone());
-        let newcomer = newcomer.ok_or("this node already belongs to a group")?;
+        let own = self.membership_state.founding(|founding| founding.newcomer().clone());
+        let own = own.ok_or("this node already belongs to a group")?;
         let address = self.address.ok_or("the peer's address is unknown")?;
         let Surroundings { link, clock, .. } = self.surroundings.clone();
         let mut splitter = Splitter::default();
         let mut split = |content| splitter.split(&pb::Batch { content: Some(content) });
         let hello = split(Content::Hello(self.membership_state.hello(self.to)));
-        let question = pb::Newcomer { address: self.membership_state.own_address(), ..(&newcomer).into() };
+        let question = pb::Newcomer { address: self.membership_state.own_address(), ..(&own).into() };
         let question = split(Content::Newcomer(question));
         let (frames, receiver) = mpsc::channel(question.len());
         for frame in question {

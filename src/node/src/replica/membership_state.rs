@@ -100,7 +100,7 @@ impl MembershipState {
     }
 
     /// A node that has no group yet. `joins` says whether an operator adds it to one.
-    pub fn newcomer(identity: Identity, store: StoreId, founding: Founding, joins: bool) -> Self {
+    pub fn uninitialized(identity: Identity, store: StoreId, founding: Founding, joins: bool) -> Self {
         let mutants = founding.mutants();
         Self::at(identity, store, Place::Nowhere(founding), joins, mutants)
     }

@@ -13,7 +13,7 @@ fn only_a_member_is_told_to_have_come_with_an_empty_directory() {
         Identity { cluster_id: "c".into(), service: Service::Kv, id: NodeId(2), nodes: nodes.clone() };
     let list = nodes.iter().map(|(id, address)| (*id, address.to_string())).collect();
     let founding = Founding::new(NodeId(2), StoreId(2), list, Mutants::default());
-    let membership_state = MembershipState::newcomer(identity, StoreId(2), founding, false);
+    let membership_state = MembershipState::uninitialized(identity, StoreId(2), founding, false);
     let notice = |voters: &[u64], store: u64| {
         let members = Membership {
             voters: voters.iter().copied().map(NodeId).collect(),
@@ -44,7 +44,7 @@ fn identity(id: u64) -> Identity {
 /// What n2, whose data directory is 12, knows in a group of these members. Their directories are 11, 12 and so on.
 fn second_of(members: &[u64], removed: &[u64]) -> MembershipState {
     let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
-    let membership_state = MembershipState::newcomer(identity(2), StoreId(12), founding, false);
+    let membership_state = MembershipState::uninitialized(identity(2), StoreId(12), founding, false);
     let record = |id: &u64| (NodeId(*id), MemberRecord { store: StoreId(10 + id), address: String::new() });
     let removed = removed.iter().copied().map(NodeId).collect();
     let members = Membership { removed, ..Membership::founded(members.iter().map(record).collect()) };
@@ -135,7 +135,7 @@ fn a_recovered_node_names_members_of_its_old_cluster_that_come_back() {
 #[test]
 fn a_node_without_a_group_sends_clients_on_to_the_group_that_knows_it_and_to_no_other() {
     let founding = Founding::new(NodeId(2), StoreId(12), BTreeMap::new(), Mutants::default());
-    let waiting = MembershipState::newcomer(identity(2), StoreId(12), founding, false);
+    let waiting = MembershipState::uninitialized(identity(2), StoreId(12), founding, false);
     let told = |ports: &[(u64, u16)], removed: &[u64]| {
         let record = |(id, port): &(u64, u16)| {
             (NodeId(*id), MemberRecord { store: StoreId(*id), address: format!("127.0.0.1:{port}") })

@@ -64,7 +64,7 @@ use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_raft::founding::Founding;
 use eraft_raft::{Config, Membership};
 use eraft_storage::{StorageError, Volume};
-use joining::Newcomer;
+use joining::JoiningNode;
 use members::{Change, ChangeError};
 use membership_state::MembershipState;
 use timers::Moment;
@@ -102,7 +102,7 @@ enum Start<M: StateMachine> {
     /// The replica is a member of its group.
     Member { setup: Setup<M>, opened: Opened, inbox: mpsc::Receiver<Event<M>> },
     /// The data directory is empty, so the replica first looks for its group.
-    Newcomer(Newcomer<M>),
+    Joining(JoiningNode<M>),
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -144,9 +144,9 @@ impl<M: StateMachine> Replica<M> {
         let (id, nodes) = (setup.identity.id, &setup.identity.nodes);
         let list = nodes.iter().map(|(node, address)| (*node, names::written(*address))).collect();
         let founding = Founding::new(id, store, list, setup.config.mutants);
-        let membership_state = MembershipState::newcomer(setup.identity.clone(), store, founding, joins);
+        let membership_state = MembershipState::uninitialized(setup.identity.clone(), store, founding, joins);
         Ok(Self::new(setup, membership_state, |setup, membership_state, inbox| {
-            Start::Newcomer(Newcomer { setup, opened, membership_state, inbox, silence: BTreeMap::new() })
+            Start::Joining(JoiningNode { setup, opened, membership_state, inbox, silence: BTreeMap::new() })
         }))
     }
 
@@ -226,11 +226,11 @@ impl<M: StateMachine> Replica<M> {
                 }
                 (setup, opened, inbox)
             }
-            Start::Newcomer(mut newcomer) => {
-                if !newcomer.enter(shutdown.as_mut()).await? {
+            Start::Joining(mut node) => {
+                if !node.enter(shutdown.as_mut()).await? {
                     return Ok(());
                 }
-                (newcomer.setup, newcomer.opened, newcomer.inbox)
+                (node.setup, node.opened, node.inbox)
             }
         };
         Driver::new(setup, shared, inbox, opened).run(shutdown).await

@@ -329,13 +329,13 @@ impl Worker {
         if free > clock.now() {
             clock.sleep_until(free).await;
         }
-        let (client, pace) = source.for_data();
-        let pairs_max = if is_short { 1 } else { pace.pairs_max() };
+        let (client, limits) = source.for_data();
+        let pairs_max = if is_short { 1 } else { limits.pairs_max() };
         let asked = clock.now();
         let answer = client.pull(shard, handover, &after, pairs_max).await.into_result();
         let now = clock.now();
         match &answer {
-            Ok(_) => source.answered(pace, now.since(asked)),
+            Ok(_) => source.answered(limits, now.since(asked)),
             Err(_) => source.did_not_answer(now),
         }
         match answer? {

@@ -49,7 +49,7 @@ impl PullLimits {
         if self.pairs_max == Self::PAIRS_MAX { 0 } else { self.pairs_max }
     }
 
-    /// The pace after a chunk of `shard` that did not come in time.
+    /// The limits to use after a chunk of `shard` that did not come in time.
     fn slower(self, shard: Content) -> Self {
         let are_large = shard.bytes / shard.keys.max(1) >= LARGE_BYTES;
         let more_time = if are_large || self.pairs_max == 1 { MORE_TIME } else { 1 };
@@ -59,7 +59,7 @@ impl PullLimits {
         }
     }
 
-    /// The pace after an answer that took `took`. An attempt may always take `least_ms`.
+    /// The limits to use after an answer that took `took`. An attempt may always take `least_ms`.
     fn after(self, took: Duration, least_ms: u64) -> Self {
         let Self { mut pairs_max, mut attempt_ms } = self;
         if took.saturating_mul(2) < Duration::from_millis(attempt_ms) {
@@ -94,7 +94,7 @@ pub(super) struct Source {
 }
 
 struct State {
-    pace: PullLimits,
+    limits: PullLimits,
     /// The time since which the source has not answered.
     silent_since: Option<Moment>,
     /// For data that takes longer.
@@ -119,8 +119,8 @@ fn deadline_ms(options: &ClientOptions, attempt_ms: u64) -> u64 {
 impl Source {
     fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
         let client = connect(&options, &surroundings, options.attempt_ms);
-        let pace = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
-        let state = Mutex::new(State { pace, silent_since: None, patient: None, small: None });
+        let limits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
+        let state = Mutex::new(State { limits, silent_since: None, patient: None, small: None });
         Self { options, surroundings, client, state, turn: Arc::default() }
     }
 
@@ -147,21 +147,21 @@ impl Source {
     /// The client for data requests, and the size and timeout to use for them.
     pub fn for_data(&self) -> (Arc<Client>, PullLimits) {
         let mut state = self.state();
-        let pace = state.pace;
-        if pace.attempt_ms == self.options.attempt_ms {
-            return (self.client.clone(), pace);
+        let limits = state.limits;
+        if limits.attempt_ms == self.options.attempt_ms {
+            return (self.client.clone(), limits);
         }
-        let new = || connect(&self.options, &self.surroundings, pace.attempt_ms);
-        (state.patient.get_or_insert_with(new).clone(), pace)
+        let new = || connect(&self.options, &self.surroundings, limits.attempt_ms);
+        (state.patient.get_or_insert_with(new).clone(), limits)
     }
 
-    /// Records that a data request with the limits `pace` got a response after `took`.
-    pub fn answered(&self, pace: PullLimits, took: Duration) {
+    /// Records that a data request with the limits `limits` got a response after `took`.
+    pub fn answered(&self, limits: PullLimits, took: Duration) {
         let mut state = self.state();
         state.silent_since = None;
         // Others that were asked at the same time may have changed it.
-        if state.pace == pace {
-            state.go_on_at(pace.after(took, self.options.attempt_ms));
+        if state.limits == limits {
+            state.set_limits(limits.after(took, self.options.attempt_ms));
         }
     }
 
@@ -175,8 +175,8 @@ impl Source {
     pub fn is_there(&self, shard: Content) {
         let mut state = self.state();
         if state.silent_since.take().is_some() {
-            let slower = state.pace.slower(shard);
-            state.go_on_at(slower);
+            let slower = state.limits.slower(shard);
+            state.set_limits(slower);
         }
     }
 
@@ -192,11 +192,11 @@ impl Source {
 }
 
 impl State {
-    fn go_on_at(&mut self, pace: PullLimits) {
-        if pace.attempt_ms != self.pace.attempt_ms {
+    fn set_limits(&mut self, limits: PullLimits) {
+        if limits.attempt_ms != self.limits.attempt_ms {
             self.patient = None; // with its connections, on which late data may still come
         }
-        self.pace = pace;
+        self.limits = limits;
     }
 }
 
@@ -240,18 +240,18 @@ mod tests {
         Content { hash: 0, keys, bytes }
     }
 
-    /// Asks for chunks of a shard until one comes in time. Returns how many did not, and the pace of the one that did.
-    fn find_pace(shard: Content, bytes_per_second: u64) -> (u32, PullLimits) {
-        let mut pace = FIRST;
+    /// Asks for chunks of a shard until one comes in time. Returns how many did not, and the limits of the one that did.
+    fn find_limits(shard: Content, bytes_per_second: u64) -> (u32, PullLimits) {
+        let mut limits = FIRST;
         for late in 0..20 {
-            let pairs = pace.pairs_max.min(shard.keys);
+            let pairs = limits.pairs_max.min(shard.keys);
             let pair = shard.bytes / shard.keys;
             // A chunk ends with the pair that reaches its limit.
             let bytes = (pairs * pair).min(CHUNK_LIMIT.bytes_max as u64 + pair);
-            if bytes * 1_000 / bytes_per_second < pace.attempt_ms {
-                return (late, pace);
+            if bytes * 1_000 / bytes_per_second < limits.attempt_ms {
+                return (late, limits);
             }
-            pace = pace.slower(shard);
+            limits = limits.slower(shard);
         }
         panic!("it never comes")
     }
@@ -260,16 +260,16 @@ mod tests {
     #[test]
     fn a_slow_source_is_asked_for_less_or_given_more_time_until_its_data_comes() {
         let (small, large) = (shard(1_000_000, 100_000_000), shard(20, 160 << 20));
-        assert_eq!(find_pace(small, 10_000_000), (0, FIRST));
-        let (late, pace) = find_pace(small, 100_000);
-        assert!(late > 0 && pace.attempt_ms == FIRST_MS, "{pace:?}");
-        let (late, pace) = find_pace(large, 150_000);
-        assert!((1..=3).contains(&late) && pace.attempt_ms == ATTEMPT_MS_MAX, "{late} {pace:?}");
+        assert_eq!(find_limits(small, 10_000_000), (0, FIRST));
+        let (late, limits) = find_limits(small, 100_000);
+        assert!(late > 0 && limits.attempt_ms == FIRST_MS, "{limits:?}");
+        let (late, limits) = find_limits(large, 150_000);
+        assert!((1..=3).contains(&late) && limits.attempt_ms == ATTEMPT_MS_MAX, "{late} {limits:?}");
         let mixed = shard(1_000_000, 1_000_000);
-        let mut pace = FIRST;
-        (0..10).for_each(|_| pace = pace.slower(mixed));
+        let mut limits = FIRST;
+        (0..10).for_each(|_| limits = limits.slower(mixed));
         assert_eq!(
-            pace,
+            limits,
             PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX },
             "one of its values may be large"
         );
@@ -277,20 +277,20 @@ mod tests {
 
     #[test]
     fn a_source_that_answers_soon_is_asked_as_at_first_again() {
-        let mut pace = PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX };
+        let mut limits = PullLimits { pairs_max: 1, attempt_ms: ATTEMPT_MS_MAX };
         let slow = Duration::from_secs(40);
-        assert_eq!(pace.after(slow, FIRST_MS), pace, "it needs the time");
-        (0..12).for_each(|_| pace = pace.after(Duration::from_millis(100), FIRST_MS));
-        assert_eq!((pace, pace.pairs_max()), (FIRST, 0));
-        assert_eq!(pace.after(Duration::ZERO, FIRST_MS), FIRST);
+        assert_eq!(limits.after(slow, FIRST_MS), limits, "it needs the time");
+        (0..12).for_each(|_| limits = limits.after(Duration::from_millis(100), FIRST_MS));
+        assert_eq!((limits, limits.pairs_max()), (FIRST, 0));
+        assert_eq!(limits.after(Duration::ZERO, FIRST_MS), FIRST);
     }
 
     /// Other traffic may fill the link. Regression: from then on, each chunk of a shard held a single pair.
     #[test]
     fn a_source_whose_answers_all_take_long_is_asked_for_more_again() {
-        let mut pace = PullLimits { pairs_max: 1, attempt_ms: MORE_TIME * FIRST_MS };
-        (0..12).for_each(|_| pace = pace.after(Duration::from_secs(1), FIRST_MS));
-        assert_eq!(pace.pairs_max(), 0);
+        let mut limits = PullLimits { pairs_max: 1, attempt_ms: MORE_TIME * FIRST_MS };
+        (0..12).for_each(|_| limits = limits.after(Duration::from_secs(1), FIRST_MS));
+        assert_eq!(limits.pairs_max(), 0);
     }
 
     /// Once it ended before the third node was asked, which may be the only one that has the data.
