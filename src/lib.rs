@@ -5,13 +5,14 @@
 //!
 //! ```
 //! use eraft::client::{Client, ClientOptions, Outcome};
+//! use eraft::env::Env;
 //! use eraft::machine::kv::KvMachine;
 //! use eraft::process;
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let nodes = process::serve_in_memory(KvMachine::default(), 1).await?;
-//!     let client = Client::new(ClientOptions::new(nodes), process::surroundings("client")?, None);
+//!     let client = Client::new(ClientOptions::new(nodes), Env::system("client")?, None);
 //!     assert_eq!(client.put("greeting".into(), "hello".into()).await, Outcome::Ok(()));
 //!     assert_eq!(client.get("greeting".into()).await, Outcome::Ok(Some("hello".into())));
 //!     Ok(())
@@ -22,6 +23,7 @@
 //!
 //! ```
 //! # use eraft::client::{Client, ClientOptions};
+//! # use eraft::env::Env;
 //! # use eraft::machine::kv::KvMachine;
 //! # use eraft::process;
 //! use eraft::errors::ErrorCode;
@@ -29,7 +31,7 @@
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let nodes = process::serve_in_memory(KvMachine::default(), 1).await?;
-//! # let client = Client::new(ClientOptions::new(nodes), process::surroundings("client")?, None);
+//! # let client = Client::new(ClientOptions::new(nodes), Env::system("client")?, None);
 //! let outcome = client.put(vec![b'k'; 100_000].into(), "value".into()).await;
 //! assert_eq!(outcome.code(), Some(ErrorCode::KeyTooLarge));
 //! # Ok(())

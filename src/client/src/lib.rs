@@ -10,15 +10,15 @@
 //! This example creates a client of a sharded store. Use [`Client::new`] for a single group.
 //!
 //! ```no_run
-//! use eraft_client::{Addresses, Client, ClientOptions, named_members, surroundings};
+//! use eraft_client::{Addresses, Client, ClientOptions, Env, named_members};
 //!
 //! fn client() -> Result<Client, Box<dyn std::error::Error>> {
 //!     let ctrlers: Addresses = "db1:5001,db2:5001,db3:5001".parse()?;
-//!     let mut around = surroundings("my service")?;
+//!     let mut env = Env::system("my service")?;
 //!     // Only with TLS.
 //!     let files = eraft_tls::Files { own: None, ca: Some("ca.crt".into()) };
-//!     around.link = eraft_tls::client(files)?;
-//!     Ok(Client::sharded(ClientOptions::new(named_members(&ctrlers, &around.link)), around, None))
+//!     env.link = eraft_tls::client(files)?;
+//!     Ok(Client::sharded(ClientOptions::new(named_members(&ctrlers, &env.link)), env, None))
 //! }
 //! ```
 
@@ -51,9 +51,8 @@ pub use eraft_base::addresses::Addresses;
 pub use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{NodeId, ShardId};
+pub use eraft_env::Env;
 use eraft_env::Surroundings;
-#[cfg(not(madsim))]
-pub use eraft_env::system::surroundings;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceId;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};

@@ -51,6 +51,9 @@ pub fn spawn<T: Send + 'static>(
     tokio::spawn(task)
 }
 
+/// The standard name of [`Surroundings`].
+pub type Env = Surroundings;
+
 /// A task's environment: network, clock, randomness and fault injection.
 #[derive(Clone)]
 pub struct Surroundings {

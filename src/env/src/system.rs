@@ -8,10 +8,18 @@ use crate::link::Link;
 use crate::random::Draws;
 use crate::timers::Clock;
 
-/// Returns the environment of a real process: the system clock, randomness from the operating system, and no injected
-/// faults. The seed has 128 bits, because client IDs are derived from it and must be unique.
+impl Surroundings {
+    /// Returns the environment of a real process: the system clock, randomness from the operating system, and no injected
+    /// faults. `purpose` is any label. It becomes part of the random seed.
+    pub fn system(purpose: &str) -> io::Result<Self> {
+        // The seed has 128 bits, because client IDs are derived from it and must be unique.
+        let word = || getrandom::u64().map_err(io::Error::from);
+        let draws = Draws::new(word()?, &format!("{purpose} {:016x}", word()?));
+        Ok(Self { link: Link, clock: Clock::default(), draws, buggify: Buggify })
+    }
+}
+
+/// The same as [`Env::system`](Surroundings::system).
 pub fn surroundings(purpose: &str) -> io::Result<Surroundings> {
-    let word = || getrandom::u64().map_err(io::Error::from);
-    let draws = Draws::new(word()?, &format!("{purpose} {:016x}", word()?));
-    Ok(Surroundings { link: Link, clock: Clock::default(), draws, buggify: Buggify })
+    Surroundings::system(purpose)
 }

@@ -64,6 +64,9 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     }
 }
 
+/// The standard name of [`Content`].
+pub type StateDigest = Content;
+
 /// A digest of a state machine's key-value pairs. Replicas with the same state have equal digests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Content {

@@ -36,6 +36,13 @@ use super::mutated;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId, Term};
 
+/// The standard name of [`Founding`].
+pub type Bootstrap = Founding;
+/// The standard name of [`Newcomer`].
+pub type UninitializedNode = Newcomer;
+/// The standard name of [`Standing`].
+pub type BootstrapReply = Standing;
+
 /// The bootstrap status reported by an uninitialized node (one that belongs to no group).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Newcomer {

@@ -116,6 +116,7 @@ mod writes;
 
 pub use effect::{Base, Effect, HardState, Input, Persist, Refusal, RequestId, Timer, WriteId};
 pub use eraft_base::types::Position;
+pub use founding as bootstrap;
 pub use log::{Log, LogError};
 pub use membership::{MemberRecord, Membership};
 pub(crate) use message::NUMBER_MAX;

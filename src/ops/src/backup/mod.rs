@@ -13,9 +13,9 @@
 //! use eraft_ops::{Connection, Reporter};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let surroundings = eraft_client::surroundings("backup")?;
-//! let old = Connection::group("127.0.0.1:5001".parse()?, surroundings.clone());
-//! let new = Connection::sharded("127.0.0.1:6001".parse()?, surroundings);
+//! let env = eraft_client::Env::system("backup")?;
+//! let old = Connection::group("127.0.0.1:5001".parse()?, env.clone());
+//! let new = Connection::sharded("127.0.0.1:6001".parse()?, env);
 //! let reporter = Reporter::default();
 //!
 //! let saved = backup::save(&old, Path::new("backups"), &SaveOptions::default(), &reporter).await?;
