@@ -6,7 +6,7 @@ FUZZ_SEEDS ?= 0..200
 # The simulator's command. `make test` has built it with its tests.
 SIM ?= cargo sim-release
 
-.PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-operations bench-backup bench-porcupine release deb deploy-check mutants torture soak
+.PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -98,6 +98,9 @@ bench-operations: setup ## measure the overhead of metrics, logs and health chec
 
 bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NODES=1 make bench-backup
 	@scripts/bench-backup
+
+bench-build: setup ## compare the build times of HEAD and the last release, in about 25 minutes
+	@scripts/bench-build
 
 bench-porcupine: ## measure the checker; PORCUPINE_TIMINGS=/path/to/timings.jsonl adds a comparison with Porcupine
 	@cargo bench -p eraft-checker --bench porcupine
