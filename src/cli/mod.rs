@@ -201,7 +201,7 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
     #[command(after_help = "Examples:
   eraft delete greeting")]
     Delete(data::Delete),
-    /// Compare and swap: set a key only if its value is OLD; exit code 1 otherwise.
+    /// Compare and swap: set a key only if it has the expected value; exit code 1 otherwise.
     #[command(
         override_usage = "eraft cas [OPTIONS] --ctrlers <A,B,C> <KEY> <OLD> <NEW>\n       \
                           eraft cas [OPTIONS] --ctrlers <A,B,C> --absent <KEY> <NEW>",

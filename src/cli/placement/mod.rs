@@ -64,7 +64,7 @@ The nodes can be started at the new addresses later. Exit code 1 if an address b
 
 Exit code 1 if the config does not exist or is no longer retained.")]
     Query(query::Query),
-    /// Return to the groups, shard owners and pins of an earlier shard config; shards migrate to match.
+    /// Reapply an earlier shard config (groups, shard owners and pins); shards migrate to match.
     #[command(after_help = "Examples:
   eraft query 3 && eraft rollback 3
 

@@ -135,9 +135,9 @@ impl Host {
             }
             // A name that does not exist yet is normal, for example for a pod that has not been scheduled.
             _ if took < SLOW => None,
-            Err(error) => {
-                Some(format!("slow DNS lookup failed ({error}); check the name servers in /etc/resolv.conf"))
-            }
+            Err(error) => Some(format!(
+                "slow DNS lookup, which then failed ({error}); check the name servers in /etc/resolv.conf"
+            )),
             Ok(_) => Some("slow DNS lookup; check the name servers in /etc/resolv.conf".to_owned()),
         };
         if outcome.is_ok() || !has_addresses {

@@ -112,7 +112,7 @@ impl Identity {
         let from = NodeId(hello.from);
         if hello.format_version != FORMAT_VERSION {
             Err(format!(
-                "format version mismatch: got {} from {from}, but this node uses {FORMAT_VERSION}",
+                "message format version mismatch: got {} from {from}, but this node uses {FORMAT_VERSION}",
                 hello.format_version
             ))
         } else if hello.cluster_id != self.cluster_id {

@@ -45,7 +45,7 @@ impl<M: Served> ClientService<M> {
     fn check(&self, hello: &pb::ClientHello) -> Result<Party, String> {
         if hello.format_version != FORMAT_VERSION {
             return Err(format!(
-                "format version mismatch: got {}, but this node uses {FORMAT_VERSION}",
+                "message format version mismatch: got {}, but this node uses {FORMAT_VERSION}",
                 hello.format_version
             ));
         }
@@ -238,7 +238,7 @@ impl<M: Served> Kv for ClientService<M> {
         let (caller, trace) = (Caller::of(request.extensions()), trace_of(&request));
         let payload = request.into_inner().payload;
         let call = pb::Call::decode(payload.clone())
-            .map_err(|error| Status::invalid_argument(format!("cannot decode the call: {error}")))?;
+            .map_err(|error| Status::invalid_argument(format!("cannot decode the request: {error}")))?;
         let party = match self.check(&call.hello.unwrap_or_default()) {
             Ok(party) => party,
             Err(reason) => return Err(Status::failed_precondition(reason)),

@@ -237,8 +237,8 @@ impl Parser<'_, '_> {
     fn check_values(&mut self) -> Result<(), Stopped> {
         let Some(first) = self.state.valueless.first() else { return Ok(()) };
         Err(self.fatal(&format!(
-            "key {} has no value, and neither has any key after it; run etcdctl without --keys-only, or add \
-             --allow-partial to import empty values",
+            "the input has no values from key {} to its end; run etcdctl without --keys-only, or add \
+             --allow-partial to import these keys with empty values",
             shown(&first.key)
         )))
     }

@@ -50,7 +50,7 @@ pub(super) fn redis(field: Field, form: Format, escape: Option<Escape>) -> Resul
     };
     match (escape, ambiguity(&text, form)) {
         (Some(Escape::Raw), _) => latin1(&text).ok_or_else(|| {
-            "contains a character above U+00FF, so the dump was not made with --escape raw".to_owned()
+            "contains a character above U+00FF, so the dump was not made with `rdb --escape raw`".to_owned()
         }),
         (None, Some(ambiguity)) => Err(format!("{ambiguity}; {EXACT_DUMP}")),
         _ => Ok(text.into_bytes()),

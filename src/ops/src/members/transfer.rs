@@ -47,7 +47,10 @@ pub async fn transfer_leadership(connection: &Connection, to: NodeId) -> Result<
     loop {
         let left = deadline.since(around.clock.now());
         if left.is_zero() {
-            return Err(Error::new(ErrorKind::Unavailable, format!("member transfer: timed out: {last}")));
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("member transfer: the leadership transfer timed out; last error: {last}"),
+            ));
         }
         let within = left.min(rpc::ANSWER_MAX);
         let asked = known.iter().map(|address| rpc::answer(*address, within, around));

@@ -101,9 +101,9 @@ async fn open_stores(
     let is_log_missing = log_store.was_blank() && position != Position::default();
     if mutate!(config.mutants, is_log_missing, DiskDamagedLogWiped => false) {
         return Err(ReplicaError::Inconsistent(format!(
-            "the state is at entry {} but the Raft log is missing, and with it this node's votes and \
-             acknowledged entries. Restore the log, or move the whole data directory aside so that the node \
-             rejoins as it would after a disk replacement",
+            "the state machine has applied entries up to {}, but the Raft log is missing, so this node has \
+             lost its votes and the entries that it acknowledged. Restore the log, or move the whole data \
+             directory aside so that the node rejoins as it would after a disk replacement",
             position.index
         )));
     }

@@ -124,7 +124,9 @@ pub(in crate::replica) async fn send(
     for content in contents(&sending, &options, &buggify, wanted) {
         let content = content?;
         if buggify.forces(Point::AbandonedSnapshot) {
-            return Err(SendError::Stream("the transfer was aborted without a reason".to_owned()));
+            return Err(SendError::Stream(
+                "the snapshot transfer ended, and no cause was reported".to_owned(),
+            ));
         }
         let (bytes, pairs_left) = match &content {
             Content::Chunk(chunk) => {
