@@ -10,10 +10,9 @@ use super::operations::reporter;
 use super::output::Output;
 use super::tls::TlsArgs;
 use crate::env::Surroundings;
-use crate::ops::recovery::{self, RecoverOptions, Recovered, RecoveryError, Survivor, UnfenceOptions};
-
-/// The highest epoch that an operator may set. It leaves room for any number of later recoveries.
-const EPOCH_MAX: u64 = u32::MAX as u64;
+use crate::ops::recovery::{
+    self, EPOCH_MAX, RecoverOptions, Recovered, RecoveryError, Survivor, UnfenceOptions,
+};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Recover {

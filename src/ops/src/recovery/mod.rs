@@ -22,11 +22,14 @@ use rustix::process::geteuid;
 
 use crate::{Error, Reporter};
 
+/// The highest epoch that an operator may set. It leaves room for any number of later recoveries.
+pub const EPOCH_MAX: u64 = u32::MAX as u64;
+
 /// The reason why an operation on a data directory failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
-    /// The path is not a data directory of the current user, or the new cluster name is invalid.
+    /// The path is not a data directory of the current user, or an option is invalid.
     #[error(transparent)]
     InvalidInput(#[from] Error),
     /// The data directory is in use by a running node, is corrupt, or could not be written.
@@ -164,6 +167,17 @@ pub async fn unfence(
     options: &UnfenceOptions,
     reporter: &Reporter,
 ) -> Result<GroupIdentity, RecoveryError> {
+    if let Some(epoch) = options.epoch.filter(|epoch| *epoch > EPOCH_MAX) {
+        return Err(
+            Error::invalid_input(format!("epoch {epoch} is too high; the maximum is {EPOCH_MAX}")).into()
+        );
+    }
+    if options.group_id == Some(0) {
+        return Err(Error::invalid_input(
+            "0 is not a valid group ID; use the ID that the cluster expects".to_owned(),
+        )
+        .into());
+    }
     let identity = recovery::unfence(&open(directory)?, options).await.map_err(|error| match error {
         UnfenceError::Node(error) => RecoveryError::Node(error),
         error => RecoveryError::Unfence(error),
@@ -228,6 +242,18 @@ fn check_name(node: &Recovery, cluster_id: &str) -> Result<(), Error> {
 mod tests {
     use super::*;
     use eraft_base::types::{GroupId, NodeId};
+
+    #[tokio::test]
+    async fn unfence_rejects_an_excessive_epoch_and_a_zero_group_id() {
+        for (epoch, group_id, expected) in
+            [(Some(EPOCH_MAX + 1), None, "too high"), (None, Some(0), "group ID")]
+        {
+            let mut options = UnfenceOptions::default();
+            (options.epoch, options.group_id) = (epoch, group_id);
+            let error = unfence(Path::new("missing"), &options, &Reporter::default()).await.unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
 
     #[test]
     fn a_group_of_a_cluster_keeps_its_name_and_gets_an_ending() {
