@@ -276,7 +276,7 @@ impl Save<'_> {
             }
             around.clock.sleep(PAUSE).await;
         }
-        let id = around.draws.draw("backup", saved_ms, 0).bits();
+        let id = around.draws.own_site("backup", saved_ms).next().bits();
         let manifest = Manifest {
             format: FORMAT,
             id: format!("{id:016x}"),
