@@ -9,7 +9,7 @@ use clap::{ArgMatches, Command};
 use super::client::ClientArgs;
 use super::failure::Failure;
 use super::operations::reporter;
-use super::output::Output;
+use super::output::{Output, note};
 use crate::ops::import::{self, Format, ImportOptions, Imported, Input};
 
 /// The format of the input.
@@ -102,7 +102,14 @@ impl Import {
             true => Input::reader("standard input", io::stdin()),
             false => Input::file(&self.file),
         };
-        let connection = client.map(ClientArgs::connect).transpose()?;
+        let connection = match client.map(ClientArgs::connect).transpose() {
+            // A dry run can check the input without the cluster.
+            Err(failure) if self.dry_run => {
+                note(&format!("cannot connect to the cluster: {}", failure.message));
+                None
+            }
+            connection => connection?,
+        };
         let Imported { read, written, skipped, expiring, .. } = match &connection {
             Some(connection) if !self.dry_run => {
                 import::import(connection, input, &options, &reporter()).await?

@@ -34,6 +34,20 @@ fn import_writes_exactly_the_records_before_a_refused_value() {
 }
 
 #[test]
+fn import_dry_run_checks_the_input_although_the_tls_files_are_missing() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, cluster) = (input(directory.path(), &[1]), addresses(free_ports(1), 1));
+    let mut command = eraft();
+    command.args(["import", &file, "--dry-run", "--cluster", &cluster, "--tls-ca"]);
+    let said = run(command.arg(directory.path().join("missing.crt")));
+    assert_eq!(said.code, Some(0), "{said:?}");
+    assert!(
+        said.err.contains("missing.crt") && said.err.contains("size limits were not checked"),
+        "{said:?}"
+    );
+}
+
+#[test]
 fn import_dry_run_reports_every_value_above_the_limit_of_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let node = strict_node(directory.path());
