@@ -7,7 +7,7 @@
 //!
 //! After the preface, both sides send frames, each a four-byte big-endian length followed by the payload. The node's
 //! first frame is empty and confirms that the stream is open. The node closes a stream by sending a status instead of a
-//! frame: [`STATUS`], the status code, and the length-prefixed message.
+//! frame: `STATUS`, the status code, and the length-prefixed message.
 
 use std::io;
 use std::net::SocketAddr;
