@@ -171,14 +171,19 @@ fn an_interrupted_restore_says_how_to_go_on() {
     let other = Single::start(&directory.path().join("other"));
     let mut restore = other.eraft(&["backup", "restore", path]);
     let restoring = restore.stderr(std::process::Stdio::piped()).spawn().unwrap();
-    while other.run(&["scan", "--limit", "1"]).text().is_empty() {}
+    // Keys are written concurrently, and only the first key of the backup gives the restore something to skip.
+    let first = all.keys().next().unwrap();
+    while other.run(&["get", first]).code != Some(0) {}
     crate::support::kill(restoring.id(), libc::SIGINT);
     let stopped = restoring.wait_with_output().unwrap();
     let said = String::from_utf8(stopped.stderr).unwrap();
     assert_eq!(stopped.status.code(), Some(4), "{said}");
-    let (_, skip) =
-        said.trim_end().split_once(&format!("eraft backup restore {path} --skip ")).expect("it says how");
-    assert_eq!(other.run(&["backup", "restore", path, "--skip", skip]).code, Some(0));
+    let (_, command) = said.split_once("to resume, run: eraft ").unwrap_or_else(|| panic!("{said}"));
+    let command: Vec<&str> = command.split_whitespace().collect();
+    // The signal can still arrive before the acknowledgement of the first key.
+    assert!(matches!(command[3..], ["--skip", _] | ["--into-existing"]), "{said}");
+    assert_eq!(command[..3], ["backup", "restore", path]);
+    assert_eq!(other.run(&command).code, Some(0));
     let (there, here) = (node.run(&["export"]), other.run(&["export"]));
     assert!(there.out == here.out && there.text().lines().count() == all.len());
 }
