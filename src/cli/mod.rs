@@ -3,6 +3,7 @@
 //! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
 
+mod api;
 mod backup;
 mod bench;
 mod cert;

@@ -196,6 +196,8 @@ pub(super) struct NodeArgs {
     #[arg(long, value_name = "N")]
     client_requests_max: Option<NonZeroU32>,
     #[command(flatten)]
+    api: super::api::ApiArgs,
+    #[command(flatten)]
     tls: NodeTlsArgs,
     #[command(flatten)]
     log: LogArgs,
@@ -480,6 +482,7 @@ impl NodeArgs {
             data_lost: false,
             controls: Some(Arc::new(live.clone())),
             rate_limiter: self.client_requests_max.map(|max| Arc::new(RateLimiter::new(max))),
+            gateway: self.api.options(),
             authenticator: server.map(|server| Arc::new(server) as _),
             is_draining: watch.draining(),
         };

@@ -208,6 +208,11 @@ fn does(service: &str, command: &[u8]) -> Option<String> {
             Mutation::Append(append) => ("append", append.key),
             Mutation::Delete(delete) => ("delete", delete.key),
             Mutation::Cas(cas) => ("cas", cas.key),
+            Mutation::Write(write) => match write.kind() {
+                kv::WriteKind::WritePut => ("conditional or idempotent put", write.key),
+                kv::WriteKind::WriteAppend => ("conditional or idempotent append", write.key),
+                kv::WriteKind::WriteDelete => ("conditional or idempotent delete", write.key),
+            },
             Mutation::Change(_) | Mutation::Application(_) => return None,
         },
     };

@@ -15,14 +15,20 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/shardkv.proto",
         "proto/admin.proto",
         "proto/backup.proto",
+        "proto/api.proto",
     ];
     let descriptors = protox::compile(protos, ["proto"])?;
     let path = std::path::PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(&path, descriptors.encode_to_vec())?;
+    std::fs::write(
+        path.with_file_name("api.bin"),
+        protox::compile(["proto/api.proto"], ["proto"])?.encode_to_vec(),
+    )?;
     let hashed = HASHED.iter().map(|name| format!(".eraft.raft.v1.{name}"));
     hashed
         .fold(tonic_build::configure(), |builder, name| builder.type_attribute(name, "#[derive(Eq, Hash)]"))
         .bytes(["."])
+        .boxed(".eraft.kv.v1.Mutation.operation.write")
         .file_descriptor_set_path(&path)
         .skip_protoc_run()
         .compile_protos(&protos, &["proto"])?;

@@ -48,6 +48,7 @@ async fn calls_by_themselves() {
         cluster_id: cluster_id.into(),
         party: 0,
         node: 0,
+        ..Default::default()
     };
     let frame = |cluster_id| {
         let call = pb::Call { hello: Some(hello(cluster_id)), request: Some(request.clone()) };

@@ -128,6 +128,7 @@ pub(super) fn mutation(mutation: Option<&kv::Mutation>) -> String {
         Some(Operation::Append(append)) => format!("append {}", key(&append.key)),
         Some(Operation::Delete(delete)) => format!("delete {}", key(&delete.key)),
         Some(Operation::Cas(cas)) => format!("cas {}", key(&cas.key)),
+        Some(Operation::Write(write)) => format!("write {}", key(&write.key)),
         Some(Operation::Change(change)) => of_change(change),
         Some(Operation::Application(command)) => format!("a command of {} bytes", command.len()),
         None => "nothing".to_owned(),

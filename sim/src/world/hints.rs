@@ -55,6 +55,7 @@ fn asked(mutation: Mutation) -> Option<Asked> {
             let expected = expected.map_or_else(none, |expected| written(&expected));
             ("cas".to_owned(), written(&key), written(&new), expected)
         }
+        Operation::Write(_) => return None,
         Operation::Change(_) | Operation::Application(_) => return None, // no history of keys has it
     })
 }

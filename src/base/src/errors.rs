@@ -56,6 +56,18 @@ error_codes! {
     /// The request may have been executed, or may be executed later.
     OutcomeUnknown = "outcome_unknown",
 
+    // The HTTP and typed gRPC APIs.
+    /// The request is malformed, for example because a parameter or header has an invalid value.
+    InvalidRequest = "invalid_request",
+    /// The key does not exist.
+    KeyNotFound = "key_not_found",
+    /// The condition of a write did not hold, so nothing was written.
+    ConditionFailed = "condition_failed",
+    /// The idempotency key was already used for a different request to the same key.
+    IdempotencyKeyReused = "idempotency_key_reused",
+    /// The request needs a feature that some node of the group does not have yet. Finish the rolling upgrade.
+    UpgradeRequired = "upgrade_required",
+
     // Limits.
     /// The key exceeds the size limit.
     KeyTooLarge = "key_too_large",

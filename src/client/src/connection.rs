@@ -23,7 +23,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
-use super::ClientOptions;
+use super::forwarding::Host;
+use super::group::Context;
 use eraft_base::errors::for_display;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
@@ -80,12 +81,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(
-        node: NodeId,
-        address: SocketAddr,
-        options: &ClientOptions,
-        surroundings: Surroundings,
-    ) -> Self {
+    pub(super) fn new(node: NodeId, address: SocketAddr, context: &Context) -> Self {
+        let (options, surroundings) = (&context.options, context.surroundings.clone());
         let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
         let from = options.node.map_or(Party::Client(options.number), Party::Node);
         let route = Route { from, to: Party::Node(node), channel: Channel::Client };
@@ -94,6 +91,8 @@ impl Connection {
             cluster_id: options.cluster_id.clone(),
             party: options.number,
             node: options.node.map_or(0, |node| node.0),
+            forwards: context.forwarding.is_some(),
+            cluster: 0,
         };
         let connect_timeout = Duration::from_millis(options.attempt_ms);
         let mutants = options.mutants;
@@ -102,6 +101,7 @@ impl Connection {
             route,
             address,
             hello,
+            host: context.host().cloned(),
             connect_timeout,
             surroundings: surroundings.clone(),
             mutants,
@@ -205,6 +205,7 @@ struct Task {
     route: Route,
     address: SocketAddr,
     hello: pb::ClientHello,
+    host: Option<Arc<dyn Host>>,
     connect_timeout: Duration,
     surroundings: Surroundings,
     mutants: Mutants,
@@ -251,7 +252,7 @@ impl Task {
         }
         let (frames, receiver) = mpsc::channel::<Bytes>(FRAMES_PER_STREAM_MAX);
         let link = self.surroundings.link.clone();
-        let hello = Splitter::default().split(&self.hello);
+        let hello = self.hello();
         let outbound = link.outbound(self.route, channel_frames(receiver));
         let outbound = outgoing(hello, outbound, |payload| pb::Frame { payload });
         let (permitted, dialing) = (link.connect(self.route), link.dial(self.address));
@@ -282,12 +283,18 @@ impl Task {
             Err(error) => Err(Lost::NotSent(format!("cannot connect: {error}"))),
             Ok(Opened::Refused(status)) => Err(refused(&status)),
             Ok(Opened::Session(Session { mut requests, replies })) => {
-                for frame in Splitter::default().split(&self.hello) {
+                for frame in self.hello() {
                     requests.push(&frame);
                 }
                 Ok(Some(self.stream(Outlet::Direct(requests), replies)))
             }
         }
+    }
+
+    /// The first frames of a stream. A node may learn its cluster's ID after the client was created.
+    fn hello(&self) -> Vec<Bytes> {
+        let cluster = self.host.as_ref().map_or(0, |host| host.cluster());
+        Splitter::default().split(&pb::ClientHello { cluster, ..self.hello.clone() })
     }
 
     fn connect_timed_out(&self) -> Lost {

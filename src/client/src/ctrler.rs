@@ -274,6 +274,14 @@ impl ConfigCache {
         self.lock().as_ref().map(|known| known.config.clone())
     }
 
+    /// Starts with `config`, which does not come from the controllers, unless a usable config is already known.
+    pub(super) fn seed(&self, config: Config) -> Arc<Config> {
+        let mut known = self.lock();
+        known.take_if(|known| known.config.groups.is_empty());
+        let doubtful_from = self.ctrlers.context.clock().now().after(ADOPTED_WITHIN);
+        known.get_or_insert_with(|| Known { config: Arc::new(config), doubtful_from }).config.clone()
+    }
+
     /// Whether `config` may be out of date: it is so old that every group should have adopted it, or another operation
     /// has since fetched a config with a lower number.
     pub(super) fn is_old(&self, config: &Arc<Config>) -> bool {

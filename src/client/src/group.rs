@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use super::connection::Connection;
+use super::forwarding::Forwarding;
 use super::session::Session;
 use super::{ClientOptions, Outcome};
 pub(super) use attempts::{Attempt, Attempts};
@@ -28,7 +29,7 @@ use eraft_env::buggify::Point;
 use eraft_env::names::one_dialable;
 use eraft_env::random::{Draw, Site};
 use eraft_env::timers::{Clock, Moment};
-use eraft_env::trace::TraceId;
+use eraft_env::trace::{TraceId, TraceParent};
 use eraft_proto::kv::{self as pb, RefusedReason, reply, request};
 
 /// The state that all parts of a client share.
@@ -37,15 +38,34 @@ pub(super) struct Context {
     pub surroundings: Surroundings,
     /// The trace that the client's operations belong to.
     pub trace: OnceLock<TraceId>,
+    /// Set if the client forwards requests for other callers.
+    pub forwarding: Option<Forwarding>,
     jitter: Mutex<Site>,
     ids: Mutex<Site>,
 }
 
 impl Context {
     pub(super) fn new(options: ClientOptions, surroundings: Surroundings) -> Arc<Self> {
+        Arc::new(Self::plain(options, surroundings))
+    }
+
+    pub(super) fn forwarding(
+        options: ClientOptions,
+        surroundings: Surroundings,
+        forwarding: Forwarding,
+    ) -> Arc<Self> {
+        Arc::new(Self { forwarding: Some(forwarding), ..Self::plain(options, surroundings) })
+    }
+
+    fn plain(options: ClientOptions, surroundings: Surroundings) -> Self {
         let jitter = Mutex::new(surroundings.draws.site("client-backoff", options.number));
         let ids = Mutex::new(surroundings.draws.own_site("client-id", options.number));
-        Arc::new(Self { options, surroundings, trace: OnceLock::new(), jitter, ids })
+        Self { options, surroundings, trace: OnceLock::new(), forwarding: None, jitter, ids }
+    }
+
+    /// Creates a connection to `node` at `address`.
+    fn connect(&self, node: NodeId, address: SocketAddr) -> Arc<Connection> {
+        Arc::new(Connection::new(node, address, self))
     }
 
     pub(super) fn clock(&self) -> &Clock {
@@ -80,12 +100,35 @@ pub(super) struct Request<'a> {
     pub shard: Option<ShardId>,
     /// The session of a mutation. If set, an attempt that got no response may have been executed.
     pub session: Option<&'a Session>,
+    /// The span that the request belongs to.
+    pub parent: Option<TraceParent>,
 }
 
 impl Request<'_> {
     /// Creates a request without a session, for a read-only or idempotent operation.
     pub(super) fn new(operation: request::Operation) -> Self {
-        Self { operation, shard: None, session: None }
+        Self { operation, shard: None, session: None, parent: None }
+    }
+
+    /// Whether any replica may answer the request.
+    fn is_stale_read(&self) -> bool {
+        matches!(&self.operation, request::Operation::Get(get) if get.stale)
+    }
+
+    /// How long a node may deliberately delay its reply.
+    fn wait(&self) -> Duration {
+        let request::Operation::Changes(changes) = &self.operation else { return Duration::ZERO };
+        Duration::from_millis(changes.wait_ms)
+    }
+
+    /// Whether nodes before log version 3 do not know the operation.
+    fn is_recent(&self) -> bool {
+        match &self.operation {
+            request::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) => {
+                matches!(mutation.operation, Some(pb::mutation::Operation::Write(_)))
+            }
+            operation => matches!(operation, request::Operation::Changes(_)),
+        }
     }
 }
 
@@ -148,12 +191,7 @@ impl Referral {
 impl Group {
     /// Creates a group with these members. Connections are opened on first use.
     pub(super) fn new(context: Arc<Context>, members: &BTreeMap<NodeId, SocketAddr>) -> Self {
-        let connection = |(node, address): (&NodeId, &SocketAddr)| {
-            (
-                *node,
-                Arc::new(Connection::new(*node, *address, &context.options, context.surroundings.clone())),
-            )
-        };
+        let connection = |(node, address): (&NodeId, &SocketAddr)| (*node, context.connect(*node, *address));
         let connections = members.iter().map(connection).collect();
         let last_listed = members.keys().last();
         let end = |node: Option<&NodeId>| node.copied().unwrap_or_default();
@@ -167,9 +205,7 @@ impl Group {
         let mut members = self.lock();
         let connection = members.get_mut(&node)?;
         if connection.has_ended() {
-            let Context { options, surroundings, .. } = &*self.context;
-            let (node, address) = (connection.node(), connection.address());
-            *connection = Arc::new(Connection::new(node, address, options, surroundings.clone()));
+            *connection = self.context.connect(connection.node(), connection.address());
         }
         Some(connection.clone())
     }
@@ -177,6 +213,12 @@ impl Group {
     /// The member to ask first.
     pub(super) fn first(&self) -> NodeId {
         NodeId(self.first.load(Ordering::Relaxed))
+    }
+
+    /// The member to ask first for `request`. A stale read goes to the client's own node if that is a member.
+    pub(super) fn first_for(&self, request: &Request<'_>) -> NodeId {
+        let host = self.context.host().filter(|_| request.is_stale_read());
+        host.and_then(|host| member_at(&self.lock(), host.address())).unwrap_or_else(|| self.first())
     }
 
     /// The number of known members.
@@ -221,12 +263,10 @@ impl Group {
         if let Some(node) = member_at(members, address) {
             return Some(node);
         }
-        let Context { options, surroundings, .. } = &*self.context;
         let mut behind = (1..=ADDRESSES_MAX as u64).map(|place| NodeId(self.last_listed.0 + place));
         let free = behind.find(|node| !members.contains_key(node))?;
-        let node = surroundings.link.node_at(address, id);
-        let connection = Connection::new(node, address, options, surroundings.clone());
-        members.insert(free, Arc::new(connection));
+        let node = self.context.surroundings.link.node_at(address, id);
+        members.insert(free, self.context.connect(node, address));
         Some(free)
     }
 
@@ -301,7 +341,7 @@ impl Group {
 impl Router for Group {
     async fn send(&self, request: &Request<'_>, deadline: Moment) -> Outcome<pb::Done> {
         let mut attempts = Attempts::new(&self.context, request, deadline);
-        let mut node = self.first();
+        let mut node = self.first_for(request);
         if self.context.surroundings.buggify.forces(Point::ForgetfulClient) {
             node = self.after(node);
         }

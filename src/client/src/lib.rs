@@ -25,14 +25,17 @@
 mod application;
 mod connection;
 mod ctrler;
+mod discover;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
+mod forwarding;
 mod group;
 pub mod history;
 mod members;
 mod scan;
 mod session;
 mod shards;
+pub mod store;
 #[cfg(all(test, not(madsim)))]
 mod testing;
 #[cfg(all(test, not(madsim)))]
@@ -47,6 +50,8 @@ use bytes::Bytes;
 
 use crate::history::{Operation, OperationResult, Outcome as Recorded, Recorder};
 pub use ctrler::{ConfigCache, Found, Which};
+#[doc(hidden)]
+pub use discover::{Topology, discover};
 pub use eraft_base::addresses::Addresses;
 pub use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
@@ -56,11 +61,14 @@ use eraft_env::Surroundings;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceId;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
+#[doc(hidden)]
+pub use forwarding::Host;
 #[cfg(not(madsim))]
 #[doc(hidden)]
 pub use members::look_up;
 pub use members::{members, named_members};
 pub use scan::Page;
+pub use store::{Error, Store};
 #[doc(hidden)]
 pub use transfer::Handover;
 
@@ -209,7 +217,10 @@ enum Target {
 impl Client {
     /// Creates a client of the group whose members are `options.nodes`. The client connects on first use.
     pub fn new(options: ClientOptions, surroundings: Surroundings, recorder: Option<Arc<Recorder>>) -> Self {
-        let context = Context::new(options, surroundings);
+        Self::of_group(Context::new(options, surroundings), recorder)
+    }
+
+    fn of_group(context: Arc<Context>, recorder: Option<Arc<Recorder>>) -> Self {
         let group = Group::new(context.clone(), &context.options.nodes);
         let session = Session::new(context.clone(), None);
         Self { context, recorder, target: Target::Group(Box::new(group), Box::new(session)) }
@@ -223,7 +234,10 @@ impl Client {
         recorder: Option<Arc<Recorder>>,
     ) -> Self {
         let context = Context::new(options.clone(), surroundings.clone());
-        let ctrlers = Client::new(options, surroundings, None);
+        Self::of_shards(context, Client::new(options, surroundings, None), recorder)
+    }
+
+    fn of_shards(context: Arc<Context>, ctrlers: Client, recorder: Option<Arc<Recorder>>) -> Self {
         let shards = Shards::new(context.clone(), ConfigCache::new(ctrlers));
         Self { context, recorder, target: Target::Shards(Box::new(shards)) }
     }
@@ -339,7 +353,7 @@ async fn read_or_mutate(
     match mutation_of(operation) {
         None => {
             let get = pb::Get { key: operation.key().clone(), stale: false };
-            let request = Request { operation: request::Operation::Get(get), shard, session: None };
+            let request = Request { shard, ..Request::new(request::Operation::Get(get)) };
             router.send(&request, deadline).await
         }
         Some(mutation) => session.execute(router, mutation, deadline).await,

@@ -10,6 +10,7 @@ use super::shards::Shards;
 use super::{Client, Outcome, Target, own, unexpected};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
+use eraft_env::trace::TraceParent;
 use eraft_proto::kv::{self as pb, done, request};
 
 /// The most shards that one scan asks at the same time.
@@ -33,6 +34,7 @@ struct Query {
     prefix: Bytes,
     after: Option<Bytes>,
     pairs_max: usize,
+    parent: Option<TraceParent>,
 }
 
 impl Client {
@@ -46,8 +48,19 @@ impl Client {
     /// of a scan always come from different points in time. No key is returned twice, and no key that existed
     /// throughout the scan is missed.
     pub async fn scan(&self, prefix: Bytes, after: Option<Bytes>, pairs_max: usize) -> Outcome<Page> {
-        let query = Query { prefix, after, pairs_max: pairs_max.max(1) };
-        let deadline = self.context.deadline();
+        self.scan_in(None, prefix, after, pairs_max, self.context.deadline()).await
+    }
+
+    /// Like [`Client::scan`], as a part of the span `parent`.
+    pub(super) async fn scan_in(
+        &self,
+        parent: Option<TraceParent>,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        pairs_max: usize,
+        deadline: Moment,
+    ) -> Outcome<Page> {
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent };
         match &self.target {
             Target::Group(group, _) => page(&**group, None, &query, deadline).await,
             Target::Shards(shards) => whole_page(shards, &query, deadline).await,
@@ -74,7 +87,7 @@ impl Client {
         after: Option<Bytes>,
         pairs_max: usize,
     ) -> Outcome<Page> {
-        let query = Query { prefix, after, pairs_max: pairs_max.max(1) };
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent: None };
         let deadline = self.context.deadline();
         match &self.target {
             Target::Group(group, _) => page(&**group, part, &query, deadline).await,
@@ -141,7 +154,7 @@ async fn page(
         pairs_max: query.pairs_max as u64,
         stale: false,
     };
-    let request = Request { operation: request::Operation::Scan(scan), shard, session: None };
+    let request = Request { shard, parent: query.parent, ..Request::new(request::Operation::Scan(scan)) };
     router.send(&request, deadline).await.and_then(|done| match done.result {
         Some(done::Result::Scan(result)) => {
             let pairs = result.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect();

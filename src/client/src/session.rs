@@ -16,7 +16,7 @@ use super::group::{Context, Request, Router};
 use super::{Outcome, Refused};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
-use eraft_env::trace::CommandId;
+use eraft_env::trace::{CommandId, TraceParent};
 use eraft_proto::kv::{self as pb, mutation, request};
 
 /// The most sessions that one operation opens in place of expired ones. One is enough, unless clocks jump.
@@ -87,6 +87,17 @@ impl Session {
         mutation: mutation::Operation,
         deadline: Moment,
     ) -> Outcome<pb::Done> {
+        self.execute_in(None, router, mutation, deadline).await
+    }
+
+    /// Like [`Self::execute`], as a part of the span `parent`.
+    pub(super) async fn execute_in(
+        &self,
+        parent: Option<TraceParent>,
+        router: &impl Router,
+        mutation: mutation::Operation,
+        deadline: Moment,
+    ) -> Outcome<pb::Done> {
         let mut renewals = 0;
         loop {
             let (_place, number) = match self.number(router, deadline).await {
@@ -101,8 +112,9 @@ impl Session {
             };
             tracing::debug!(target: "eraft::client::session", command = %CommandId::of(&execute), "sending");
             let operation = request::Operation::Execute(execute);
-            let outcome =
-                router.send(&Request { operation, shard: self.shard, session: Some(self) }, deadline).await;
+            let outcome = router
+                .send(&Request { operation, shard: self.shard, session: Some(self), parent }, deadline)
+                .await;
             // The mutation was certainly not executed, whatever the reason. If its session is gone too, it may safely
             // run in another.
             let turned_down = matches!(&outcome, Outcome::Refused(refused) if !refused.unavailable);
@@ -117,7 +129,7 @@ impl Session {
     pub(super) async fn close(&self, router: &impl Router, deadline: Moment) {
         let Some(client) = self.leave() else { return };
         let operation = request::Operation::CloseSession(pb::CloseSession { client: Some(client) });
-        router.send(&Request { operation, shard: self.shard, session: None }, deadline).await;
+        router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
@@ -216,7 +228,7 @@ impl Session {
         }
         let client = self.offer();
         let operation = request::Operation::OpenSession(pb::OpenSession { client: Some(client) });
-        let opened = router.send(&Request { operation, shard: self.shard, session: None }, deadline).await;
+        let opened = router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
         let mut state = self.lock();
         state.offered = None;
         match opened {

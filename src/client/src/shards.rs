@@ -34,7 +34,7 @@ const CLOSING_MAX: usize = 64;
 
 pub(super) struct Shards {
     context: Arc<Context>,
-    configs: ConfigCache,
+    configs: Arc<ConfigCache>,
     known: Mutex<Known>,
 }
 
@@ -67,7 +67,12 @@ struct Asked {
 
 impl Shards {
     pub(super) fn new(context: Arc<Context>, configs: ConfigCache) -> Self {
-        Self { context, configs, known: Mutex::default() }
+        Self { context, configs: Arc::new(configs), known: Mutex::default() }
+    }
+
+    /// Returns a router with the same config cache and its own connections.
+    pub(super) fn sibling(&self) -> Self {
+        Self { context: self.context.clone(), configs: self.configs.clone(), known: Mutex::default() }
     }
 
     pub(super) fn configs(&self) -> &ConfigCache {
@@ -114,6 +119,9 @@ impl Shards {
     pub(super) async fn config(&self, deadline: Moment) -> Result<Arc<Config>, Refused> {
         if let Some(config) = self.configs.known().filter(|config| !config.groups.is_empty()) {
             return Ok(config);
+        }
+        if let Some(config) = self.context.host_config().await {
+            return Ok(self.configs.seed(config));
         }
         let unavailable = |detail| Refused { unavailable: true, detail };
         let nobody = || unavailable("no group has joined the cluster".to_owned());
@@ -250,7 +258,7 @@ impl Router for Shards {
                     continue;
                 }
             };
-            let first = group.first();
+            let first = group.first_for(request);
             let node = next.take().unwrap_or(first);
             match attempts.at(&group, node).await {
                 Attempt::Ended(outcome) if !attempts.is_barred(&group) => return outcome,

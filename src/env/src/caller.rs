@@ -58,7 +58,12 @@ pub trait Refusals: Send + Sync + 'static {
 
 /// The party at the other end of a connection.
 #[derive(Clone)]
-pub struct Caller(Option<Arc<Party>>);
+pub struct Caller {
+    /// `None` if the caller is trusted without having been identified.
+    party: Option<Arc<Party>>,
+    has_certificate: bool,
+    forwards: bool,
+}
 
 /// A caller's identity and permissions.
 pub struct Party {
@@ -79,7 +84,38 @@ pub struct Party {
 impl Caller {
     /// Creates a caller with the given identity and permissions.
     pub fn new(party: Party) -> Self {
-        Self(Some(Arc::new(party)))
+        Self { party: Some(Arc::new(party)), ..Self::internal() }
+    }
+
+    /// A caller within the node's own process, which has every role.
+    #[doc(hidden)]
+    pub fn internal() -> Self {
+        Self { party: None, has_certificate: false, forwards: false }
+    }
+
+    /// Sets whether the caller's ID is the name in a verified certificate.
+    #[doc(hidden)]
+    pub fn with_certificate(self, has_certificate: bool) -> Self {
+        Self { has_certificate, ..self }
+    }
+
+    /// Sets whether the caller claims to forward the requests of other callers. The claim alone grants nothing.
+    #[doc(hidden)]
+    pub fn forwarding(self, forwards: bool) -> Self {
+        Self { forwards, ..self }
+    }
+
+    /// Whether the caller claims to forward the requests of other callers.
+    #[doc(hidden)]
+    pub fn forwards(&self) -> bool {
+        self.forwards
+    }
+
+    /// The scope of the caller's idempotency keys: the name in its certificate. Callers without a certificate share the
+    /// empty scope, because a retry through a proxy may come from another IP address.
+    #[doc(hidden)]
+    pub fn idempotency_scope(&self) -> &str {
+        if self.has_certificate { self.id() } else { "" }
     }
 
     /// A caller without TLS at the address `from`, in a cluster that does not use it.
@@ -94,7 +130,7 @@ impl Caller {
     /// in the simulator.
     #[doc(hidden)]
     pub fn of(extensions: &tonic::Extensions) -> Self {
-        extensions.get::<Self>().cloned().unwrap_or(Self(None))
+        extensions.get::<Self>().cloned().unwrap_or_else(Self::internal)
     }
 
     /// An unidentified caller with no roles.
@@ -108,7 +144,7 @@ impl Caller {
     /// Returns an error unless the caller has one of the roles in `needed`. `what` names the call in the error message.
     #[doc(hidden)]
     pub fn check(&self, what: &str, needed: &[Role]) -> Result<(), String> {
-        let Some(party) = &self.0 else { return Ok(()) };
+        let Some(party) = &self.party else { return Ok(()) };
         if party.roles.iter().any(|role| needed.contains(role)) {
             return Ok(());
         }
@@ -140,7 +176,7 @@ impl Caller {
     /// Returns an error if the caller claims to be `node` but its certificate belongs to another node.
     #[doc(hidden)]
     pub fn check_node(&self, node: &str) -> Result<(), String> {
-        let Some(party) = &self.0 else { return Ok(()) };
+        let Some(party) = &self.party else { return Ok(()) };
         match &party.nodes {
             Some(nodes) if !nodes.iter().any(|own| own == node) => {
                 let reason = format!(
@@ -156,13 +192,13 @@ impl Caller {
     /// The caller's rate limit key.
     #[doc(hidden)]
     pub fn id(&self) -> &str {
-        self.0.as_ref().map_or("", |party| &party.id)
+        self.party.as_ref().map_or("", |party| &party.id)
     }
 
     /// Writes an operator's request to `node`, and its outcome, to the audit log.
     #[doc(hidden)]
     pub fn audit(&self, node: eraft_base::types::NodeId, what: impl FnOnce() -> String, outcome: &str) {
-        if let Some(party) = &self.0 {
+        if let Some(party) = &self.party {
             tracing::info!(target: "audit", %node, who = party.name, what = what(), outcome, "operator");
         }
     }

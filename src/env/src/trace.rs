@@ -43,15 +43,7 @@ pub struct TraceId(u128);
 impl TraceId {
     /// Parses the trace ID from a `traceparent` header. Returns `None` if the header is invalid.
     pub fn from_traceparent(text: &str) -> Option<Self> {
-        let mut parts = text.trim().split('-');
-        let mut hex = |digits: usize| {
-            let part = parts.next()?;
-            let is_hex = part.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-            (is_hex && part.len() == digits).then(|| u128::from_str_radix(part, 16).ok())?
-        };
-        let (version, trace, parent, _flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
-        let is_over = version != 0 || parts.next().is_none();
-        (version != 0xff && trace != 0 && parent != 0 && is_over).then_some(Self(trace))
+        TraceParent::parse(text).map(|parent| parent.trace)
     }
 
     /// Generates a random trace ID.
@@ -74,6 +66,34 @@ impl TraceId {
 impl fmt::Display for TraceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
+    }
+}
+
+/// The content of a `traceparent` header: the span that a request belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TraceParent {
+    /// The ID of the trace.
+    pub trace: TraceId,
+    /// The ID of the parent span; never 0.
+    pub span: u64,
+    /// Whether the caller records this trace.
+    pub is_sampled: bool,
+}
+
+impl TraceParent {
+    /// Parses a `traceparent` header. Returns `None` if the header is invalid.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.trim().split('-');
+        let mut hex = |digits: usize| {
+            let part = parts.next()?;
+            let is_hex = part.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+            (is_hex && part.len() == digits).then(|| u128::from_str_radix(part, 16).ok())?
+        };
+        let (version, trace, span, flags) = (hex(2)?, hex(32)?, hex(16)?, hex(2)?);
+        let is_over = version != 0 || parts.next().is_none();
+        let parent = Self { trace: TraceId(trace), span: span as u64, is_sampled: flags & 1 == 1 };
+        (version != 0xff && trace != 0 && span != 0 && is_over).then_some(parent)
     }
 }
 

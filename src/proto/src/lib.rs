@@ -47,5 +47,13 @@ package!(
     backup = "eraft.backup.v1"
 );
 
+package!(
+    /// The typed key-value API for applications.
+    api = "eraft.api.v1"
+);
+
+/// The encoded file descriptor set of [`api`], for gRPC server reflection.
+pub const API_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/api.bin"));
+
 /// The version of the messages between peers and of the data on disk.
 pub const FORMAT_VERSION: u32 = 1;

@@ -58,6 +58,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the answer has * bytes; at most * are allowed", ReplyTooLarge),
     ("this client exceeded the node's per-client rate limit *", RateLimited),
     ("the node is overloaded: *", Overloaded),
+    ("conditional writes, idempotency keys and watches need a later version on *", UpgradeRequired),
     ("the session was closed", SessionExpired),
     ("the session is not open", SessionExpired),
     ("* sessions are open, and none is idle", TooManySessions),

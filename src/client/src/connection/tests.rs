@@ -21,8 +21,8 @@ const LARGE: usize = 32 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn connection(address: SocketAddr) -> Connection {
-    let options = ClientOptions { attempt_ms: 20_000, ..options(address) };
-    Connection::new(NodeId(1), address, &options, surroundings())
+    let options = crate::ClientOptions { attempt_ms: 20_000, ..options(address) };
+    Connection::new(NodeId(1), address, &super::Context::new(options, surroundings()))
 }
 
 fn request(bytes: usize) -> Traced {

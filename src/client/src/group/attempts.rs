@@ -116,7 +116,7 @@ impl<'a> Attempts<'a> {
 
     async fn call(&self, connection: &Connection) -> Result<pb::Reply, Lost> {
         let left = self.deadline.since(self.context.clock().now());
-        let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms));
+        let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms) + self.request.wait());
         if self.context.surroundings.buggify.forces(Point::HastyClient) {
             left /= HASTE;
         }
@@ -127,13 +127,22 @@ impl<'a> Attempts<'a> {
             operation: Some(self.request.operation.clone()),
             shard: self.request.shard.map(|shard| shard.0),
         };
-        let request = Traced { request, trace: self.context.trace.get().copied() };
+        let trace = self.request.parent.map(|parent| parent.trace).or(self.context.trace.get().copied());
+        let request = Traced { request, trace };
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
             return Err(Lost::TurnedAway(detail));
         }
-        connection.call(request, left).await
+        let Some(host) = self.context.host().filter(|host| host.address() == connection.address()) else {
+            return connection.call(request, left).await;
+        };
+        let reply = host.call(request).ok_or_else(|| Lost::NotSent("this node has stopped".to_owned()))?;
+        self.context
+            .clock()
+            .within(left, reply)
+            .await
+            .ok_or_else(|| Lost::Sent(format!("no answer within {left:?}")))
     }
 
     /// Returns what `reply` means, or `None` if `node` will never take the request; and the reason.
@@ -141,7 +150,9 @@ impl<'a> Attempts<'a> {
         group.heard(node, reply.outcome.as_ref());
         let refused = match reply.outcome {
             Some(reply::Outcome::Done(done)) => {
-                group.first.store(node.0, Ordering::Relaxed);
+                if !self.request.is_stale_read() {
+                    group.first.store(node.0, Ordering::Relaxed);
+                }
                 return (Some(Attempt::Ended(Outcome::Ok(done))), String::new());
             }
             Some(reply::Outcome::Unknown(unknown)) => {
@@ -173,8 +184,16 @@ impl<'a> Attempts<'a> {
             {
                 Attempt::OtherShard
             }
+            // An older node decodes the request as an empty one.
+            RefusedReason::RefusedMalformed if self.request.is_recent() => {
+                let detail = "conditional writes, idempotency keys and watches need a later version on this node; finish the \
+                              rolling upgrade";
+                return (None, detail.to_owned());
+            }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
-            RefusedReason::RefusedFull | RefusedReason::RefusedSessionsFull => {
+            RefusedReason::RefusedFull
+            | RefusedReason::RefusedSessionsFull
+            | RefusedReason::RefusedNotUpgraded => {
                 self.note(refused.detail.clone());
                 Attempt::Ended(self.refused(true))
             }

@@ -12,6 +12,8 @@
 //! | `k/` user key | The user's value, unmodified |
 //! | `s/` 16-byte client ID, big endian | [`proto::kv::Session`](eraft_proto::kv::Session) |
 //! | `t` | [`proto::kv::SessionTable`](eraft_proto::kv::SessionTable) |
+//! | `ti` 32-byte ID | [`proto::kv::IdempotencyRecord`](eraft_proto::kv::IdempotencyRecord) |
+//! | `tq` 8-byte number, big endian | [`proto::kv::IdempotencyExpiry`](eraft_proto::kv::IdempotencyExpiry) |
 //!
 //! These key ranges are disjoint, whatever bytes a user key contains.
 //!
@@ -28,6 +30,7 @@
 //! limits are replayed after a restart with new ones. The active mutant still affects the result, which is
 //! why `kv.no_dedup` is enabled for a whole group.
 
+mod etag;
 mod machine;
 mod operation;
 
@@ -37,20 +40,29 @@ mod machine_tests;
 mod model_tests;
 #[cfg(test)]
 mod version_tests;
+#[cfg(test)]
+mod write_tests;
 
 use crate::session::{Reply, SessionCommand, SessionLimits, WINDOW_CEILING};
 use eraft_proto::kv::Limits;
 
 pub use crate::session::Reply as KvReply;
+pub use etag::{ETag, InvalidETag};
 pub use machine::{KvAnswer, KvMachine, KvQuery, KvStatus};
 #[doc(hidden)]
-pub use operation::USER_PREFIX;
+pub use operation::{USER_PREFIX, key_of, unconditional};
 
 /// The upper bound for `value_bytes_max`. A value must fit into a few 4 MiB messages.
 pub const VALUE_BYTES_CEILING: usize = 8 << 20;
 
 /// The upper bound for `key_bytes_max`.
 pub const KEY_BYTES_CEILING: usize = 64 << 10;
+
+/// The hash by which a change log names a key; see `ChangesResult` in `proto/kv.proto`.
+#[doc(hidden)]
+pub fn change_hash(key: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(key)
+}
 
 /// Limits on keys, values and sessions. Each command carries them; see the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

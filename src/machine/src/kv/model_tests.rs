@@ -62,7 +62,9 @@ impl Model {
 
     fn execute(&mut self, operation: &Operation) -> Did {
         let (key, value) = match operation {
-            Operation::Change(_) | Operation::Application(_) => panic!("it is of another service"),
+            Operation::Write(_) | Operation::Change(_) | Operation::Application(_) => {
+                panic!("it is never generated")
+            }
             Operation::Put(put) => (&put.key, put.value.to_vec()),
             Operation::Append(append) => {
                 let old = self.values.get(&append.key[..]).cloned().unwrap_or_default();

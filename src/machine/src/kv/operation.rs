@@ -1,16 +1,16 @@
-//! The key-value mutations: put, append, delete and compare-and-swap.
+//! The key-value mutations: put, append, delete, compare-and-swap and conditional writes.
 //!
 //! Invariants:
 //! - A missing key is always distinct from an empty value.
 //! - A mutation writes either its one key or nothing. A rejection depends only on the view, the mutation and
 //!   the limits, so all replicas reject the same mutations.
 
-use super::KvLimits;
+use super::{ETag, KvLimits};
 use crate::session::SessionCommand;
 use crate::view::{Batch, View, ViewError};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{Append, Cas, Delete, Put};
+use eraft_proto::kv::{Append, Cas, Delete, Put, Tags, Write, WriteKind};
 
 /// User keys live under this prefix.
 #[doc(hidden)]
@@ -55,6 +55,12 @@ pub(super) fn execute(
             }
             new.into()
         }
+        Operation::Write(write) => {
+            if !condition_holds(view, &stored, &write)? {
+                return Ok(Did::CasMismatch(true));
+            }
+            return execute(view, limits, unconditional(*write), batch);
+        }
         Operation::Change(_) | Operation::Application(_) => unreachable!("it has no key"),
     };
     if value.len() > limits.value_bytes_max {
@@ -62,6 +68,34 @@ pub(super) fn execute(
     }
     batch.put(stored, value);
     Ok(Did::Done(true))
+}
+
+/// Whether the value under `stored` satisfies the conditions of `write`.
+fn condition_holds(view: &dyn View, stored: &[u8], write: &Write) -> Result<bool, ViewError> {
+    if write.if_match.is_none() && write.if_none_match.is_none() {
+        return Ok(true);
+    }
+    let value = view.peek(stored)?;
+    let contains = |tags: &Tags| {
+        value.as_ref().is_some_and(|value| {
+            tags.any || {
+                let tag = ETag::of(value);
+                tags.hashes.iter().any(|hash| hash == &tag.as_bytes()[..])
+            }
+        })
+    };
+    Ok(write.if_match.as_ref().is_none_or(contains) && !write.if_none_match.as_ref().is_some_and(contains))
+}
+
+/// Returns the plain mutation that `write` performs if its conditions hold.
+#[doc(hidden)]
+pub fn unconditional(write: Write) -> Operation {
+    let (kind, Write { key, value, .. }) = (write.kind(), write);
+    match kind {
+        WriteKind::WritePut => Operation::Put(Put { key, value }),
+        WriteKind::WriteAppend => Operation::Append(Append { key, value }),
+        WriteKind::WriteDelete => Operation::Delete(Delete { key }),
+    }
 }
 
 impl SessionCommand {
@@ -72,12 +106,14 @@ impl SessionCommand {
 }
 
 /// The key that an operation changes; `None` if it is of another service.
-fn key_of(operation: &Operation) -> Option<&[u8]> {
+#[doc(hidden)]
+pub fn key_of(operation: &Operation) -> Option<&[u8]> {
     match operation {
         Operation::Put(Put { key, .. })
         | Operation::Append(Append { key, .. })
         | Operation::Delete(Delete { key })
         | Operation::Cas(Cas { key, .. }) => Some(key),
+        Operation::Write(write) => Some(&write.key),
         Operation::Change(_) | Operation::Application(_) => None,
     }
 }

@@ -7,8 +7,10 @@
 //! - A mutation, its cached reply and the session table are written atomically in one batch.
 //! - No mutation is executed without an open session.
 //!
-//! Session records are stored under the prefix `s/`, and the session table under the key `t`.
+//! Session records are stored under the prefix `s/`, and the session table under the key `t`. `idempotency.rs`
+//! deduplicates writes across sessions.
 
+mod idempotency;
 mod record;
 mod table;
 
@@ -20,6 +22,8 @@ use eraft_base::types::Position;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
 
+use idempotency::Keyed;
+pub use idempotency::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, Sessions, acknowledge, look_up, remember};
 #[doc(hidden)]
@@ -112,9 +116,9 @@ pub(crate) fn apply(
             sessions.close(&client, &mut batch)?;
             Reply::SessionClosed
         }
-        Kind::Execute(request) => execute_once(limits, mutants, &sessions, request, &mut batch, execute)?,
+        Kind::Execute(request) => execute_once(limits, mutants, &mut sessions, request, &mut batch, execute)?,
     };
-    sessions.finish(&mut batch);
+    sessions.finish(&mut batch)?;
     Ok((batch, reply))
 }
 
@@ -122,7 +126,7 @@ pub(crate) fn apply(
 fn execute_once(
     limits: &SessionLimits,
     mutants: Mutants,
-    sessions: &Sessions<'_>,
+    sessions: &mut Sessions<'_>,
     request: Request,
     batch: &mut Batch,
     execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
@@ -156,8 +160,7 @@ fn execute_once(
         ),
         Number::Known(kept) => Reply::Mutation(sessions.result(&client, &kept)?),
         Number::New => {
-            let did = execute(request.operation, batch)?;
-            let result = MutationResult { result: Some(did), index: sessions.index().0 };
+            let result = execute_unless_recorded(sessions, request.operation, batch, execute)?;
             mutate!(mutants, remember(&mut session, request.sequence, &result),
                 KvDedupNotReplicated if mutants.process() != 1 => ());
             Reply::Mutation(result)
@@ -165,6 +168,26 @@ fn execute_once(
     };
     sessions.save(&client, session, batch);
     Ok(reply)
+}
+
+/// Executes `operation`, unless its idempotency key already has a result.
+fn execute_unless_recorded(
+    sessions: &mut Sessions<'_>,
+    operation: mutation::Operation,
+    batch: &mut Batch,
+    execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
+) -> Result<MutationResult, ViewError> {
+    let keyed = if let mutation::Operation::Write(write) = &operation { Keyed::of(write) } else { None };
+    if let Some(keyed) = &keyed
+        && let Some(result) = sessions.replay(keyed)?
+    {
+        return Ok(result);
+    }
+    let result = MutationResult { result: Some(execute(operation, batch)?), index: sessions.index().0 };
+    if let Some(keyed) = keyed {
+        sessions.record_result(keyed, &result, batch);
+    }
+    Ok(result)
 }
 
 /// A session command whose required fields have been validated.

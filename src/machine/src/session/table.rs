@@ -30,6 +30,7 @@
 use prost::Message as _;
 
 use super::SessionLimits;
+use super::idempotency::{self, Keyed};
 use super::record::{Kept, Session};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use eraft_base::types::Index;
@@ -159,11 +160,23 @@ impl<'a> Sessions<'a> {
         batch.put(session_key(client), session.encode_to_vec());
     }
 
-    /// Writes the table if this entry changed it.
-    pub(super) fn finish(self, batch: &mut Batch) {
+    /// Returns the result for a write whose idempotency key has been used before.
+    pub(super) fn replay(&self, keyed: &Keyed) -> Result<Option<MutationResult>, ViewError> {
+        keyed.replay(self.view, self.at.index)
+    }
+
+    /// Stores the result of a write under its idempotency key.
+    pub(super) fn record_result(&mut self, keyed: Keyed, result: &MutationResult, batch: &mut Batch) {
+        keyed.record(result, &mut self.table, batch);
+    }
+
+    /// Deletes expired idempotency records, and writes the table if this entry changed it.
+    pub(super) fn finish(mut self, batch: &mut Batch) -> Result<(), ViewError> {
+        idempotency::expire(self.view, self.at.index, &mut self.table, self.stored.expiry_next, batch)?;
         if self.table != self.stored {
             batch.put(TABLE_KEY, self.table.encode_to_vec());
         }
+        Ok(())
     }
 
     /// Examines the next sessions after the cursor and evicts the idle ones, except the one that is being opened.
@@ -296,7 +309,7 @@ fn decode_session(key: &[u8], record: &[u8]) -> Result<Session, ViewError> {
     Ok(session)
 }
 
-fn damaged(key: &[u8], reason: &str) -> ViewError {
+pub(super) fn damaged(key: &[u8], reason: &str) -> ViewError {
     let key = key.escape_ascii();
     ViewError(format!(
         "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \

@@ -15,7 +15,8 @@ use eraft_proto::raft as pb;
 /// | 0 | what the first release knows |
 /// | 1 | shards that are served until they are pulled |
 /// | 2 | group identities, and the controllers' record of them |
-pub(super) const LOG_VERSION: u32 = 2;
+/// | 3 | conditional writes and idempotency keys |
+pub(super) const LOG_VERSION: u32 = 3;
 
 /// Separates the cluster name from a number in the name of a group that was force-recovered after losing its majority:
 /// `CLUSTER~2`. Peers compare the whole name, which excludes the lost members. Everyone else compares only the cluster

@@ -366,6 +366,18 @@ impl MembershipState {
         known.members.members().iter().all(applies)
     }
 
+    /// Whether some member has contacted this node with a version that cannot apply entries of this log version.
+    pub fn knows_member_below(&self, log_version: u32) -> bool {
+        let place = self.place();
+        let Place::Group(known) = &*place else { return false };
+        let versions = self.log_versions();
+        known
+            .members
+            .members()
+            .iter()
+            .any(|node| versions.get(node).is_some_and(|version| *version < log_version))
+    }
+
     /// Whether the group has recorded the store IDs of its members.
     pub fn has_records(&self) -> bool {
         matches!(&*self.place(), Place::Group(known) if !known.committed.0.records.is_empty())

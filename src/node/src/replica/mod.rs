@@ -406,6 +406,18 @@ impl<M: StateMachine> Handle<M> {
         self.context.membership_state.all_apply(log_version)
     }
 
+    /// Whether conditional writes and idempotency keys may be proposed.
+    ///
+    /// [`Self::all_apply`] alone would reject them whenever a member has been down since this node started. A group with an
+    /// ID rejects nodes of all releases that lack them, so such a member needs no check.
+    pub(crate) fn accepts_conditional_writes(&self) -> bool {
+        const LOG_VERSION: u32 = 3;
+        match self.identities().of_group().id {
+            0 => self.all_apply(LOG_VERSION),
+            _ => !self.context.membership_state.knows_member_below(LOG_VERSION),
+        }
+    }
+
     /// Resolves when entries are applied after the returned future was enabled.
     pub fn applied(&self) -> Notified<'_> {
         self.applied.notified()

@@ -25,6 +25,12 @@ const METHODS: &[(&str, Needed)] = &[
     // A supervisor needs a certificate like any other caller, or asks the admin port.
     ("/grpc.health.v1.Health/Check", &[Client, Operator, Peer]),
     ("/grpc.health.v1.Health/Watch", &[Client, Operator, Peer]),
+    ("/eraft.api.v1.KeyValue/Get", &[Client, Operator]),
+    ("/eraft.api.v1.KeyValue/Put", &[Client, Operator]),
+    ("/eraft.api.v1.KeyValue/Append", &[Client, Operator]),
+    ("/eraft.api.v1.KeyValue/Delete", &[Client, Operator]),
+    ("/eraft.api.v1.KeyValue/Scan", &[Client, Operator]),
+    ("/eraft.api.v1.KeyValue/Watch", &[Client, Operator]),
     // What each request on a session needs is said below.
     ("/eraft.kv.v1.Kv/Session", &[Client, Operator, Peer]),
     ("/eraft.kv.v1.Kv/Call", &[Client, Operator, Peer]),
@@ -43,6 +49,7 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
         | request::Operation::CloseSession(_)
         | request::Operation::Get(_)
         | request::Operation::Scan(_)
+        | request::Operation::Changes(_)
         | request::Operation::Read(_) => &[Client, Operator],
         request::Operation::Execute(execute) => match placement_change(execute.mutation.as_ref()) {
             Some(_) => &[Operator],
@@ -52,6 +59,27 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
         request::Operation::Report(_) | request::Operation::Pull(_) | request::Operation::Arrived(_) => {
             &[Peer]
         }
+    }
+}
+
+/// Returns the roles that may forward a request for another caller. Only nodes may forward, and only the operations of the HTTP
+/// and typed gRPC APIs, so forwarding never confers an operator's rights.
+pub(super) fn forwarded(operation: &request::Operation) -> Needed {
+    match operation {
+        request::Operation::OpenSession(_)
+        | request::Operation::CloseSession(_)
+        | request::Operation::Get(_)
+        | request::Operation::Scan(_)
+        | request::Operation::Changes(_)
+        | request::Operation::Query(_) => &[Peer],
+        request::Operation::Execute(execute) => {
+            let mutation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
+            if mutation.and_then(eraft_machine::kv::key_of).is_some() { &[Peer] } else { &[] }
+        }
+        request::Operation::Read(_)
+        | request::Operation::Report(_)
+        | request::Operation::Pull(_)
+        | request::Operation::Arrived(_) => &[],
     }
 }
 
@@ -91,6 +119,7 @@ mod tests {
     fn every_method_of_every_service_is_listed() {
         let protos = [
             include_str!("../../../../proto/admin.proto"),
+            include_str!("../../../../proto/api.proto"),
             include_str!("../../../../proto/backup.proto"),
             include_str!("../../../../proto/ctrler.proto"),
             include_str!("../../../../proto/kv.proto"),

@@ -142,6 +142,13 @@ impl Responder {
         }
     }
 
+    /// Excludes the request from latency and load metrics too. Used for the long polls of watches.
+    pub(super) fn exclude_from_metrics(&mut self) {
+        if let Some(begun) = &mut self.begun {
+            (begun.at, begun.shard, begun.watched) = (None, None, None);
+        }
+    }
+
     /// Sends the reply, with the times at which the request reached each stage.
     pub(super) fn respond_after(mut self, stages: Stages, reply: Reply) {
         if let Some(watched) = self.begun.as_mut().and_then(|begun| begun.watched.as_mut()) {

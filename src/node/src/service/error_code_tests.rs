@@ -50,7 +50,8 @@ async fn first_refusal(
     service: &ClientService<KvMachine>,
     next: fn(u64) -> pb::Request,
 ) -> Option<ErrorCode> {
-    let caller = Caller::trusted(([127, 0, 0, 1], 1).into());
+    let (service, caller) =
+        (std::sync::Arc::new(service.clone()), Caller::trusted(([127, 0, 0, 1], 1).into()));
     service.answer(request(Operation::OpenSession(pb::OpenSession { client: CLIENT })), &caller, None).await;
     for sequence in 1..=1_000 {
         if let Some(reply::Outcome::Refused(refused)) =

@@ -32,6 +32,9 @@ impl Served for KvMachine {
             request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
                 Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
             ),
+            request::Operation::Changes(_) => {
+                Action::Refused(Refusal::not_served("this node does not support watches"))
+            }
             request::Operation::Read(_) => Action::Refused(no_application()),
             request::Operation::Pull(_) | request::Operation::Arrived(_) => Action::Refused(
                 Refusal::not_served("this node is not sharded and does not support shard migration"),
@@ -102,6 +105,10 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
         Some(Operation::Append(append)) => (&append.key, append.value.len()),
         Some(Operation::Delete(delete)) => (&delete.key, 0),
         Some(Operation::Cas(cas)) => (&cas.key, cas.new.len()),
+        Some(Operation::Write(write)) => match super::writes::invalid(write) {
+            Some(refusal) => return Some(refusal),
+            None => (&write.key, write.value.len()),
+        },
         Some(Operation::Application(_)) => return Some(no_application()),
         Some(Operation::Change(_)) => {
             return Some(Refusal::not_served(

@@ -9,7 +9,7 @@ use prost::Message as _;
 use crate::replica::Service;
 #[cfg(not(madsim))]
 use eraft_env::trace::CommandId;
-use eraft_proto::kv::{RefusedReason, Reply, mutation, reply, request};
+use eraft_proto::kv::{RefusedReason, Reply, WriteKind, mutation, reply, request};
 #[cfg(not(madsim))]
 use eraft_proto::{
     kv::{Command, command},
@@ -40,6 +40,7 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
         Some(request::Operation::CloseSession(_)) => "close_session",
         Some(request::Operation::Get(_)) => "get",
         Some(request::Operation::Scan(_)) => "scan",
+        Some(request::Operation::Changes(_)) => "changes",
         Some(request::Operation::Query(_)) => "config",
         Some(request::Operation::Report(_)) => "report",
         Some(request::Operation::Pull(_)) => "pull",
@@ -52,6 +53,12 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
                 Some(mutation::Operation::Append(_)) => "append",
                 Some(mutation::Operation::Delete(_)) => "delete",
                 Some(mutation::Operation::Cas(_)) => "cas",
+                Some(mutation::Operation::Write(write)) => match write.kind() {
+                    _ if write.if_match.is_some() || write.if_none_match.is_some() => "cas",
+                    WriteKind::WritePut => "put",
+                    WriteKind::WriteAppend => "append",
+                    WriteKind::WriteDelete => "delete",
+                },
                 Some(mutation::Operation::Change(_)) => "change_config",
                 Some(mutation::Operation::Application(_)) => "apply",
             }
@@ -82,6 +89,7 @@ pub(super) fn code(reply: &Reply) -> &'static str {
             RefusedReason::RefusedElsewhere => "elsewhere",
             RefusedReason::RefusedNotArrived => "not_arrived",
             RefusedReason::RefusedForbidden => "forbidden",
+            RefusedReason::RefusedNotUpgraded => "not_upgraded",
         },
     }
 }

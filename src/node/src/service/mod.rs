@@ -6,6 +6,8 @@
 //! | `requests.rs`, `answered.rs` | execute each request once on the replica, and deliver the replies to the streams |
 //! | `served.rs` | the trait that translates requests into commands and queries, and results into replies |
 //! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | implementations of that trait for each state machine |
+//! | `writes.rs`, `changes.rs` | prepare conditional and idempotent writes; report changed keys to watchers |
+//! | `gateway/` | the HTTP and typed gRPC APIs, which forward requests to the right group and leader |
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
 //! | `health.rs` | liveness and readiness checks |
 //! | `access.rs`, `audit.rs`, `rate_limiter.rs` | authorization, the audit log, and per-client rate limits |
@@ -18,11 +20,14 @@ mod answered;
 mod application;
 mod audit;
 mod backup;
+mod changes;
 mod controls;
 mod ctrler;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
 mod fencing;
+#[doc(hidden)] // shared with the simulator and the command line
+pub mod gateway;
 #[cfg(not(madsim))]
 pub(crate) mod health;
 mod in_flight;
@@ -40,6 +45,7 @@ mod served;
 pub mod shardkv;
 mod stamps;
 mod streams;
+mod writes;
 
 #[cfg(not(madsim))]
 #[doc(hidden)]

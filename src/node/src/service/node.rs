@@ -12,6 +12,8 @@ use tokio::sync::oneshot;
 #[cfg(not(madsim))]
 use tonic_health::pb::health_server::HealthServer;
 
+use super::changes::ChangeLogs;
+use super::gateway::{Gateway, GatewayOptions, grpc::KeyValueService};
 use super::listen::{for_clients, for_operators, for_peers, listen, serve_router, server};
 #[cfg(not(madsim))]
 use crate::replica::inspect::{self, Inspection};
@@ -24,10 +26,11 @@ use crate::service::{ClientService, Controls, RateLimiter, Served};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_client::Client;
-use eraft_env::observe::Observer;
+use eraft_env::observe::{Both, Observer};
 use eraft_env::{Surroundings, spawn};
 use eraft_machine::kv::LimitError;
 use eraft_proto::admin::admin_server::AdminServer;
+use eraft_proto::api::key_value_server::KeyValueServer;
 use eraft_proto::backup::backup_server::BackupServer;
 use eraft_proto::kv::kv_server::KvServer;
 use eraft_proto::raft as pb;
@@ -136,6 +139,8 @@ pub struct Asked {
     pub controls: Option<Arc<dyn Controls>>,
     /// The per-client rate limiter, if any.
     pub rate_limiter: Option<Arc<RateLimiter>>,
+    /// The settings of the HTTP and typed gRPC APIs.
+    pub gateway: GatewayOptions,
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub authenticator: Option<Arc<dyn Authenticator>>,
@@ -188,13 +193,14 @@ pub async fn serve_with<M: Served>(
     let listener = listener.with_authenticator(asked.authenticator);
     let store = check_identity(&*volume, &identity, &surroundings, raft.mutants).await?;
 
+    let change_logs = Arc::new(ChangeLogs::new(identity.service, identity.id, &surroundings));
     let setup = Setup {
         machine: machine.clone(),
         config: raft,
         identity: identity.clone(),
         options: replica_options,
         surroundings: surroundings.clone(),
-        observer: observer.clone(),
+        observer: Arc::new(Both(observer.clone(), change_logs.clone())),
         volume,
     };
     let replica = match asked.joins {
@@ -215,16 +221,23 @@ pub async fn serve_with<M: Served>(
         .observed_by(observer)
         .following(ctrlers)
         .controlled_by(asked.controls)
-        .rate_limited_by(asked.rate_limiter);
+        .with_change_logs(change_logs)
+        .rate_limited_by(asked.rate_limiter.clone());
+    // The gateway holds only a weak reference, so that open connections do not keep the data directory locked.
+    let shared = Arc::new(service.clone());
+    let gateway = Gateway::of_node(&shared, address, asked.gateway, asked.rate_limiter);
+    let api_server = KeyValueServer::new(KeyValueService::new(gateway.clone()))
+        .max_decoding_message_size(gateway.message_bytes_max());
     let kv_server = KvServer::new(service.clone())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     #[cfg(not(madsim))]
-    let sessions = Arc::new(service.clone());
+    let sessions = shared.clone();
     let router = server()
         .add_service(for_peers(raft_server))
         .add_service(for_peers(FoundingServer::new(handle.raft_service())))
         .add_service(for_clients(kv_server))
+        .add_service(for_clients(api_server))
         .add_service(for_clients(BackupServer::new(service.clone())))
         .add_service(for_operators(AdminServer::new(service)));
     #[cfg(not(madsim))]

@@ -14,11 +14,12 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::answered::{Answered, Reading, Responder};
 use super::backup::COPIES_MAX;
+use super::changes::ChangeLogs;
 use super::in_flight::{Entry, First, InFlight};
 use super::node::Ctrlers;
 use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
 use super::stamps::Stamps;
-use super::{Action, Controls, RateLimiter, Served, access, audit, measured};
+use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, writes};
 use crate::replica::{Decision, Denial, Handle, Identity, Service};
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_client::Client;
@@ -80,6 +81,8 @@ pub struct ClientService<M: Served> {
     /// A client of these controllers.
     pub(super) ctrlers_client: Option<Arc<Client>>,
     rate_limiter: Option<Arc<RateLimiter>>,
+    /// `None` unless the logs observe the replica.
+    pub(super) change_logs: Option<Arc<ChangeLogs>>,
 }
 
 impl<M: Served> ClientService<M> {
@@ -103,7 +106,13 @@ impl<M: Served> ClientService<M> {
             ctrlers: Arc::default(),
             ctrlers_client: None,
             rate_limiter: None,
+            change_logs: None,
         }
+    }
+
+    /// Enables watches. `logs` must observe the replica.
+    pub(super) fn with_change_logs(self, logs: Arc<ChangeLogs>) -> Self {
+        Self { change_logs: Some(logs), ..self }
     }
 
     /// Enables per-client rate limiting.
@@ -149,13 +158,13 @@ impl<M: Served> ClientService<M> {
 
     /// Executes a request of `caller` and returns the reply.
     pub(super) async fn answer(
-        &self,
+        self: &Arc<Self>,
         request: pb::Request,
         caller: &Caller,
         trace: Option<TraceId>,
     ) -> pb::Reply {
         let answered = Arc::default();
-        if let Some(work) = Arc::new(self.clone()).begin(request, caller, trace, &answered) {
+        if let Some(work) = self.begin(request, caller, trace, &answered) {
             work.await;
         }
         let (begun, mut reply) = std::future::poll_fn(|context| answered.poll_next(context)).await;
@@ -165,7 +174,7 @@ impl<M: Served> ClientService<M> {
 
     fn begin(
         self: &Arc<Self>,
-        request: pb::Request,
+        mut request: pb::Request,
         caller: &Caller,
         trace: Option<TraceId>,
         answered: &Arc<Answered>,
@@ -192,6 +201,9 @@ impl<M: Served> ClientService<M> {
         };
         let admitted = self.admit(&request, begun.operation, caller);
         let responder = Responder::new(begun, answered.clone());
+        if let Some(operation) = &mut request.operation {
+            writes::scope_idempotency(operation, caller);
+        }
         match admitted {
             Ok(()) => self.decide(request, responder),
             Err((reason, detail)) => {
@@ -232,7 +244,7 @@ impl<M: Served> ClientService<M> {
         caller: &Caller,
     ) -> Result<(), (RefusedReason, String)> {
         let Some(asked) = &request.operation else { return Ok(()) };
-        let needed = access::operation(asked);
+        let needed = if caller.forwards() { access::forwarded(asked) } else { access::operation(asked) };
         caller.check(operation, needed).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
         if let request::Operation::Report(report) = asked
             && report.claim() != Claim::None
@@ -240,7 +252,7 @@ impl<M: Served> ClientService<M> {
             let member = Service::Shard(GroupId(report.group)).node_name(NodeId(report.node));
             caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
         }
-        // What nodes ask each other keeps the cluster going, and is not counted.
+        // Requests between nodes are exempt. A forwarded request was counted by the node that received it.
         let rate_limiter = self.rate_limiter.as_ref().filter(|_| !needed.contains(&Role::Peer));
         if rate_limiter
             .is_some_and(|rate_limiter| !rate_limiter.allows(caller.id(), self.surroundings.clock.now()))
@@ -277,7 +289,7 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Begins to execute a request that is admitted.
-    fn decide(self: &Arc<Self>, request: pb::Request, responder: Responder) -> Option<Work> {
+    fn decide(self: &Arc<Self>, request: pb::Request, mut responder: Responder) -> Option<Work> {
         let id = request.id;
         if request.deadline_ms == 0 {
             responder.respond(refusal(
@@ -309,6 +321,13 @@ impl<M: Served> ClientService<M> {
             {
                 let service = self.clone();
                 Some(Box::pin(async move { responder.respond(service.registry(id, &query, deadline).await) }))
+            }
+            request::Operation::Changes(poll) => {
+                responder.exclude_from_metrics();
+                let (service, shard) = (self.clone(), request.shard.map(ShardId));
+                Some(Box::pin(async move {
+                    responder.respond(service.poll_changes(id, poll, shard, deadline).await)
+                }))
             }
             request::Operation::Arrived(confirm) => {
                 let service = self.clone();
@@ -423,7 +442,7 @@ impl<M: Served> ClientService<M> {
                 let (decision, stages) = self.handle.propose_timed(entry, deadline).await;
                 (stages, decided::<M>(id, decision))
             }
-            Err(full) => (Stages::default(), refusal(id, RefusedReason::RefusedFull, full, 0)),
+            Err(refused) => (Stages::default(), refusal_of(id, refused)),
         }
     }
 
@@ -445,17 +464,25 @@ impl<M: Served> ClientService<M> {
             Ok(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
                 end(stages, decided::<M>(id, decision));
             }),
-            Err(full) => end(Stages::default(), refusal(id, RefusedReason::RefusedFull, full, 0)),
+            Err(refused) => end(Stages::default(), refusal_of(id, refused)),
         }
     }
 
     /// Returns the log entry for a command, including everything needed to apply it identically on all replicas, or the
-    /// reason why there is no space for it.
-    fn entry(&self, operation: command::Operation, shard: Option<ShardId>) -> Result<Bytes, String> {
+    /// reason why the group cannot accept it.
+    fn entry(&self, operation: command::Operation, shard: Option<ShardId>) -> Result<Bytes, Refusal> {
         if super::room::needs_room(&operation)
             && let Some(full) = self.handle.full()
         {
-            return Err(full.why);
+            return Err(Refusal::new(RefusedReason::RefusedFull, full.why));
+        }
+        if writes::is_conditional(&operation) && !self.handle.accepts_conditional_writes() {
+            // A follower may not have heard from the other members. It must refuse too, because it may lead by the time its
+            // loop handles the proposal.
+            return Err(match self.handle.leadership().term() {
+                Some(_) => writes::not_upgraded(),
+                None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
+            });
         }
         let clock = &self.surroundings.clock;
         let command = pb::Command {

@@ -70,7 +70,7 @@ fn put_value(sequence: u64, value: Bytes) -> pb::Request {
 /// The stream of the first attempt is full, or closed. A retry that joined must not wait for it.
 #[tokio::test]
 async fn a_retry_has_its_answer_though_nobody_waits_for_the_first_attempt() {
-    let (service, caller) = (serve().await, Caller::trusted(([127, 0, 0, 1], 1).into()));
+    let (service, caller) = (Arc::new(serve().await), Caller::trusted(([127, 0, 0, 1], 1).into()));
     let answer = async |request| {
         let answer = service.answer(request, &caller, None);
         let reply = tokio::time::timeout(Duration::from_secs(10), answer).await.expect("an answer");
@@ -93,13 +93,13 @@ const VALUE_BYTES: usize = 1 << 20;
 
 /// As [`serve`], with a large value.
 async fn serve_value() -> (ClientService<KvMachine>, Caller) {
-    let (service, caller) = (serve().await, Caller::trusted(([127, 0, 0, 1], 1).into()));
+    let (service, caller) = (Arc::new(serve().await), Caller::trusted(([127, 0, 0, 1], 1).into()));
     let open = request(request::Operation::OpenSession(pb::OpenSession { client: CLIENT }));
     for request in [open, put_value(1, vec![0; VALUE_BYTES].into())] {
         let reply = service.answer(request, &caller, None).await;
         assert!(matches!(reply.outcome, Some(reply::Outcome::Done(_))), "{reply:?}");
     }
-    (service, caller)
+    (Arc::unwrap_or_clone(service), caller)
 }
 
 /// Has the replica serve as many reads as it will, and expects that it stops at the bound of one stream.

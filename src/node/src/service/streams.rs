@@ -36,9 +36,11 @@ pub const REQUESTS_PER_STREAM_MAX: usize = 256;
 pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
 impl<M: Served> ClientService<M> {
-    async fn hello(&self, requests: &mut (impl Requests + Unpin)) -> Result<Party, String> {
+    /// Reads the first message of a stream. Returns its sender, and whether the sender forwards requests.
+    async fn hello(&self, requests: &mut (impl Requests + Unpin)) -> Result<(Party, bool), String> {
         let hello = first_message(requests, HANDSHAKE_MAX).await?;
-        self.check(&pb::ClientHello::decode(hello).map_err(|error| error.to_string())?)
+        let hello = pb::ClientHello::decode(hello).map_err(|error| error.to_string())?;
+        Ok((self.check(&hello)?, hello.forwards))
     }
 
     /// Returns the sender of `hello`, or why this node does not talk to it.
@@ -50,6 +52,13 @@ impl<M: Served> ClientService<M> {
             ));
         }
         self.check_cluster(&hello.cluster_id)?;
+        let own = self.handle.identities().of_cluster().id;
+        if hello.cluster != 0 && own != 0 && hello.cluster != own {
+            return Err(format!(
+                "cluster mismatch: this node belongs to cluster {own:016x}, not {:016x}",
+                hello.cluster
+            ));
+        }
         Ok(match hello.node {
             0 => Party::Client(hello.party),
             node => Party::Node(NodeId(node)),
@@ -98,8 +107,8 @@ impl<M: Served> ClientService<M> {
         };
         let service = Arc::new(self.clone());
         let replies = async move {
-            let party = match service.hello(&mut requests).await {
-                Ok(party) => party,
+            let (party, forwards) = match service.hello(&mut requests).await {
+                Ok(hello) => hello,
                 // Only this case has this status. It tells the client that nothing on the stream was taken.
                 Err(reason) => {
                     let refused = Err::<Bytes, _>(Status::failed_precondition(reason));
@@ -113,7 +122,7 @@ impl<M: Served> ClientService<M> {
                 frames: link.inbound(route, incoming(requests, |frame| frame)),
                 is_open: true,
                 joiner: Joiner::default(),
-                caller,
+                caller: caller.forwarding(forwards),
                 trace,
                 service,
                 under_way: 0,
@@ -252,7 +261,7 @@ impl<M: Served> Kv for ClientService<M> {
         let one = |payload| futures_util::stream::iter([Ok(payload)]).boxed();
         let lost = || Err("the request was dropped".to_owned());
         link.inbound(route, one(payload)).next().await.unwrap_or_else(lost).map_err(Status::unavailable)?;
-        let reply = self.answer(request, &caller, trace).await.encode_to_vec().into();
+        let reply = Arc::new(self.clone()).answer(request, &caller, trace).await.encode_to_vec().into();
         let reply = link.outbound(route.back(), one(reply)).next().await.unwrap_or_else(lost);
         Ok(Response::new(pb::Frame { payload: reply.map_err(Status::unavailable)? }))
     }

@@ -161,6 +161,7 @@ impl Rules {
         let (mut name, mut id) = (from.to_string(), from.ip().to_string());
         let wants_certificates =
             self.credentials.clients.as_ref().is_some_and(|clients| clients.files.ca.is_some());
+        let has_certificate = names.is_some();
         match names {
             Some(names) => {
                 // A certificate verified against the client CA never grants the peer role, and one verified against
@@ -175,6 +176,7 @@ impl Rules {
         }
         let refusals = Some(self.refused.clone() as _);
         Caller::new(Party { name, id, roles, nodes: Some(nodes), has_tls: true, refusals })
+            .with_certificate(has_certificate)
     }
 
     async fn authenticate(&self, stream: TcpStream, from: SocketAddr) -> io::Result<(BoxWire, Caller)> {

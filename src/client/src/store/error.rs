@@ -1,0 +1,71 @@
+//! The errors of [`Store`](super::Store).
+
+use crate::{ErrorCode, Outcome};
+
+/// The reason why an operation failed. The variant says whether a write may have taken effect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The operation was certainly not executed. Every failed read has this error.
+    #[error("not executed: {message}")]
+    #[non_exhaustive]
+    NotExecuted {
+        /// The machine-readable cause.
+        code: ErrorCode,
+        /// Whether the same operation may succeed later.
+        is_retryable: bool,
+        /// The cause, for people.
+        message: String,
+    },
+    /// The write may have taken effect, or may still take effect. Repeating it can execute it twice.
+    #[error("outcome unknown: {message}")]
+    #[non_exhaustive]
+    Unknown {
+        /// The cause, for people.
+        message: String,
+    },
+}
+
+impl Error {
+    /// Returns the machine-readable cause.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::NotExecuted { code, .. } => *code,
+            Self::Unknown { .. } => ErrorCode::OutcomeUnknown,
+        }
+    }
+
+    /// Whether the operation was not executed and may succeed if it is repeated later.
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, Self::NotExecuted { is_retryable: true, .. })
+    }
+
+    /// Returns the cause, for people.
+    pub fn message(&self) -> &str {
+        let (Self::NotExecuted { message, .. } | Self::Unknown { message }) = self;
+        message
+    }
+
+    /// Converts the outcome of a write.
+    pub(crate) fn of_write<T>(outcome: Outcome<T>) -> Result<T, Self> {
+        match outcome {
+            Outcome::Ok(value) => Ok(value),
+            Outcome::Refused(refused) => Err(Self::NotExecuted {
+                code: refused.code(),
+                is_retryable: refused.unavailable,
+                message: refused.detail,
+            }),
+            Outcome::Unknown(message) => Err(Self::Unknown { message }),
+        }
+    }
+
+    /// Converts the outcome of a read, which has no effect whatever happened to it.
+    pub(crate) fn of_read<T>(outcome: Outcome<T>) -> Result<T, Self> {
+        Self::of_write(outcome).map_err(|error| match error {
+            Self::Unknown { message } => {
+                Self::NotExecuted { code: ErrorCode::Rejected, is_retryable: false, message }
+            }
+            error => error,
+        })
+    }
+}

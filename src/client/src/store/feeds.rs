@@ -1,0 +1,205 @@
+//! Change feeds, which tell watchers when their keys may have changed.
+//!
+//! All watchers of a shard share one *feed*: a task with one long poll to the shard's leader, which returns the hashes of the keys
+//! that were written after a cursor. The leader keeps no state per watcher. A cursor is valid only at the node that issued it, so
+//! after a failover or a shard migration the reply is a *reset*, and all watchers of the shard read their keys again.
+//!
+//! No change is missed if a watcher subscribes before it reads. If the feed already has a cursor, later changes come after that
+//! cursor. Otherwise the feed's first reply is a reset.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use super::Error;
+use crate::group::{Request, Router as _};
+use crate::{Client, Outcome, unexpected};
+use eraft_base::types::ShardId;
+use eraft_machine::kv::change_hash;
+use eraft_proto::kv::{self as pb, done, request};
+
+/// The duration of a long poll. An empty reply shows that the leader is still reachable, so this also bounds how long a silent
+/// failure of the leader delays a notification.
+const POLL: Duration = Duration::from_secs(5);
+
+/// The number of feeds that share connections. It stays below the nodes' limit of in-flight requests per stream. Feeds do not
+/// use the connections of ordinary requests, where a long poll would delay the detection of a dead connection.
+const FEEDS_PER_LANE: u64 = 128;
+
+/// The feeds of one client. Dropping this value stops them.
+#[derive(Default)]
+pub(super) struct Feeds(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    feeds: BTreeMap<Option<ShardId>, Feed>,
+    lanes: BTreeMap<u64, Arc<Client>>,
+}
+
+struct Feed {
+    /// The watched keys with their hashes, and the number of subscriptions to each.
+    keys: BTreeMap<(u64, Bytes), (Arc<Slot>, usize)>,
+    task: JoinHandle<()>,
+}
+
+/// The state that all subscriptions to one key share.
+#[derive(Default)]
+pub(super) struct Slot {
+    /// The number of notifications so far.
+    generation: AtomicU64,
+    notified: Notify,
+    /// The reason why the feed has ended.
+    error: OnceLock<Error>,
+    /// The latest value that one watcher has read for the others, with the generation at which that read began.
+    pub shared_read: tokio::sync::Mutex<Option<(u64, Option<Bytes>)>>,
+}
+
+/// A watcher's registration with a feed.
+pub(super) struct Subscription {
+    shared: Arc<Shared>,
+    pub shard: Option<ShardId>,
+    key: (u64, Bytes),
+    pub slot: Arc<Slot>,
+}
+
+impl Feeds {
+    /// Subscribes to `key` in `shard`, and starts the shard's feed if necessary.
+    pub(super) fn subscribe(&self, client: &Client, shard: Option<ShardId>, key: Bytes) -> Subscription {
+        let State { feeds, lanes } = &mut *self.0.lock();
+        let feed = feeds.entry(shard).or_insert_with(|| {
+            let lane = lanes.entry(shard.map_or(0, |shard| shard.0 / FEEDS_PER_LANE));
+            let client = lane.or_insert_with(|| Arc::new(client.sibling())).clone();
+            Feed { keys: BTreeMap::new(), task: eraft_env::spawn(run(self.0.clone(), client, shard)) }
+        });
+        let key = (change_hash(&key), key);
+        let (slot, subscriptions) = feed.keys.entry(key.clone()).or_default();
+        *subscriptions += 1;
+        Subscription { shared: self.0.clone(), shard, key, slot: slot.clone() }
+    }
+}
+
+impl Drop for Feeds {
+    fn drop(&mut self) {
+        let feeds = std::mem::take(&mut self.0.lock().feeds);
+        feeds.values().for_each(|feed| feed.task.abort());
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot {
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(super) fn error(&self) -> Option<&Error> {
+        self.error.get()
+    }
+
+    /// Waits for a notification after the generation `seen`. Cancel safe.
+    pub(super) async fn notified_after(&self, seen: u64) {
+        loop {
+            let mut notified = std::pin::pin!(self.notified.notified());
+            notified.as_mut().enable();
+            if self.generation() > seen {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    fn notify(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
+        self.notified.notify_waiters();
+    }
+}
+
+impl Subscription {
+    /// Whether the key has other subscriptions.
+    pub(super) fn is_shared(&self) -> bool {
+        // The feed holds one reference.
+        Arc::strong_count(&self.slot) > 2
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut state = self.shared.lock();
+        let Some(feed) = state.feeds.get_mut(&self.shard) else { return };
+        // After an error, the shard may have a new feed with a new slot.
+        if let Some((_, subscriptions)) =
+            feed.keys.get_mut(&self.key).filter(|(slot, _)| Arc::ptr_eq(slot, &self.slot))
+        {
+            *subscriptions -= 1;
+            if *subscriptions == 0 {
+                feed.keys.remove(&self.key);
+            }
+        }
+    }
+}
+
+impl Feed {
+    fn deliver(&self, changes: &pb::ChangesResult) {
+        if changes.reset {
+            return self.keys.values().for_each(|(slot, _)| slot.notify());
+        }
+        for hash in &changes.keys {
+            let from_hash = self.keys.range((*hash, Bytes::new())..);
+            from_hash.take_while(|((own, _), _)| own == hash).for_each(|(_, (slot, _))| slot.notify());
+        }
+    }
+}
+
+/// Runs the feed of `shard` until a poll ends without subscriptions, or fails permanently.
+async fn run(shared: Arc<Shared>, client: Arc<Client>, shard: Option<ShardId>) {
+    let mut after = None;
+    loop {
+        let polled = poll(&client, shard, after).await;
+        let mut state = shared.lock();
+        let Some(feed) = state.feeds.get(&shard) else { return };
+        match polled {
+            _ if feed.keys.is_empty() => {}
+            Ok(changes) => {
+                feed.deliver(&changes);
+                after = changes.next;
+                continue;
+            }
+            // The cursor stays, so nothing is missed.
+            Err(error) if error.is_retryable() => continue,
+            Err(error) => {
+                for (slot, _) in feed.keys.values() {
+                    let _ = slot.error.set(error.clone());
+                    slot.notify();
+                }
+            }
+        }
+        state.feeds.remove(&shard);
+        return;
+    }
+}
+
+async fn poll(
+    client: &Client,
+    shard: Option<ShardId>,
+    after: Option<pb::Cursor>,
+) -> Result<pb::ChangesResult, Error> {
+    let changes = pb::Changes { after, wait_ms: POLL.as_millis() as u64 };
+    let request = Request { shard, ..Request::new(request::Operation::Changes(changes)) };
+    let outcome = client.send(&request, client.context.deadline().after(POLL)).await;
+    Error::of_read(outcome.and_then(|done| match done.result {
+        Some(done::Result::Changes(changes)) => Outcome::Ok(changes),
+        other => unexpected(&other),
+    }))
+}

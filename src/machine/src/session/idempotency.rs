@@ -1,0 +1,140 @@
+//! Idempotency records, which deduplicate a write that is retried in another session, typically through another node.
+//!
+//! A record is identified by the caller, the user's key and the idempotency key. It is stored next to the user's key, so it is
+//! replicated and migrates with the shard. Invariants:
+//! - A write and its record are stored in one batch.
+//! - Every result is recorded, including a failed condition. Otherwise a delayed first attempt could succeed after the caller
+//!   was told that its retry had failed.
+//! - While a record exists, a write with its ID changes nothing. The write gets the recorded result if it is the same request.
+//!
+//! # Expiry
+//!
+//! Records expire in the order of their creation, through a queue with consecutive numbers. The queue needs only point lookups,
+//! so the tombstones of expired records cost nothing. Like a session, a record expires only after both a time and a number of
+//! entries, which limits the damage from a leader whose clock jumps ahead. Each command deletes up to [`EXPIRED_PER_ENTRY`]
+//! records.
+
+use prost::Message;
+use sha2::{Digest as _, Sha256};
+
+use super::table::damaged;
+use crate::view::{Batch, View, ViewError};
+use eraft_base::types::Index;
+use eraft_proto::kv::mutation_result::Result as Did;
+use eraft_proto::kv::{
+    Idempotency, IdempotencyExpiry, IdempotencyRecord, MutationResult, SessionTable, Write,
+};
+
+/// The minimum time for which a node keeps the idempotency records that it proposes, measured by the timestamps in the log.
+pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;
+
+/// The minimum number of log entries for which those records are *also* kept.
+pub const IDEMPOTENCY_KEPT_ENTRIES: u64 = 10_000;
+
+/// An entry creates at most one record, so deleting several lets the queue shrink.
+const EXPIRED_PER_ENTRY: u64 = 4;
+
+/// Both prefixes start with the session table's key, which [`super::OWN_PREFIXES`] lists.
+const RECORD_PREFIX: &[u8] = b"ti";
+const QUEUE_PREFIX: &[u8] = b"tq";
+
+/// A write with an idempotency key.
+pub(super) struct Keyed {
+    id: [u8; 32],
+    fingerprint: [u8; 32],
+    keep_ms: u64,
+    keep_entries: u64,
+}
+
+impl Keyed {
+    /// Returns `None` if `write` has no idempotency key. The hashes are replicated state and must never change.
+    pub(super) fn of(write: &Write) -> Option<Self> {
+        let Idempotency { key, caller, keep_ms, keep_entries } = write.idempotency.as_ref()?;
+        let mut id = Sha256::new();
+        for part in [caller.as_bytes(), &write.key, key] {
+            update_delimited(&mut id, part);
+        }
+        let mut fingerprint = Sha256::new_with_prefix(write.kind.to_be_bytes());
+        update_delimited(&mut fingerprint, &write.value);
+        for tags in [&write.if_match, &write.if_none_match] {
+            fingerprint.update([u8::from(tags.is_some())]);
+            let Some(tags) = tags else { continue };
+            fingerprint.update([u8::from(tags.any)]);
+            fingerprint.update((tags.hashes.len() as u64).to_be_bytes());
+            tags.hashes.iter().for_each(|hash| update_delimited(&mut fingerprint, hash));
+        }
+        let (id, fingerprint) = (id.finalize().into(), fingerprint.finalize().into());
+        Some(Self { id, fingerprint, keep_ms: *keep_ms, keep_entries: *keep_entries })
+    }
+
+    /// Returns the result for the write at `index` if its idempotency key has been used before.
+    pub(super) fn replay(&self, view: &dyn View, index: Index) -> Result<Option<MutationResult>, ViewError> {
+        let key = record_key(&self.id);
+        let Some(record) = load::<IdempotencyRecord>(view, &key)? else { return Ok(None) };
+        if record.fingerprint != self.fingerprint[..] {
+            return Ok(Some(MutationResult {
+                result: Some(Did::IdempotencyKeyReused(true)),
+                index: index.0,
+            }));
+        }
+        record.result.map(Some).ok_or_else(|| damaged(&key, "the idempotency record has no result"))
+    }
+
+    /// Stores the `result` of the write's first execution, and queues the record for expiry.
+    pub(super) fn record(self, result: &MutationResult, table: &mut SessionTable, batch: &mut Batch) {
+        let record =
+            IdempotencyRecord { fingerprint: self.fingerprint.to_vec().into(), result: Some(result.clone()) };
+        let expiry = IdempotencyExpiry {
+            id: self.id.to_vec().into(),
+            time_ms: table.time_ms.saturating_add(self.keep_ms),
+            index: result.index.saturating_add(self.keep_entries),
+        };
+        batch.put(record_key(&self.id), record.encode_to_vec());
+        batch.put(queue_key(table.expiry_next), expiry.encode_to_vec());
+        table.expiry_next += 1;
+    }
+}
+
+/// Deletes the oldest records if they have expired at `index`. Reads nothing unless a record may be due. `stored_next` is the end
+/// of the queue in `view`, which does not contain the record that the current entry may have added.
+pub(super) fn expire(
+    view: &dyn View,
+    index: Index,
+    table: &mut SessionTable,
+    stored_next: u64,
+    batch: &mut Batch,
+) -> Result<(), ViewError> {
+    let end = stored_next.min(table.expiry_first.saturating_add(EXPIRED_PER_ENTRY));
+    while table.expiry_first < end && table.expiry_due_ms <= table.time_ms {
+        let key = queue_key(table.expiry_first);
+        let expiry = load::<IdempotencyExpiry>(view, &key)?;
+        let expiry = expiry.ok_or_else(|| damaged(&key, "the expiry of an idempotency record is missing"))?;
+        table.expiry_due_ms = expiry.time_ms;
+        if table.time_ms < expiry.time_ms || index.0 < expiry.index {
+            break;
+        }
+        batch.delete(record_key(&expiry.id));
+        batch.delete(key);
+        table.expiry_first += 1;
+    }
+    Ok(())
+}
+
+fn update_delimited(hasher: &mut Sha256, part: &[u8]) {
+    hasher.update((part.len() as u64).to_be_bytes());
+    hasher.update(part);
+}
+
+fn record_key(id: &[u8]) -> Vec<u8> {
+    [RECORD_PREFIX, id].concat()
+}
+
+fn queue_key(number: u64) -> Vec<u8> {
+    [QUEUE_PREFIX, &number.to_be_bytes()].concat()
+}
+
+fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
+    view.peek(key)?
+        .map(|bytes| M::decode(&*bytes).map_err(|error| damaged(key, &error.to_string())))
+        .transpose()
+}

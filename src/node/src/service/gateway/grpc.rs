@@ -1,0 +1,144 @@
+//! The typed gRPC API of `proto/api.proto`.
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Response, Status};
+
+use super::{Admitted, Change, Class, ETag, Gateway, Problem, Tags, Write};
+use eraft_client::store::CallOptions;
+use eraft_env::caller::Caller;
+use eraft_env::trace::TraceParent;
+use eraft_proto::api::key_value_server::KeyValue;
+use eraft_proto::api::{self as pb, condition};
+
+/// The metadata key for the error code. Its presence shows that eraft itself returned the error.
+pub const CODE_KEY: &str = "eraft-code";
+
+/// Serves `eraft.api.v1.KeyValue`.
+#[derive(Clone)]
+pub struct KeyValueService {
+    gateway: Gateway,
+}
+
+impl KeyValueService {
+    pub fn new(gateway: Gateway) -> Self {
+        Self { gateway }
+    }
+
+    fn admit<T>(&self, operation: &'static str, request: Request<T>) -> Result<(Admitted, T), Problem> {
+        let parent =
+            request.metadata().get("traceparent").and_then(|value| TraceParent::parse(value.to_str().ok()?));
+        let admitted = self.gateway.admit(
+            operation,
+            Caller::of(request.extensions()),
+            CallOptions { timeout: None, parent },
+        )?;
+        Ok((admitted, request.into_inner()))
+    }
+}
+
+impl From<Problem> for Status {
+    fn from(problem: Problem) -> Self {
+        let code = match problem.class {
+            Class::Invalid | Class::TooLarge | Class::IdempotencyKeyReused => Code::InvalidArgument,
+            Class::Forbidden => Code::PermissionDenied,
+            Class::ConditionFailed => Code::FailedPrecondition,
+            Class::Overloaded | Class::Full => Code::ResourceExhausted,
+            Class::Unavailable => Code::Unavailable,
+            Class::Unknown => Code::DeadlineExceeded,
+        };
+        let mut status = Self::new(code, problem.detail);
+        status.metadata_mut().insert(CODE_KEY, MetadataValue::from_static(problem.code.as_str()));
+        status
+    }
+}
+
+fn write(
+    key: Bytes,
+    change: Change,
+    condition: Option<pb::Condition>,
+    idempotency_key: String,
+) -> Result<Write, Problem> {
+    let mut write = Write::new(key, change);
+    match condition.map(|condition| condition.kind) {
+        None => {}
+        Some(None) => return Err(Problem::invalid("the condition is empty; set either `etag` or `exists`")),
+        Some(Some(condition::Kind::Exists(true))) => write.if_match = Some(Tags::Any),
+        Some(Some(condition::Kind::Exists(false))) => write.if_none_match = Some(Tags::Any),
+        Some(Some(condition::Kind::Etag(text))) => {
+            // An ETag that was copied from an HTTP header has quotes.
+            let tag = text
+                .trim_matches('"')
+                .parse()
+                .map_err(|error| Problem::invalid(format!("condition.etag: {error}")))?;
+            write.if_match = Some(Tags::OneOf(vec![tag]));
+        }
+    }
+    write.idempotency_key = Some(idempotency_key).filter(|key| !key.is_empty()).map(Bytes::from);
+    Ok(write)
+}
+
+/// Returns the fields `found`, `value` and `etag`.
+fn state(value: Option<Bytes>) -> (bool, Bytes, String) {
+    let etag = value.as_ref().map(|value| ETag::of(value).to_string());
+    (value.is_some(), value.unwrap_or_default(), etag.unwrap_or_default())
+}
+
+#[tonic::async_trait]
+impl KeyValue for KeyValueService {
+    type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
+
+    async fn get(&self, request: Request<pb::GetRequest>) -> Result<Response<pb::GetResponse>, Status> {
+        let (admitted, get) = self.admit("get", request)?;
+        let (found, value, etag) = state(admitted.get(get.key, get.stale).await?);
+        Ok(Response::new(pb::GetResponse { found, value, etag }))
+    }
+
+    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+        let (admitted, put) = self.admit("put", request)?;
+        let etag = ETag::of(&put.value).to_string();
+        admitted.write(write(put.key, Change::Put(put.value), put.condition, put.idempotency_key)?).await?;
+        Ok(Response::new(pb::PutResponse { etag }))
+    }
+
+    async fn append(
+        &self,
+        request: Request<pb::AppendRequest>,
+    ) -> Result<Response<pb::AppendResponse>, Status> {
+        let (admitted, append) = self.admit("append", request)?;
+        admitted
+            .write(write(append.key, Change::Append(append.value), append.condition, append.idempotency_key)?)
+            .await?;
+        Ok(Response::new(pb::AppendResponse {}))
+    }
+
+    async fn delete(
+        &self,
+        request: Request<pb::DeleteRequest>,
+    ) -> Result<Response<pb::DeleteResponse>, Status> {
+        let (admitted, delete) = self.admit("delete", request)?;
+        let deleted = admitted
+            .write(write(delete.key, Change::Delete, delete.condition, delete.idempotency_key)?)
+            .await?;
+        Ok(Response::new(pb::DeleteResponse { deleted }))
+    }
+
+    async fn scan(&self, request: Request<pb::ScanRequest>) -> Result<Response<pb::ScanResponse>, Status> {
+        let (admitted, scan) = self.admit("scan", request)?;
+        let limit = (scan.limit != 0).then_some(scan.limit as usize);
+        let page = admitted.scan(scan.prefix, scan.after, limit).await?;
+        let items = page.items.into_iter().map(|(key, value)| pb::Item { key, value }).collect();
+        Ok(Response::new(pb::ScanResponse { items, next: page.next }))
+    }
+
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let (admitted, watch) = self.admit("watch", request)?;
+        let responses = admitted.watch(watch.key)?.map(|value| {
+            let (found, value, etag) = state(value?);
+            Ok(pb::WatchResponse { found, value, etag })
+        });
+        Ok(Response::new(responses.boxed()))
+    }
+}

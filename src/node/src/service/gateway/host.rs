@@ -1,0 +1,75 @@
+//! Creates the gateway of a node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use super::{Gateway, GatewayOptions};
+use crate::replica::{Service, cluster_name};
+use crate::service::{ClientService, RateLimiter, Served};
+use eraft_client::{Client, ClientOptions, Host};
+use eraft_env::BoxFuture;
+use eraft_env::caller::Caller;
+use eraft_env::names::one_dialable;
+use eraft_env::trace::Traced;
+use eraft_machine::kv::KvLimits;
+use eraft_proto::kv as pb;
+
+/// Gives the gateway's client direct access to its own node.
+struct Node<M: Served> {
+    service: Weak<ClientService<M>>,
+    address: SocketAddr,
+}
+
+impl<M: Served> Host for Node<M> {
+    fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    fn cluster(&self) -> u64 {
+        self.service.upgrade().map_or(0, |service| service.handle.identities().of_cluster().id)
+    }
+
+    fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>> {
+        let service = self.service.upgrade()?;
+        Some(Box::pin(async move {
+            service.answer(request.request, &Caller::internal().forwarding(true), request.trace).await
+        }))
+    }
+}
+
+impl Gateway {
+    /// Creates the gateway of the node with the advertised `address`. It sends nothing before its first request.
+    pub(crate) fn of_node<M: Served>(
+        service: &Arc<ClientService<M>>,
+        address: SocketAddr,
+        mut options: GatewayOptions,
+        rate_limiter: Option<Arc<RateLimiter>>,
+    ) -> Self {
+        let (identity, env) = (&service.identity, service.surroundings.clone());
+        let nodes: BTreeMap<_, _> = match identity.service {
+            Service::Kv | Service::Ctrler => identity.nodes.clone(),
+            Service::Shard(_) => {
+                let ctrlers = (1..).zip(service.ctrlers.iter().filter_map(|address| one_dialable(address)));
+                ctrlers.map(|(place, address)| (env.link.node_at(address, place), address)).collect()
+            }
+        };
+        if identity.service != Service::Ctrler
+            && let Some(limits) = service.machine.limits().and_then(|limits| KvLimits::try_from(limits).ok())
+        {
+            (options.key_bytes_max, options.value_bytes_max) = (limits.key_bytes_max, limits.value_bytes_max);
+        }
+        let client = ClientOptions {
+            cluster_id: cluster_name(&identity.cluster_id).to_owned(),
+            node: Some(identity.id),
+            mutants: service.handle.mutants(),
+            ..ClientOptions::new(nodes)
+        };
+        let host = Arc::new(Node { service: Arc::downgrade(service), address });
+        Self::new(
+            Client::forwarding(client, env, identity.service != Service::Kv, Some(host)),
+            options,
+            rate_limiter,
+        )
+    }
+}

@@ -1,0 +1,295 @@
+//! The gateway, which lets applications use the cluster through any node.
+//!
+//! This module authorizes a request, enforces limits, and executes the request with an ordinary client, which finds the group and
+//! its leader and retries. It is independent of the transport, so the simulator runs it. [`grpc`] and `http` only translate.
+
+pub mod grpc;
+mod host;
+mod problem;
+mod write;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::RateLimiter;
+use eraft_base::errors::ErrorCode;
+use eraft_client::store::{CallOptions, Written};
+use eraft_client::{Client, Store};
+use eraft_env::caller::{Caller, Role};
+pub use eraft_machine::kv::ETag;
+use eraft_machine::kv::KvLimits;
+pub use problem::{Class, Problem};
+pub use write::{Change, Tags, Write};
+
+/// The number of items in a page of a scan, unless the caller asks for another number.
+pub const SCAN_LIMIT_DEFAULT: usize = 1000;
+
+/// The largest page that a caller may ask for.
+pub const SCAN_LIMIT_MAX: usize = 4096;
+
+/// The longest time for which one request may wait for a change.
+pub const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// The settings of a gateway.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GatewayOptions {
+    /// The maximum size of a key. A node that stores keys uses its own limit instead.
+    pub key_bytes_max: usize,
+    /// The maximum size of a value. A node that stores keys uses its own limit instead.
+    pub value_bytes_max: usize,
+    /// The maximum number of concurrent requests, excluding watches.
+    pub requests_max: usize,
+    /// The maximum total size of the values in concurrent writes.
+    pub write_bytes_max: usize,
+    /// The maximum number of concurrent watches.
+    pub watches_max: usize,
+    /// Additional host names under which plaintext HTTP requests are accepted.
+    pub allowed_hosts: Vec<String>,
+}
+
+impl Default for GatewayOptions {
+    fn default() -> Self {
+        let KvLimits { key_bytes_max, value_bytes_max, .. } = KvLimits::default();
+        Self {
+            key_bytes_max,
+            value_bytes_max,
+            requests_max: 4096,
+            write_bytes_max: 256 << 20,
+            watches_max: 100_000,
+            allowed_hosts: Vec::new(),
+        }
+    }
+}
+
+/// Executes the requests of applications. Clones share all state.
+#[derive(Clone)]
+pub struct Gateway(Arc<Inner>);
+
+struct Inner {
+    store: Store,
+    options: GatewayOptions,
+    rate_limiter: Option<Arc<RateLimiter>>,
+    requests: Arc<Semaphore>,
+    write_bytes: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+}
+
+/// An authorized request, which counts against the gateway's limits until it is dropped.
+pub struct Admitted {
+    gateway: Gateway,
+    caller: Caller,
+    options: CallOptions,
+    permit: OwnedSemaphorePermit,
+    reserved: Option<OwnedSemaphorePermit>,
+}
+
+/// A page of a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScanPage {
+    /// Keys and values, in key order.
+    pub items: Vec<(Bytes, Bytes)>,
+    /// The key after which the next page starts; `None` on the last page.
+    pub next: Option<Bytes>,
+}
+
+/// The result of waiting for a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Waited {
+    /// The key's value, or `None` if it is missing, is not one that the caller knows.
+    Changed(Option<Bytes>),
+    /// No change was seen before the wait ended. Holds the tag of the key's value.
+    Unchanged(Option<ETag>),
+}
+
+impl Gateway {
+    /// Creates a gateway that executes requests with `client`, which must be a forwarding client.
+    pub fn new(client: Client, options: GatewayOptions, rate_limiter: Option<Arc<RateLimiter>>) -> Self {
+        let limit = |max: usize| Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
+        let (requests, watches) = (limit(options.requests_max), limit(options.watches_max));
+        let write_bytes = limit(options.write_bytes_max.max(options.value_bytes_max));
+        Self(Arc::new(Inner { store: client.into(), options, rate_limiter, requests, write_bytes, watches }))
+    }
+
+    pub fn options(&self) -> &GatewayOptions {
+        &self.0.options
+    }
+
+    /// The maximum size of a gRPC request, which leaves space for the fields besides the key and the value.
+    pub fn message_bytes_max(&self) -> usize {
+        self.options().value_bytes_max + self.options().key_bytes_max + (4 << 10)
+    }
+
+    /// Checks the caller's role and the load. `operation` names the request in error messages. Call this before reading the
+    /// request's body.
+    pub fn admit(
+        &self,
+        operation: &'static str,
+        caller: Caller,
+        options: CallOptions,
+    ) -> Result<Admitted, Problem> {
+        let Inner { store, rate_limiter, requests, .. } = &*self.0;
+        caller.check(operation, &[Role::Client, Role::Operator]).map_err(|detail| {
+            Problem::new(
+                Class::Forbidden,
+                ErrorCode::from_message(&detail).unwrap_or(ErrorCode::PermissionDenied),
+                detail,
+            )
+        })?;
+        if rate_limiter.as_ref().is_some_and(|limiter| !limiter.allows(caller.id(), store.clock().now())) {
+            let detail = "this client exceeded the node's per-client rate limit (--client-requests-max)";
+            return Err(Problem::new(Class::Overloaded, ErrorCode::RateLimited, detail));
+        }
+        let permit = requests
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| overloaded(self.options().requests_max, "requests"))?;
+        Ok(Admitted { gateway: self.clone(), caller, options, permit, reserved: None })
+    }
+}
+
+impl Admitted {
+    fn store(&self) -> &Store {
+        &self.gateway.0.store
+    }
+
+    /// Checks the size of a key, or of a prefix.
+    pub fn check_key(&self, key: &[u8]) -> Result<(), Problem> {
+        match self.gateway.options().key_bytes_max {
+            max if key.len() > max => {
+                let detail = format!("the key has {} bytes; at most {max} are allowed", key.len());
+                Err(Problem::new(Class::TooLarge, ErrorCode::KeyTooLarge, detail))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a value may have `bytes` bytes, and reserves memory for it. Call this before the value is read, and again
+    /// with the new total if it grows.
+    pub fn reserve(&mut self, bytes: u64) -> Result<(), Problem> {
+        let Inner { options, write_bytes, .. } = &*self.gateway.0;
+        let Some(bytes) =
+            u32::try_from(bytes).ok().filter(|bytes| *bytes as usize <= options.value_bytes_max)
+        else {
+            let max = options.value_bytes_max;
+            let detail =
+                format!("the value has {bytes} bytes; at most {max} are allowed (--value-bytes-max)");
+            return Err(Problem::new(Class::TooLarge, ErrorCode::ValueTooLarge, detail));
+        };
+        let held = self.reserved.as_ref().map_or(0, |permit| permit.num_permits() as u32);
+        if bytes > held {
+            let more = write_bytes.clone().try_acquire_many_owned(bytes - held);
+            let more = more.map_err(|_| overloaded(options.write_bytes_max, "bytes of writes"))?;
+            match &mut self.reserved {
+                Some(reserved) => reserved.merge(more),
+                none => *none = Some(more),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads `key`. A `stale` read uses this node's replica if it has the key's shard, and any replica otherwise.
+    pub async fn get(self, key: Bytes, stale: bool) -> Result<Option<Bytes>, Problem> {
+        self.check_key(&key)?;
+        Ok(self.store().read(key, stale, self.options).await?)
+    }
+
+    /// Executes `write`. Returns false if it deletes a key that does not exist.
+    pub async fn write(mut self, write: Write) -> Result<bool, Problem> {
+        self.check_key(&write.key)?;
+        self.reserve(write.value_bytes() as u64)?;
+        let mutation = write.encode(self.caller.idempotency_scope())?;
+        match self.store().write(mutation, self.options).await?.0 {
+            Written::Done => Ok(true),
+            Written::Missing => Ok(false),
+            Written::ConditionFailed => {
+                let detail = "the key's current value does not satisfy the condition, so nothing was written";
+                Err(Problem::new(Class::ConditionFailed, ErrorCode::ConditionFailed, detail))
+            }
+            Written::IdempotencyKeyReused => {
+                let detail = "the idempotency key was already used for a different write to this key; use a new idempotency key \
+                              for each write";
+                Err(Problem::new(Class::IdempotencyKeyReused, ErrorCode::IdempotencyKeyReused, detail))
+            }
+        }
+    }
+
+    /// Reads a page of the keys that start with `prefix` and sort after `after`.
+    pub async fn scan(
+        self,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        limit: Option<usize>,
+    ) -> Result<ScanPage, Problem> {
+        [Some(&prefix), after.as_ref()].into_iter().flatten().try_for_each(|key| self.check_key(key))?;
+        let limit = limit.unwrap_or(SCAN_LIMIT_DEFAULT);
+        if !(1..=SCAN_LIMIT_MAX).contains(&limit) {
+            return Err(Problem::invalid(format!(
+                "the limit is {limit}; it must be between 1 and {SCAN_LIMIT_MAX}"
+            )));
+        }
+        let page = Box::pin(self.store().page(prefix, after, limit, self.options)).await?;
+        let next = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
+        Ok(ScanPage { items: page.pairs, next })
+    }
+
+    /// Waits up to `wait` until the value of `key` is not in `known`. With `known` set to `None`, waits until the key exists.
+    /// Failures that may be temporary are retried until the wait is over.
+    pub async fn wait(mut self, key: Bytes, known: Option<Tags>, wait: Duration) -> Result<Waited, Problem> {
+        if wait > WAIT_MAX {
+            return Err(Problem::invalid(format!("the wait is {wait:?}; at most {WAIT_MAX:?} are allowed")));
+        }
+        self.begin_watch(&key)?;
+        let (clock, mut watcher) = (self.store().clock(), self.store().watcher(key));
+        let until = clock.now().after(wait);
+        loop {
+            let unchanged = match watcher.read(self.options).await {
+                Ok(value) => {
+                    let tag = value.as_deref().map(ETag::of);
+                    if !known.as_ref().map_or(tag.is_none(), |known| known.contains(tag)) {
+                        return Ok(Waited::Changed(value));
+                    }
+                    Ok(Waited::Unchanged(tag))
+                }
+                Err(error) if error.is_retryable() => Err(error.into()),
+                Err(error) => return Err(error.into()),
+            };
+            let left = until.since(clock.now());
+            if left.is_zero() || clock.within(left, std::pin::pin!(watcher.changed())).await.is_none() {
+                return unchanged;
+            }
+        }
+    }
+
+    /// Returns the current value of `key`, and then each value that differs from the previous one.
+    pub fn watch(
+        mut self,
+        key: Bytes,
+    ) -> Result<impl Stream<Item = Result<Option<Bytes>, Problem>> + Send + 'static, Problem> {
+        self.begin_watch(&key)?;
+        let values = self.store().watcher(key).into_stream(self.options);
+        Ok(values.map(move |value| {
+            let _counted = &self;
+            Ok(value?)
+        }))
+    }
+
+    /// Counts this request as a watch from now on.
+    fn begin_watch(&mut self, key: &[u8]) -> Result<(), Problem> {
+        self.check_key(key)?;
+        let Inner { options, watches, .. } = &*self.gateway.0;
+        self.permit =
+            watches.clone().try_acquire_owned().map_err(|_| overloaded(options.watches_max, "watches"))?;
+        Ok(())
+    }
+}
+
+fn overloaded(max: usize, what: &str) -> Problem {
+    let detail =
+        format!("the node is overloaded: it has reached its limit of {max} {what} in flight; retry later");
+    Problem::new(Class::Overloaded, ErrorCode::Overloaded, detail)
+}
