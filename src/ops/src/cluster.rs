@@ -6,74 +6,44 @@ use std::str::FromStr;
 
 use eraft_base::addresses::{Addresses, AddressesError};
 use eraft_base::types::NodeId;
-use eraft_env::names::dialable;
+use eraft_node::replica::NodeList;
 
 use crate::Error;
 
 /// The members of a group, as `HOST:PORT,HOST:PORT,…`, where the n-th address is node n. After membership changes the
 /// IDs can have gaps, and are written explicitly: `1=HOST:PORT,4=HOST:PORT,…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
-    addresses: Addresses,
-    /// The IDs of the nodes, in the order of their addresses.
-    ids: Vec<NodeId>,
-}
+pub struct Cluster(NodeList);
 
 impl FromStr for Cluster {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        Self::parse(text).map_err(Error::invalid_input)
+        NodeList::parse(text).map(Self).map_err(Error::invalid_input)
     }
 }
 
 impl Cluster {
-    fn parse(text: &str) -> Result<Self, String> {
-        if !text.contains('=') {
-            let addresses: Addresses = text.parse().map_err(|error: AddressesError| error.to_string())?;
-            return Ok(addresses.into());
-        }
-        let mut nodes = BTreeMap::new();
-        for part in text.split(',') {
-            let (id, address) = part.split_once('=').ok_or_else(|| {
-                format!("{part:?} has no node ID, but other entries do; expected 1=HOST:PORT,4=HOST:PORT")
-            })?;
-            let id = id.trim().parse().ok().filter(|id| *id > 0).map(NodeId);
-            let id = id.ok_or_else(|| format!("{part:?} does not begin with a node ID of 1 or more"))?;
-            if nodes.insert(id, address.trim().to_owned()).is_some() {
-                return Err(format!("node {id} is listed twice"));
-            }
-        }
-        Self::numbered(nodes).map_err(|error| error.to_string())
-    }
-
     /// Creates a list of nodes with these addresses.
     pub fn numbered(nodes: BTreeMap<NodeId, String>) -> Result<Self, AddressesError> {
-        let (ids, addresses) = nodes.into_iter().unzip();
-        Ok(Self { addresses: Addresses::new(addresses)?, ids })
+        NodeList::numbered(nodes).map(Self)
     }
 
     /// Returns the address of each node. Host names are resolved whenever a connection is opened.
     pub fn nodes(&self) -> BTreeMap<NodeId, SocketAddr> {
-        self.ids.iter().copied().zip(dialable(&self.addresses)).collect()
+        self.0.nodes()
     }
 }
 
 impl From<Addresses> for Cluster {
     fn from(addresses: Addresses) -> Self {
-        let ids = (1..).map(NodeId).take(addresses.as_slice().len()).collect();
-        Self { addresses, ids }
+        Self(addresses.into())
     }
 }
 
 impl std::fmt::Display for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.ids.iter().copied().eq((1..=self.ids.len() as u64).map(NodeId)) {
-            return self.addresses.fmt(f);
-        }
-        let nodes = self.ids.iter().zip(self.addresses.as_slice());
-        let nodes: Vec<String> = nodes.map(|(id, address)| format!("{}={address}", id.0)).collect();
-        f.write_str(&nodes.join(","))
+        self.0.fmt(f)
     }
 }
 

@@ -17,6 +17,7 @@ mod leadership;
 mod log_store;
 pub mod members;
 mod membership_state;
+mod node_list;
 mod options;
 mod pointer;
 pub(crate) mod recover;
@@ -46,6 +47,8 @@ pub use eraft_raft::wire;
 pub(crate) use fencing::file as group_file;
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
+#[doc(hidden)] // shared with the operations crate
+pub use node_list::NodeList;
 pub use options::{Options, Tuning};
 pub use service::RaftService;
 pub use state::APPLIED_KEY;
