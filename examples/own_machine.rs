@@ -1,8 +1,9 @@
 //! A custom replicated state machine: a bank. A transfer updates two accounts atomically, which the key-value
-//! store cannot do. `cargo run --example own_machine` runs it on three nodes in this process.
+//! store cannot do. `cargo run --example own_machine` runs it on three persistent nodes in this process.
 #![cfg_attr(madsim, allow(unused))]
 
 use std::error::Error;
+use std::net::{SocketAddr, TcpListener};
 
 use eraft::client::{Client, ClientOptions, Outcome};
 use eraft::machine::application::{Application, ApplicationMachine};
@@ -56,20 +57,41 @@ fn balance(accounts: &dyn View, account: &[u8]) -> Result<u64, ViewError> {
 #[cfg(not(madsim))]
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
-    use eraft::process;
+    use std::collections::BTreeMap;
 
-    let nodes = process::serve_in_memory(ApplicationMachine(Bank), 3).await?;
-    let bank = Client::new(ClientOptions::new(nodes), process::surroundings("example")?, None);
+    use eraft::process::{self, NodeBuilder};
+
+    // A real deployment runs one node per machine, with fixed addresses, `mutual_tls` and an `admin` port.
+    let (directory, addresses) = (tempfile::tempdir()?, free_addresses(3)?);
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        let builder = NodeBuilder::new("bank", ApplicationMachine(Bank), directory.path());
+        nodes.push(builder.member(id, &addresses).rate_limit(1000).start().await?);
+    }
+    let members: BTreeMap<_, _> = nodes.iter().map(|node| (node.id(), node.listen_address())).collect();
+    let bank = Client::new(ClientOptions::new(members), process::surroundings("example")?, None);
     assert!(transfer(&bank, None, "ann", 100).await?);
 
     // Ten concurrent transfers, of which the balance covers six.
     let transfers = (0..10).map(|_| transfer(&bank, Some("ann"), "bob", 15));
     let moved: Vec<bool> = futures_util::future::try_join_all(transfers).await?;
     assert_eq!(moved.iter().filter(|moved| **moved).count(), 6);
+
+    // The group stays available without one of its nodes. A leader transfers leadership before it stops.
+    nodes.remove(0).shutdown().await?;
     assert_eq!(bank.read("ann".into()).await, Outcome::Ok("10".into()));
     assert_eq!(bank.read("bob".into()).await, Outcome::Ok("90".into()));
     bank.close().await;
+    for node in nodes {
+        node.shutdown().await?;
+    }
     Ok(())
+}
+
+/// Returns `count` different free ports of this machine.
+fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
+    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+    listeners.iter().map(TcpListener::local_addr).collect()
 }
 
 async fn transfer(bank: &Client, from: Option<&str>, to: &str, amount: u64) -> Result<bool, Box<dyn Error>> {

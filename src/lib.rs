@@ -53,7 +53,7 @@
 //! | [`replica`] | The I/O shell around the core: event loop, persistence, snapshots, peer streams |
 //! | [`client`], [`history`] | The client, and history recording for the linearizability checker |
 //! | [`service`] | Client-facing services: [a node](service::node) and the shard migration worker |
-//! | [`process`] | Running a node as a process: logging, signals, the admin port |
+//! | [`process`] | Running a node: its builder, TLS, logging, signals, the admin port |
 //! | [`ops`] | Backup, restore, import, inspection, membership changes and forced recovery |
 //! | [`cli`] | The `eraft` command line |
 //!

@@ -1,11 +1,11 @@
 //! Flags that protect a node's data against a full disk and silent corruption.
 
-use std::path::Path;
 use std::time::Duration;
 
 use super::values::{byte_count, duration};
-use crate::process::room::{Disk, Reserve};
-use crate::replica::Options;
+use crate::process::NodeBuilder;
+use crate::process::room::Reserve;
+use crate::service::Served;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Guards {
@@ -23,18 +23,17 @@ pub(super) struct Guards {
     compare_every: Option<Duration>,
 }
 
-/// The default interval between consistency checks.
-const COMPARE_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
-
 impl Guards {
-    pub(super) fn apply(&self, options: &mut Options) {
-        options.quota_bytes = self.quota.map_or(options.quota_bytes, |bytes| bytes as u64);
-        let every = self.compare_every.unwrap_or(COMPARE_EVERY);
-        options.compare_every_ms = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
-    }
-
-    /// The disk of a data directory, with the free space that is to be left on it.
-    pub(super) fn disk(&self, directory: &Path) -> Disk {
-        Disk { directory: directory.to_owned(), reserve: self.disk_reserve.unwrap_or(Reserve::Usual) }
+    pub(super) fn apply<M: Served>(&self, mut builder: NodeBuilder<M>) -> NodeBuilder<M> {
+        if let Some(bytes) = self.quota {
+            builder = builder.quota(bytes as u64);
+        }
+        if let Some(reserve) = self.disk_reserve {
+            builder = builder.disk_reserve(reserve);
+        }
+        if let Some(interval) = self.compare_every {
+            builder = builder.consistency_check_interval(interval);
+        }
+        builder
     }
 }

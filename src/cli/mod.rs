@@ -18,7 +18,6 @@ mod failure;
 mod guards;
 mod import;
 mod inspect;
-mod join;
 mod listening;
 mod live;
 mod log;

@@ -8,13 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-
 use super::client::signals;
 use super::config::hidden_nodes;
 use super::dashboard::of_node;
 use super::failure::{Code, Failure, from_node};
-use super::join::{Joined, place};
 use super::listening::{is_elsewhere_too, listen_address, out_of_reach};
 use super::live::Live;
 use super::output::Output;
@@ -22,35 +19,24 @@ use super::planted::planted;
 use super::resources::{LogArgs, ResourceArgs};
 use super::seat::Seat;
 use super::tls::NodeTlsArgs;
-use super::values::{Cluster, byte_count, duration, group_id, own_address, positive_ms, range_ms};
-use crate::env::Surroundings;
+use super::values::{Cluster, byte_count, duration, group_id, positive_ms, range_ms};
 use crate::env::names::written;
-use crate::env::observe::{Both, Observer};
-use crate::env::timers::Clock;
 use crate::machine::ctrler::{CtrlerLimits, CtrlerMachine};
 use crate::machine::kv::{KvLimits, KvMachine};
 use crate::machine::shardkv::ShardMachine;
 pub(super) use crate::ops::DEFAULT_CLUSTER_ID;
-use crate::process::admin::{self, Metrics, Watch};
-use crate::process::logging::{LogFile, LogObserver, log_file, name_node};
+use crate::process::logging::{LogFile, log_file, name_node};
 use crate::process::panics::exit_now;
-use crate::process::shutdown::{Hangups, Signals};
-use crate::process::supervisor;
-use crate::process::tls::{Refused, Server};
-use crate::process::{drain_of, lead_while_open, surroundings, take_leave};
-use crate::replica::{Handle, Identity, Options, Service};
-use crate::service::node::{Asked, Node, NodeError, NodeOptions, serve_with};
+use crate::process::shutdown::Hangups;
+use crate::process::{NodeBuilder, NodeParts, RunError, StartError, admin, drain_of, supervisor};
+use crate::replica::{Options, Service};
+use crate::service::Served;
+use crate::service::node::{Asked, NodeError};
 use crate::service::shardkv::{self, GroupOptions, MigrationOptions};
-use crate::service::{RateLimiter, Served, status};
-use crate::storage::leveldb::LevelDbVolume;
-use crate::storage::{BoxFuture, Volume};
 use crate::types::{GroupId, NodeId};
 
 /// The data directory if the user gives none.
 pub(super) const DEFAULT_DB: &str = "eraft-data";
-
-/// The node's certificates are checked this often, even if no connection comes in.
-const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum Serve {
@@ -228,9 +214,8 @@ pub(super) struct Tuning {
 }
 
 impl Tuning {
-    fn apply(&self, options: &mut NodeOptions) {
-        let Options { heartbeat_ms, election_timeout_ms, apply_flush_ms, log_bytes_max, .. } =
-            &mut options.replica;
+    fn apply(&self, options: &mut Options) {
+        let Options { heartbeat_ms, election_timeout_ms, apply_flush_ms, log_bytes_max, .. } = options;
         *heartbeat_ms = self.heartbeat.unwrap_or(*heartbeat_ms);
         *election_timeout_ms = self.election_timeout.unwrap_or(*election_timeout_ms);
         *apply_flush_ms = self.apply_flush.unwrap_or(*apply_flush_ms);
@@ -242,7 +227,7 @@ impl ServeKv {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let machine = KvMachine::new(self.limits.limits(), planted(self.node.seat.id())?);
         let machine = machine.map_err(|error| Failure::usage(error.to_string()))?;
-        self.node.run(Service::Kv, output, |start| serve_machine(machine, start)).await
+        self.node.run(Service::Kv, output, |parts| parts.serve(machine)).await
     }
 }
 
@@ -259,11 +244,11 @@ impl ServeShard {
         migration.look_ms = self.shard_poll.unwrap_or(migration.look_ms);
         migration.check().map_err(Failure::usage)?;
         let data_lost = self.data_lost;
-        let serve_group = |start: Start<ShardMachine>| {
-            let Start { options: node, asked, volume, around, observer, ready, shutdown } = start;
+        let serve_group = move |parts: NodeParts<ShardMachine>| {
+            let NodeParts { options: node, asked, volume, surroundings, observer, ready, shutdown } = parts;
             let options = GroupOptions { node, limits, ctrlers, migration };
             let asked = Asked { data_lost, ..asked };
-            shardkv::serve_at(asked, options, volume, around, observer, Some(ready), shutdown)
+            shardkv::serve_at(asked, options, volume, surroundings, observer, Some(ready), shutdown)
         };
         self.node.run(Service::Shard(self.gid), output, serve_group).await
     }
@@ -272,7 +257,7 @@ impl ServeShard {
 impl ServeCtrler {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let machine = CtrlerMachine::new(CtrlerLimits::default(), planted(self.node.seat.id())?);
-        self.node.run(Service::Ctrler, output, |start| serve_machine(machine, start)).await
+        self.node.run(Service::Ctrler, output, |parts| parts.serve(machine)).await
     }
 }
 
@@ -283,115 +268,94 @@ pub(super) fn group_directory(db: &Path, group: GroupId) -> PathBuf {
 
 /// The data directory of a node below `db`.
 pub(super) fn node_directory(db: &Path, service: Service, id: NodeId) -> PathBuf {
-    match service {
-        Service::Kv => db.join(id.to_string()),
-        Service::Ctrler => db.join("ctrler").join(id.to_string()),
-        Service::Shard(group) => group_directory(db, group).join(id.to_string()),
+    db.join(service.node_name(id))
+}
+
+/// Explains why a node did not start, in terms of its flags. `directory` is its data directory, as far as that is known.
+fn from_start(error: StartError, directory: &Path) -> Failure {
+    match error {
+        StartError::WrongCluster { members, expected, found, .. } => Failure::usage(format!(
+            "--cluster-id {expected:?}: the members at {members} belong to cluster {found:?}; correct \
+             --cluster-id or --join"
+        )),
+        StartError::SharedDirectory { directory, .. } => Failure::usage(format!(
+            "{}: contains the data of several nodes started with --join; use a separate --db for each",
+            directory.display()
+        )),
+        StartError::SaveAddress { directory, error, .. } => Failure::from_io(directory.display(), &error),
+        StartError::Admin { address, error, .. } => Failure::new(
+            Code::Unavailable,
+            format!("--admin {address}: cannot listen on this address: {error}"),
+        ),
+        StartError::Node(error) => from_node(&error, directory),
+        StartError::InvalidOptions(reason) => Failure::usage(reason),
+        StartError::Aborted(reason) => Failure::new(Code::Internal, reason),
+        other => Failure::new(Code::Internal, other.to_string()),
     }
 }
 
-/// The parts that a node of any service is started with.
-struct Start<M: Served> {
-    options: NodeOptions,
-    asked: Asked,
-    volume: Arc<dyn Volume>,
-    around: Surroundings,
-    observer: Arc<dyn Observer>,
-    ready: oneshot::Sender<Handle<M>>,
-    shutdown: BoxFuture<()>,
-}
-
-/// Runs a node that does nothing besides serving.
-async fn serve_machine<M: Served>(machine: M, start: Start<M>) -> Result<(), NodeError> {
-    let Start { options, asked, volume, around: surroundings, observer, ready, shutdown } = start;
-    let (ctrlers, ready) = (None, Some(ready));
-    let node = Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready };
-    serve_with(node, |_| None, shutdown).await
-}
-
-/// Waits for a stop signal, then transfers leadership. A node that is still opening its stores, which can be slow,
-/// exits immediately: it has acknowledged nothing yet, and the next start repeats the work.
-async fn stopped<M: Served>(
-    id: NodeId,
-    mut signals: Signals,
-    opened: oneshot::Receiver<Handle<M>>,
-    watch: Arc<Watch>,
-    live: Live,
-) {
-    let says = |signal, what| tracing::info!(target: "eraft::node", node = %id, signal, "{what}");
-    let handle = tokio::select! {
-        biased;
-        opened = opened => match opened {
-            Ok(handle) => handle,
-            Err(_) => return std::future::pending().await, // the node has failed and reports that itself
-        },
-        signal = signals.next() => {
-            says(signal, "stopping before startup completed");
-            exit_now(0);
-        }
-    };
-    says(signals.next().await, "stopping");
-    watch.drains();
-    supervisor::stops();
-    let drain = live.drain();
-    signals.end_if_late(drain);
-    if !drain.is_zero() {
-        take_leave(&handle, &Clock::default(), drain).await;
-    }
-}
-
-/// Periodically warns about certificates that expire soon and records the expiry time in `metrics`.
-async fn watch_certificates(server: Server, metrics: Arc<Metrics>) {
-    loop {
-        if let Some(ends) = server.ends() {
-            metrics.certificate_ends(ends);
-        }
-        Clock::default().sleep(CERTIFICATES_EVERY).await;
+/// Explains why a running node failed.
+fn from_run(error: RunError, directory: &Path) -> Failure {
+    match error {
+        RunError::Node(error) => from_node(&error, directory),
+        other => Failure::new(Code::Internal, other.to_string()),
     }
 }
 
 impl NodeArgs {
+    /// Applies the flags to `builder`.
+    fn configure<M: Served>(&self, builder: NodeBuilder<M>) -> Result<NodeBuilder<M>, Failure> {
+        let mut builder = match &self.seat {
+            Seat::Joins(members) => builder.join([members]),
+            Seat::Told { id, nodes } => {
+                check::listed(*id, &nodes.nodes())?;
+                builder.member(id.0, [nodes])
+            }
+        };
+        if let Some(address) = self.listen {
+            builder = builder.listen(address);
+        }
+        if let Some(address) = self.admin {
+            builder = builder.admin(address);
+        }
+        Ok(self
+            .guards
+            .apply(builder)
+            .rate_limit(self.client_requests_max.map_or(0, NonZeroU32::get))
+            .gateway(self.api.options())
+            .store_sizes(self.resources.sizes())
+            .replica_options(|options| self.tuning.apply(options)))
+    }
+
+    /// Runs the node as this process: adds signal handling, run-time settings, the dashboard and service manager
+    /// notifications to what the builder provides.
     async fn run<M, N>(
         self,
         service: Service,
         output: Output,
-        serve: impl FnOnce(Start<M>) -> N,
+        serve: impl FnOnce(NodeParts<M>) -> N + Send + 'static,
     ) -> Result<(), Failure>
     where
         M: Served,
         N: Future<Output = Result<(), NodeError>> + Send + 'static,
     {
-        let internal =
-            |what: &str, error: std::io::Error| Failure::new(Code::Internal, format!("{what}: {error}"));
         let tls = self.tls.files()?;
-        let around = surroundings("node")
-            .map_err(|error| internal("cannot get random bytes from the operating system", error))?;
-        let credentials = tls.load()?;
-        let around = Surroundings { link: credentials.link(), ..around };
+        let builder = NodeBuilder::for_service(self.cluster_id.clone(), service, self.db.clone(), serve);
+        let builder = builder.credentials(tls.load()?);
         let mut signals = signals()?;
         // A node with no configuration file or log file exits on SIGHUP, when its terminal closes. Other nodes must
         // survive the signal even during startup, because systemd treats an exit on SIGHUP as a clean shutdown.
         let hangups = (self.config.is_some() || log_file().is_some()).then(Hangups::catch).transpose();
-        let hangups = hangups.map_err(|error| internal("cannot install signal handlers", error))?;
-        let (Joined { id, nodes }, joins) = match &self.seat {
-            Seat::Joins(members) => {
-                let listens_elsewhere = self.listen.is_some();
-                let place = place(members, &self.cluster_id, service, &self.db, listens_elsewhere, &around);
-                (signals.end_before(place).await?, true)
-            }
-            Seat::Told { id, nodes } => (Joined { id: *id, nodes: nodes.nodes() }, false),
-        };
-        let known = check::listed(id, &nodes)?;
-        let listen = match self.listen {
-            Some(listen) => listen,
-            None => signals.end_before(own_address(id, known)).await,
-        };
-        let cluster_id = self.cluster_id.clone();
-        let mut options =
-            NodeOptions::new(Identity { cluster_id: cluster_id.clone(), service, id, nodes: nodes.clone() });
-        options.raft.mutants = planted(Some(id))?;
-        self.guards.apply(&mut options.replica);
-        self.tuning.apply(&mut options);
+        let hangups = hangups.map_err(|error| {
+            Failure::new(Code::Internal, format!("cannot install signal handlers: {error}"))
+        })?;
+        let located = signals.end_before(self.configure(builder)?.locate()).await;
+        let mut node = located.map_err(|error| from_start(error, &self.db))?;
+
+        let (id, nodes) = (node.options.identity.id, node.options.identity.nodes.clone());
+        let (known, listen) = (node.advertised, node.listen);
+        let (directory, watch) = (node.directory.clone(), node.watch.clone());
+        node.options.raft.mutants = planted(Some(id))?;
         name_node(id, service);
         let kind = match service {
             Service::Kv => "kv",
@@ -407,98 +371,65 @@ impl NodeArgs {
                 }
             });
         }
-        let directory = node_directory(&self.db, service, id);
-        let disk = self.guards.disk(&directory);
-        let watch = Watch::new(&directory);
-        credentials.set_holder(&service.node_name(id), &written(known));
-        let refused = Refused::new(watch.metrics.clone());
-        let server = credentials.has_tls().then(|| Server::with_credentials(credentials, refused));
-        if let Some(server) = server.clone() {
-            tokio::spawn(watch_certificates(server, watch.metrics.clone()));
-        }
-        if let Some(admin) = self.admin {
-            let page = of_node(service, id, known, watch.clone()).merge(admin::debug_pages(tls.has_roles()));
-            let serving = admin::serve_with(admin, watch.clone(), page).await;
-            serving.map_err(|error| {
-                Failure::new(
-                    Code::Unavailable,
-                    format!("--admin {admin}: cannot listen on this address: {error}"),
-                )
-            })?;
-        }
-        let (open, opened) = oneshot::channel();
-        let stopped = tokio::spawn(stopped(id, signals, opened, watch.clone(), live.clone()));
-        let volume = LevelDbVolume::open_sized(&directory, self.resources.sizes())
-            .map_err(|error| from_node(&NodeError::from(error), &directory))?;
+        node.controls = Some(Arc::new(live.clone()));
+        node.slow_after = live.slow_after();
+        node.exits_afterwards = true;
 
+        let pages = of_node(service, id, known, watch.clone()).merge(admin::debug_pages(tls.has_roles()));
+        let warn = async {
+            let elsewhere = if self.listen.is_none() { is_elsewhere_too(known, listen).await } else { None };
+            let warnings = [
+                out_of_reach(listen, &nodes),
+                elsewhere,
+                tls.exposed(listen),
+                hidden_nodes(kind).filter(|_| matches!(self.seat, Seat::Told { .. })),
+            ];
+            for warning in warnings.into_iter().flatten() {
+                tracing::warn!(target: "eraft::node", node = %id, "{warning}");
+            }
+        };
+        let says =
+            |signal: i32, what: &str| tracing::info!(target: "eraft::node", node = %id, signal, "{what}");
+        // A node that is still opening its stores, which can be slow, exits immediately on a signal: it has acknowledged
+        // nothing yet, and the next start repeats the work.
+        let node = tokio::select! {
+            biased;
+            started = node.start(pages, warn) => started.map_err(|error| from_start(error, &directory))?,
+            signal = signals.next() => {
+                says(signal, "stopping before startup completed");
+                exit_now(0);
+            }
+        };
+
+        let changed = node.handle().clone();
+        live.opened(Box::new(move |tuning| {
+            let handle = changed.clone();
+            Box::pin(async move { handle.tune(tuning).await })
+        }));
+        live.drained_by(drain_of(node.handle().clone(), watch.clone()));
         let listens = match self.listen {
             Some(_) => format!("{listen}, advertised as {}", written(known)),
             None => listen.to_string(),
         };
-        let elsewhere = if self.listen.is_none() { is_elsewhere_too(known, listen).await } else { None };
-        let warnings = [
-            out_of_reach(listen, &nodes),
-            elsewhere,
-            tls.exposed(listen),
-            hidden_nodes(kind).filter(|_| !joins),
-        ];
-        for warning in warnings.into_iter().flatten() {
-            tracing::warn!(target: "eraft::node", node = %id, "{warning}");
-        }
-        let (ready, is_ready) = oneshot::channel::<Handle<M>>();
         let line = format!(
-            "{id} listens on {listens} (cluster {cluster_id:?}, {} nodes, data in {})",
+            "{id} listens on {listens} (cluster {:?}, {} nodes, data in {})",
+            self.cluster_id,
             nodes.len(),
             directory.display()
         );
-        let (watched, clock, paced) = (watch.clone(), around.clock.clone(), live.clone());
-        let shown = server.clone();
-        tokio::spawn(async move {
-            if let Ok(handle) = is_ready.await {
-                tokio::spawn(disk.watch(handle.clone()));
-                if let Some(server) = shown {
-                    tokio::spawn(lead_while_open(handle.clone(), move || server.is_open()));
-                }
-                let asked = handle.clone();
-                watched.opened(Box::new(move || {
-                    let (handle, clock) = (asked.clone(), clock.clone());
-                    Box::pin(async move { status(&handle, &clock).await })
-                }));
-                let changed = handle.clone();
-                paced.opened(Box::new(move |tuning| {
-                    let handle = changed.clone();
-                    Box::pin(async move { handle.tune(tuning).await })
-                }));
-                paced.drained_by(drain_of(handle.clone(), watched));
-                let _ = open.send(handle);
-                supervisor::is_up(&line);
-                // If standard output has no reader, the node runs on without it.
-                let _ = output.line(&line);
-            }
-        });
-        let asked = Asked {
-            listen: Some(listen),
-            joins,
-            data_lost: false,
-            controls: Some(Arc::new(live.clone())),
-            rate_limiter: self.client_requests_max.map(|max| Arc::new(RateLimiter::new(max))),
-            gateway: self.api.options(),
-            authenticator: server.map(|server| Arc::new(server) as _),
-            is_draining: watch.draining(),
-        };
-        // The node runs in a task, because the main thread would be woken through the kernel for every event of the
-        // driver.
-        let node = serve(Start {
-            options,
-            asked,
-            volume: Arc::new(volume),
-            around,
-            observer: Arc::new(Both(LogObserver::new(service, live.slow_after()), watch.metrics.clone())),
-            ready,
-            shutdown: Box::pin(async move { drop(stopped.await) }),
-        });
-        let ended = tokio::spawn(node).await;
-        let ended = ended.map_err(|error| Failure::new(Code::Internal, error.to_string()))?;
-        ended.map_err(|error| from_node(&error, &directory))
+        supervisor::is_up(&line);
+        // If standard output is blocked or has no reader, the node still runs and handles signals.
+        tokio::spawn(async move { drop(output.line(&line)) });
+
+        tokio::select! {
+            biased;
+            result = node.stopped() => return result.map_err(|error| from_run(error, &directory)),
+            signal = signals.next() => says(signal, "stopping"),
+        }
+        watch.drains();
+        supervisor::stops();
+        let drain = live.drain();
+        signals.end_if_late(drain);
+        node.shutdown_within(drain).await.map_err(|error| from_run(error, &directory))
     }
 }

@@ -2,44 +2,17 @@
 
 use std::fs::File;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::failure::{Code, Failure};
-use crate::client::look_up;
-use crate::env::names::written;
 use crate::machine::kv::VALUE_BYTES_CEILING;
 pub(super) use crate::ops::Cluster;
 pub(super) use crate::ops::text::{byte_count, on_a_line, parse_hex, shown, to_hex};
-use crate::types::{GroupId, NodeId};
+use crate::types::GroupId;
 use crate::untrusted;
-
-/// The interval between DNS lookups of a name that does not resolve yet.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
-
-/// Resolves the address of node `id`, which is configured as `known`. Retries until the name resolves, because a
-/// starting container may not be in DNS yet.
-pub(super) async fn own_address(id: NodeId, known: SocketAddr) -> SocketAddr {
-    let name = written(known);
-    let mut is_told = false;
-    loop {
-        match look_up(&name).await {
-            Ok(address) => return address,
-            Err(reason) if !is_told => {
-                is_told = true;
-                tracing::warn!(
-                    target: "eraft::node", node = %id, name, reason,
-                    "waiting for this node's host name to resolve; pass --listen ADDRESS to start without waiting"
-                );
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(LOOK_UP_EVERY).await;
-    }
-}
 
 /// Parses a duration such as `10s`, `300ms` or `1m 30s`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {

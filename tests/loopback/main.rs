@@ -1,6 +1,7 @@
 //! Tests of nodes on loopback, several in one process and most of them in memory: the whole replica from end to end.
 //!
 //! - [`serve`]: three nodes serve and agree; single calls without a stream.
+//! - [`builder`]: a custom state machine on nodes from the public builder.
 //! - [`client`]: how a client treats the nodes.
 //! - [`silent`]: what a client does about a connection that has gone silent.
 //! - [`lists`]: nodes that are started with another list of addresses.
@@ -10,6 +11,7 @@
 //! - [`quiet`]: the cost of a cluster without clients, and of a dead peer.
 #![cfg(not(madsim))]
 
+mod builder;
 mod client;
 #[path = "../common/mod.rs"]
 mod common;

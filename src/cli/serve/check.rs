@@ -30,9 +30,9 @@ impl LimitArgs {
     }
 }
 
-/// The address of node `id` in its `--cluster`.
-pub(super) fn listed(id: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>) -> Result<SocketAddr, Failure> {
-    nodes.get(&id).copied().ok_or_else(|| {
+/// Returns an error unless node `id` is in its `--cluster`.
+pub(super) fn listed(id: NodeId, nodes: &BTreeMap<NodeId, SocketAddr>) -> Result<(), Failure> {
+    nodes.get(&id).map(drop).ok_or_else(|| {
         let last = nodes.keys().last().copied().unwrap_or_default();
         Failure::usage(match last.0 == nodes.len() as u64 {
             true if id.0 == 0 => format!("--id 0: --cluster has nodes 1 to {}", last.0),

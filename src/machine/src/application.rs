@@ -2,7 +2,7 @@
 //!
 //! An [`Application`] executes commands and answers queries, both as bytes in an encoding of its choice.
 //! [`ApplicationMachine`] adds client sessions, so that a command takes effect at most once even if the
-//! client retries it. Run it with `eraft::service::node::serve`, and call it with `Client::apply` and `Client::read`.
+//! client retries it. Run it with `eraft::process::NodeBuilder`, and call it with `Client::apply` and `Client::read`.
 //! See `examples/own_machine.rs` for a complete program.
 
 use bytes::Bytes;

@@ -16,7 +16,7 @@ use eraft_storage::memory::MemoryVolume;
 
 /// Starts a group of `count` nodes that run `machine` in this process, on free ports of 127.0.0.1. Returns their
 /// addresses, for [`ClientOptions::new`](eraft_client::ClientOptions::new). The nodes keep their data in memory and
-/// run as long as the tokio runtime does. Start persistent nodes individually with [`serve`].
+/// run as long as the tokio runtime does. Start persistent nodes individually with [`NodeBuilder`](super::NodeBuilder).
 pub async fn serve_in_memory<M: Served>(
     machine: M,
     count: u64,

@@ -1,7 +1,9 @@
-//! The production-only parts of a node: signal handling, logging, TLS, exit on panic, and randomness. Also provides
-//! in-process groups for getting started.
+//! The production-only parts of a node: signal handling, logging, TLS, exit on panic, and randomness.
+//!
+//! [`NodeBuilder`] runs a persistent node inside an application, and [`serve_in_memory`] starts a group for getting started.
 
 pub mod admin;
+mod builder;
 mod in_memory;
 pub mod logging;
 pub mod panics;
@@ -13,6 +15,9 @@ pub mod supervisor;
 pub mod tls;
 mod transfer;
 
+pub use builder::{NodeBuilder, RunError, RunningNode, StartError};
+#[doc(hidden)] // shared with the command line
+pub use builder::{NodeParts, StartingNode};
 pub use eraft_env::system::surroundings;
 pub use in_memory::serve_in_memory;
 pub use transfer::{Drain, drain_of, lead_while_open, take_leave};

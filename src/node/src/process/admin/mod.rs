@@ -164,7 +164,18 @@ pub async fn serve(address: SocketAddr, watch: Arc<Watch>) -> std::io::Result<()
 /// Like [`serve`], with additional routes. `pages` provides the path `/`.
 #[doc(hidden)]
 pub async fn serve_with(address: SocketAddr, watch: Arc<Watch>, pages: Router) -> std::io::Result<()> {
+    tokio::spawn(bind(address, watch, pages).await?.1);
+    Ok(())
+}
+
+/// Binds `address`. Returns the bound address, and a future that serves the port until it is dropped.
+pub(super) async fn bind(
+    address: SocketAddr,
+    watch: Arc<Watch>,
+    pages: Router,
+) -> std::io::Result<(SocketAddr, BoxFuture<()>)> {
     let listener = AdminListener::listen(address).await?;
+    let address = axum::serve::Listener::local_addr(&listener)?;
     let router = Router::new()
         .route("/metrics", get(scrape))
         .route("/livez", get(lives))
@@ -173,6 +184,5 @@ pub async fn serve_with(address: SocketAddr, watch: Arc<Watch>, pages: Router) -
         .route("/readyz/{check}", get(is_ready_in))
         .with_state(watch)
         .merge(pages);
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    Ok(())
+    Ok((address, Box::pin(async move { drop(axum::serve(listener, router).await) })))
 }

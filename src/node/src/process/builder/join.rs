@@ -1,4 +1,4 @@
-//! `serve --join`: discovers the ID of a newly added node and the addresses of the other members.
+//! Discovers the ID of a newly added node and the addresses of the other members.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,16 +6,15 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::failure::{Code, Failure};
-use super::serve::node_directory;
-use super::status;
-use super::values::Cluster;
-use crate::client::look_up;
-use crate::env::Surroundings;
-use crate::env::names::{one_dialable, written};
-use crate::proto::admin::Status;
-use crate::replica::Service;
-use crate::types::NodeId;
+use super::StartError;
+use crate::replica::{NodeList, Service};
+use eraft_base::errors::for_display;
+use eraft_base::types::NodeId;
+use eraft_client::look_up;
+use eraft_env::Surroundings;
+use eraft_env::names::{await_first_lookup, one_dialable, written};
+use eraft_proto::admin::admin_client::AdminClient;
+use eraft_proto::admin::{Status, StatusRequest};
 
 /// The file in a data directory that holds the address under which its node was added, and on the next line all members
 /// at that time. As long as the node has no data it looks for its group there.
@@ -24,6 +23,8 @@ const ADDRESS_FILE: &str = "address";
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// The number of questions between two lines that say what the node waits for.
 const SAY_EVERY: u32 = 10;
+/// The timeout of one status request.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// A node's place in its group.
 pub(super) struct Joined {
@@ -35,32 +36,29 @@ pub(super) struct Joined {
 /// Returns the place of the node whose data is below `db`. If there is none, asks the members at `join` for the place
 /// of a member that was added and has not come yet, and waits until there is one.
 pub(super) async fn place(
-    join: &Cluster,
+    join: &NodeList,
     cluster_id: &str,
     service: Service,
     db: &Path,
     listens_elsewhere: bool,
     around: &Surroundings,
-) -> Result<Joined, Failure> {
+) -> Result<Joined, StartError> {
     if let Some(joined) = earlier(service, db)? {
         return Ok(joined);
     }
     for round in 0_u32.. {
         let mut why = "no member responds".to_owned();
         for address in join.nodes().into_values() {
-            match status::ask(address, status::ANSWER_MAX, around).await {
+            match status_at(address, around).await {
                 Ok(status) if status.cluster_id != cluster_id => {
-                    return Err(Failure::usage(format!(
-                        "--cluster-id {cluster_id:?}: the members at {join} belong to cluster {:?}; correct \
-                         --cluster-id or --join",
-                        status.cluster_id
-                    )));
+                    let (members, expected) = (join.to_string(), cluster_id.to_owned());
+                    return Err(StartError::WrongCluster { members, expected, found: status.cluster_id });
                 }
                 Ok(status) => match awaited(&status, listens_elsewhere).await {
                     Ok(joined) => {
-                        let directory = node_directory(db, service, joined.id);
+                        let directory = db.join(service.node_name(joined.id));
                         remember(&directory, &joined)
-                            .map_err(|error| Failure::from_io(directory.display(), &error))?;
+                            .map_err(|error| StartError::SaveAddress { directory, error })?;
                         return Ok(joined);
                     }
                     Err(reason) => why = reason,
@@ -74,6 +72,21 @@ pub(super) async fn place(
         around.clock.sleep(ASK_EVERY).await;
     }
     unreachable!("the loop only exits by returning")
+}
+
+/// Requests the status of the member at `address`, without retries.
+async fn status_at(address: SocketAddr, around: &Surroundings) -> Result<Status, String> {
+    await_first_lookup(address).await;
+    let dialing = around.link.dial(address);
+    let asking = async move {
+        let channel = dialing.await.map_err(|error| error.reason)?;
+        let answer = AdminClient::new(channel).get_status(StatusRequest {}).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+    };
+    match around.clock.timeout(ANSWER_MAX, asking).await {
+        Some(answer) => answer.map_err(|reason: String| for_display(&reason).to_string()),
+        None => Err(format!("no response within {}", humantime::format_duration(ANSWER_MAX))),
+    }
 }
 
 /// Returns the place of the added member that is expected at an address of this machine. If the node
@@ -130,7 +143,7 @@ async fn lost(status: &Status) -> Option<String> {
 fn remember(directory: &Path, joined: &Joined) -> std::io::Result<()> {
     fs::create_dir_all(directory)?;
     let nodes = joined.nodes.iter().map(|(node, address)| (*node, written(*address))).collect();
-    let nodes = Cluster::numbered(nodes).map_err(std::io::Error::other)?;
+    let nodes = NodeList::numbered(nodes).map_err(std::io::Error::other)?;
     let own = joined.nodes.get(&joined.id).map(|address| written(*address)).unwrap_or_default();
     // The file is there as a whole or not at all, so write it under another name first.
     let unfinished = directory.join(ADDRESS_FILE).with_extension("new");
@@ -144,15 +157,15 @@ fn recall(directory: &Path, id: NodeId) -> Option<Joined> {
     let text = fs::read_to_string(directory.join(ADDRESS_FILE)).ok()?;
     let mut lines = text.lines();
     let own = one_dialable(lines.next()?.trim())?;
-    let known = lines.next().and_then(|nodes| nodes.parse::<Cluster>().ok());
+    let known = lines.next().and_then(|nodes| NodeList::parse(nodes).ok());
     let mut nodes = known.map(|nodes| nodes.nodes()).unwrap_or_default();
     nodes.insert(id, own);
     Some(Joined { id, nodes })
 }
 
 /// Returns the place of the node that joined earlier and has its directory below `db`.
-fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, Failure> {
-    let below: PathBuf = node_directory(db, service, NodeId(1)).parent().unwrap_or(db).to_owned();
+fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, StartError> {
+    let below: PathBuf = db.join(service.node_name(NodeId(1))).parent().unwrap_or(db).to_owned();
     let Ok(entries) = fs::read_dir(&below) else { return Ok(None) };
     let mut found = Vec::new();
     for path in entries.flatten().map(|entry| entry.path()) {
@@ -162,20 +175,14 @@ fn earlier(service: Service, db: &Path) -> Result<Option<Joined>, Failure> {
     }
     match found.len() {
         0 | 1 => Ok(found.pop()),
-        _ => Err(Failure::new(
-            Code::Usage,
-            format!(
-                "{}: contains the data of several nodes started with --join; use a separate --db for each",
-                below.display()
-            ),
-        )),
+        _ => Err(StartError::SharedDirectory { directory: below }),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::admin::MemberStatus;
+    use eraft_proto::admin::MemberStatus;
 
     /// Adding the node as a new member would leave the old member in the group, permanently offline.
     #[tokio::test]
