@@ -159,6 +159,22 @@ async fn builder_node_joins_over_tls_and_keeps_its_id_after_a_restart() {
     founder.shutdown().await.unwrap();
 }
 
+/// With TLS, the client's stream is served by a task that outlives the node.
+#[tokio::test]
+async fn builder_node_restarts_on_its_directory_while_a_handle_and_a_client_remain() {
+    let (directory, [address, admin]) = (tempdir().unwrap(), addresses());
+    let authority = Authority::new(directory.path());
+    let start = || authority.node("n1", directory.path()).member(1, [address]).admin(admin).start();
+    let client = client(&[address], authority.caller(Some(authority.issue(Role::Client, "app"))));
+    let mut handles = Vec::new();
+    for expected in ["a", "aa", "aaa"] {
+        let node = start().await.unwrap();
+        assert_eq!(client.apply("a".into()).await, Outcome::Ok(expected.into()));
+        handles.push(node.handle().clone());
+        node.run_until(async {}).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn builder_rate_limit_refuses_excess_requests() {
     let (directory, [address]) = (tempdir().unwrap(), addresses());

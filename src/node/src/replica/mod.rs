@@ -368,6 +368,12 @@ impl<M: StateMachine> Handle<M> {
         self.context.membership_state.has_left()
     }
 
+    /// Whether the replica has stopped and accepts no more requests.
+    #[cfg(not(madsim))]
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.events.is_closed()
+    }
+
     /// This replica's advertised address.
     pub(crate) fn own_address(&self) -> String {
         self.context.membership_state.own_address()

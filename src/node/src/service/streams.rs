@@ -190,6 +190,11 @@ impl<M: Served> Stream for Conversation<M> {
             while !this.work.is_empty() && this.work.poll_next_unpin(context).is_ready() {}
             if let Poll::Ready((begun, mut reply)) = this.answered.poll_next(context) {
                 this.under_way -= 1;
+                // An application's process can outlive its node. The client must reconnect to reach a restarted one.
+                #[cfg(not(madsim))]
+                if this.service.handle.has_stopped() {
+                    this.is_open = false;
+                }
                 this.service.end(begun, &mut reply);
                 this.reply = this.splitter.split(&reply).into_iter();
                 continue;
