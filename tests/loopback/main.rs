@@ -2,6 +2,7 @@
 //!
 //! - [`serve`]: three nodes serve and agree; single calls without a stream.
 //! - [`builder`]: a custom state machine on nodes from the public builder.
+//! - [`protocol_page`]: the numbers in the session protocol's documentation.
 //! - [`client`]: how a client treats the nodes.
 //! - [`silent`]: what a client does about a connection that has gone silent.
 //! - [`lists`]: nodes that are started with another list of addresses.
@@ -18,6 +19,7 @@ mod common;
 mod copies;
 mod lists;
 mod nodes;
+mod protocol_page;
 mod quiet;
 mod rebuild;
 mod serve;
