@@ -17,6 +17,8 @@ spec:
       # Must exceed --drain (5s) plus the 5s allowed for closing the stores.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
+      # Kubernetes would describe the Service `eraft` in ERAFT_… variables, which is the prefix of the nodes' settings.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -42,6 +44,11 @@ spec:
             - { name: ERAFT_ADMIN, value: "0.0.0.0:9001" }
             - name: ERAFT_CTRLERS
               value: eraft-ctrler-1.eraft-ctrler:5001,eraft-ctrler-2.eraft-ctrler:5001,eraft-ctrler-3.eraft-ctrler:5001
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            # The names of the client Service. A node rejects plaintext HTTP requests for names that it does not know.
+            - name: ERAFT_ALLOWED_HOSTS
+              value: eraft,eraft.$(POD_NAMESPACE),eraft.$(POD_NAMESPACE).svc,eraft.$(POD_NAMESPACE).svc.cluster.local
           ports:
             - { name: grpc, containerPort: 5001 }
             - { name: admin, containerPort: 9001 }

@@ -42,6 +42,12 @@ spec:
   # Both lists cover every size. Add three entries to each for a further group. A wildcard such as *.eraft-g100 does not
   # work, because a wildcard must be followed by at least two labels.
   dnsNames:
+    # The client Service. Replace `default` with the cluster's namespace.
+    - eraft
+    - eraft.default
+    - eraft.default.svc
+    - eraft.default.svc.cluster.local
+    # The pods.
     - eraft-ctrler-1.eraft-ctrler
     - eraft-ctrler-2.eraft-ctrler
     - eraft-ctrler-3.eraft-ctrler
