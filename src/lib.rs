@@ -4,17 +4,16 @@
 //! This example starts an in-memory node, then writes and reads a key:
 //!
 //! ```
-//! use eraft::client::{Client, ClientOptions, Outcome};
-//! use eraft::env::Env;
 //! use eraft::machine::kv::KvMachine;
-//! use eraft::process;
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let nodes = process::serve_in_memory(KvMachine::default(), 1).await?;
-//!     let client = Client::new(ClientOptions::new(nodes), Env::system("client")?, None);
-//!     assert_eq!(client.put("greeting".into(), "hello".into()).await, Outcome::Ok(()));
-//!     assert_eq!(client.get("greeting".into()).await, Outcome::Ok(Some("hello".into())));
+//!     let nodes = eraft::process::serve_in_memory(KvMachine::default(), 1).await?;
+//!     // For a running cluster, pass the address of any node: connect(["db1:5001"]).
+//!     let store = eraft::client::connect(nodes.values()).await?;
+//!     store.put("greeting", "hello").await?;
+//!     assert_eq!(store.get("greeting").await?, Some("hello".into()));
+//!     store.close().await;
 //!     Ok(())
 //! }
 //! ```
@@ -22,18 +21,15 @@
 //! Use an [error code](errors::ErrorCode) to tell failures apart:
 //!
 //! ```
-//! # use eraft::client::{Client, ClientOptions};
-//! # use eraft::env::Env;
 //! # use eraft::machine::kv::KvMachine;
-//! # use eraft::process;
 //! use eraft::errors::ErrorCode;
 //!
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let nodes = process::serve_in_memory(KvMachine::default(), 1).await?;
-//! # let client = Client::new(ClientOptions::new(nodes), Env::system("client")?, None);
-//! let outcome = client.put(vec![b'k'; 100_000].into(), "value".into()).await;
-//! assert_eq!(outcome.code(), Some(ErrorCode::KeyTooLarge));
+//! # let nodes = eraft::process::serve_in_memory(KvMachine::default(), 1).await?;
+//! # let store = eraft::client::connect(nodes.values()).await?;
+//! let error = store.put(vec![b'k'; 100_000], "value").await.unwrap_err();
+//! assert_eq!(error.code(), ErrorCode::KeyTooLarge);
 //! # Ok(())
 //! # }
 //! ```

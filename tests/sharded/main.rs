@@ -4,6 +4,7 @@
 //! - `large`: a large shard moves between processes, in bounded memory.
 //! - [`hung`]: a server that takes requests and never answers delays only its own shards, and costs no processor time.
 //! - [`faults`]: a source that is gone, a group that comes back, and a store without clients.
+//! - [`store`]: the `Store` API, on sharded and unsharded clusters.
 #![cfg(not(madsim))]
 
 mod cluster;
@@ -15,3 +16,4 @@ mod hung;
 mod large;
 mod load;
 mod moves;
+mod store;

@@ -8,14 +8,15 @@ use futures_util::stream::FuturesUnordered;
 use tonic::{Code, Status};
 
 use crate::store::Error;
-use crate::{Addresses, Env, ErrorCode};
+use crate::{Addresses, Endpoints, Env, ErrorCode};
+use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::errors::for_display;
-use eraft_env::names::{dialable, written};
+use eraft_env::names::{one_dialable, written};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{self, StatusRequest};
 
-/// The timeout of one round of status requests.
-const ROUND_MAX: Duration = Duration::from_secs(2);
+/// The default timeout of one round of status requests.
+pub(crate) const ROUND: Duration = Duration::from_secs(2);
 
 /// The pause after a round in which no endpoint answered.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -33,34 +34,86 @@ pub enum Topology {
 /// Asks all `endpoints` for their status, repeatedly, until one answers or `timeout` has passed.
 #[doc(hidden)]
 pub async fn discover(endpoints: &Addresses, env: &Env, timeout: Duration) -> Result<Topology, Error> {
-    let (addresses, deadline) = (dialable(endpoints), env.clock.now().after(timeout));
-    loop {
-        let within = deadline.since(env.clock.now()).min(ROUND_MAX).max(PAUSE);
-        let ask = |&address| async move { (address, status(address, env, within).await) };
-        let mut answers: FuturesUnordered<_> = addresses.iter().map(ask).collect();
-        let (mut causes, mut is_retryable) = (Vec::new(), false);
-        while let Some((address, answer)) = answers.next().await {
-            match answer {
-                Ok(status) => return Ok(topology(&status, endpoints, address)),
-                Err(status) => {
-                    is_retryable |= !matches!(
-                        status.code(),
-                        Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented
-                    );
-                    causes.push(format!("{}: {}", written(address), cause(&status)));
+    Endpoints::from(endpoints).discover(env, timeout).await
+}
+
+impl Endpoints {
+    /// See [`discover`].
+    pub async fn discover(&self, env: &Env, timeout: Duration) -> Result<Topology, Error> {
+        Ok(self.discover_in_rounds(env, timeout, ROUND).await?.1)
+    }
+
+    /// Like [`Self::discover`], without retries.
+    pub async fn discover_once(&self, env: &Env, timeout: Duration) -> Result<Topology, Error> {
+        Ok(ask_all(&self.dialable(), env, timeout).await?.1)
+    }
+
+    /// Like [`Self::discover`], in rounds of at most `round`. Also returns the endpoint that answered.
+    pub(crate) async fn discover_in_rounds(
+        &self,
+        env: &Env,
+        timeout: Duration,
+        round: Duration,
+    ) -> Result<(SocketAddr, Topology), Error> {
+        let (addresses, deadline) = (self.dialable(), env.clock.now().after(timeout));
+        loop {
+            let within = deadline.since(env.clock.now()).min(round).max(PAUSE);
+            match ask_all(&addresses, env, within).await {
+                Err(error) if error.is_retryable() && env.clock.now().after(PAUSE) < deadline => {}
+                result => return result,
+            }
+            env.clock.sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Runs one round. The first node that knows its group decides.
+async fn ask_all(
+    endpoints: &[SocketAddr],
+    env: &Env,
+    within: Duration,
+) -> Result<(SocketAddr, Topology), Error> {
+    let ask = |&address| async move { (address, status(address, env, within).await) };
+    let mut answers: FuturesUnordered<_> = endpoints.iter().map(ask).collect();
+    let (mut causes, mut is_retryable, mut fallback) = (Vec::new(), false, None);
+    while let Some((address, answer)) = answers.next().await {
+        let cause = match answer {
+            Ok(status) if status.group != 0 || !status.ctrlers.is_empty() => {
+                match status.ctrlers.join(",").parse() {
+                    Ok(ctrlers) => return Ok((address, Topology::Sharded(ctrlers))),
+                    Err(_) => {
+                        "this shard node does not report its controllers; use the address of a controller"
+                            .to_owned()
+                    }
                 }
             }
-        }
-        if !is_retryable || env.clock.now().after(PAUSE) >= deadline {
-            let code = causes
-                .iter()
-                .find_map(|cause| ErrorCode::from_message(cause))
-                .unwrap_or(ErrorCode::Unavailable);
-            let message = format!("cannot get the status of any endpoint: {}", causes.join("; "));
-            return Err(Error::NotExecuted { code, is_retryable, message });
-        }
-        env.clock.sleep(PAUSE).await;
+            Ok(status) => {
+                if let Some(members) = members(&status, address, env, within).await {
+                    return Ok((address, topology(&status, members)));
+                }
+                // The node is waiting for its group's bootstrap, or is of a version that does not report members.
+                let others = endpoints.iter().copied().filter(|other| *other != address);
+                let all = std::iter::once(address).chain(others).take(ADDRESSES_MAX).map(written);
+                let all = Addresses::new(all.collect()).ok();
+                fallback = fallback.or(all.map(|all| (address, topology(&status, all))));
+                continue;
+            }
+            Err(status) => {
+                is_retryable |= !matches!(
+                    status.code(),
+                    Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented
+                );
+                cause(&status)
+            }
+        };
+        causes.push(format!("{}: {cause}", written(address)));
     }
+    fallback.ok_or_else(|| {
+        let otherwise = if is_retryable { ErrorCode::Unavailable } else { ErrorCode::NotANode };
+        let code = causes.iter().find_map(|cause| ErrorCode::from_message(cause)).unwrap_or(otherwise);
+        let message = format!("cannot get the status of any endpoint: {}", causes.join("; "));
+        Error::NotExecuted { code, is_retryable, message }
+    })
 }
 
 async fn status(address: SocketAddr, env: &Env, within: Duration) -> Result<admin::Status, Status> {
@@ -85,20 +138,33 @@ fn cause(status: &Status) -> String {
     }
 }
 
-/// Derives the topology from the `status` of the endpoint at `address`.
-fn topology(status: &admin::Status, endpoints: &Addresses, address: SocketAddr) -> Topology {
-    let parse = |addresses: Vec<&str>| addresses.join(",").parse::<Addresses>().ok();
-    if let Some(ctrlers) = parse(status.ctrlers.iter().map(String::as_str).collect()) {
-        return Topology::Sharded(ctrlers);
+/// Returns the members of the group whose node has sent `reported` from `endpoint`, with one address for each.
+///
+/// The endpoint may be a load balancer or a forwarded port. It replaces the node's advertised address only if the client does
+/// not reach the same process at that address.
+async fn members(
+    reported: &admin::Status,
+    endpoint: SocketAddr,
+    env: &Env,
+    within: Duration,
+) -> Option<Addresses> {
+    let mut addresses = Vec::new();
+    for member in reported.members.iter().filter(|member| member.role != "awaited") {
+        let mut address = one_dialable(&member.address)?;
+        if member.id == reported.node_id && address != endpoint {
+            let direct = status(address, env, within).await;
+            if !direct.is_ok_and(|direct| (direct.node_id, direct.run) == (reported.node_id, reported.run)) {
+                address = endpoint;
+            }
+        }
+        let address = written(address);
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
     }
-    // The other endpoints may belong to other groups, so the answering node's members are used. The answering endpoint comes
-    // last, in case the client cannot reach the addresses that the members use among themselves.
-    let answering = written(address);
-    let mut members: Vec<&str> = status.members.iter().map(|member| &member.address[..]).collect();
-    members.retain(|member| !member.is_empty());
-    if !members.contains(&&answering[..]) {
-        members.push(&answering);
-    }
-    let members = parse(members).unwrap_or_else(|| endpoints.clone());
+    Addresses::new(addresses).ok()
+}
+
+fn topology(status: &admin::Status, members: Addresses) -> Topology {
     if status.service == "ctrler" { Topology::Sharded(members) } else { Topology::Single(members) }
 }

@@ -1,13 +1,33 @@
-//! The client. It finds the leader, retries, and reports exactly what is known about an operation's outcome. In a
-//! sharded store it first routes the request to the owning group (`shards.rs`).
+//! The Rust client of eraft, a sharded, linearizable key-value store.
 //!
-//! - `Ok`: the operation took effect between invocation and return. `Refused`: it was definitely not executed.
-//!   `Unknown`: it may have been executed, or may still be.
-//! - A mutation keeps its sequence number across retries, so it takes effect at most once.
-//! - The client caches the leader. Without a known leader it tries the nodes in turn, with jittered backoff.
-//! - The same client serves the simulator, the command line and the benchmark, and records its own history.
+//! ```no_run
+//! #[tokio::main]
+//! async fn main() -> Result<(), eraft_client::Error> {
+//!     let store = eraft_client::connect(["127.0.0.1:5001"]).await?;
+//!     store.put("greeting", "hello").await?;
+//!     assert_eq!(store.get("greeting").await?, Some("hello".into()));
+//!     assert!(store.compare_and_set("greeting", "hello", "goodbye").await?);
+//!     store.close().await;
+//!     Ok(())
+//! }
+//! ```
 //!
-//! This example creates a client of a sharded store. Use [`Client::new`] for a single group.
+//! The address of any node is enough. A [`Store`] routes each request to the leader of the key's group, and retries it with
+//! jittered backoff until its timeout. A write keeps its sequence number across retries, so it takes effect at most once.
+//!
+//! | Task | API |
+//! |---|---|
+//! | Set timeouts, TLS or the expected cluster | [`Store::builder`] |
+//! | Read | [`Store::get`], [`Store::get_stale`], [`Store::scan`], [`Store::watch`] |
+//! | Write | [`Store::put`], [`Store::append`], [`Store::delete`] |
+//! | Write conditionally | [`Store::compare_and_set`], [`Store::put_if_absent`], [`Store::delete_if`] |
+//! | Find out whether a failed write may have taken effect | [`Error`] |
+//!
+//! # The lower-level client
+//!
+//! [`Client`] also changes the shard placement, sends commands to custom state machines, and records a [`history`] for the
+//! linearizability checker. Its operations return an [`Outcome`]. This example creates a client of a sharded store. Use
+//! [`Client::new`] for a single group.
 //!
 //! ```no_run
 //! use eraft_client::{Addresses, Client, ClientOptions, Env, named_members};
@@ -26,6 +46,7 @@ mod application;
 mod connection;
 mod ctrler;
 mod discover;
+mod endpoints;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
 mod forwarding;
@@ -46,12 +67,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
+#[doc(no_inline)]
+pub use bytes::Bytes;
 
 use crate::history::{Operation, OperationResult, Outcome as Recorded, Recorder};
 pub use ctrler::{ConfigCache, Found, Which};
 #[doc(hidden)]
 pub use discover::{Topology, discover};
+#[doc(hidden)]
+pub use endpoints::Endpoints;
 pub use eraft_base::addresses::Addresses;
 pub use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
@@ -68,7 +92,9 @@ pub use forwarding::Host;
 pub use members::look_up;
 pub use members::{members, named_members};
 pub use scan::Page;
-pub use store::{Error, Store};
+#[cfg(not(madsim))]
+pub use store::{Builder, connect};
+pub use store::{Error, IntoBytes, Scan, Store, Watch};
 #[doc(hidden)]
 pub use transfer::Handover;
 
@@ -121,7 +147,26 @@ impl ClientOptions {
 }
 
 /// The outcome of an operation.
+///
+/// The compiler warns if an outcome is discarded, because the operation may have failed:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// async fn save(client: &eraft_client::Client) {
+///     client.put("key".into(), "value".into()).await;
+/// }
+/// ```
+///
+/// To ignore a failure deliberately, assign the outcome to `_`:
+///
+/// ```
+/// #![deny(unused_must_use)]
+/// async fn save(client: &eraft_client::Client) {
+///     let _ = client.put("key".into(), "value".into()).await;
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "the operation may have been refused, or its outcome may be unknown"]
 pub enum Outcome<T> {
     /// The operation took effect.
     Ok(T),

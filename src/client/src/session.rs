@@ -129,7 +129,7 @@ impl Session {
     pub(super) async fn close(&self, router: &impl Router, deadline: Moment) {
         let Some(client) = self.leave() else { return };
         let operation = request::Operation::CloseSession(pb::CloseSession { client: Some(client) });
-        router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
+        let _ = router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {

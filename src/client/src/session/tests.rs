@@ -225,7 +225,7 @@ fn many_writes_that_meet_one_expired_session_open_one_other() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
         let deadline = session.context.deadline();
-        session.execute(&router, append(0), deadline).await;
+        assert!(matches!(session.execute(&router, append(0), deadline).await, Outcome::Ok(_)));
         let writes = (1..9).map(|byte| session.execute(&router, append(byte), deadline));
         let outcomes = join_all(writes).await;
         assert!(outcomes.iter().all(|outcome| matches!(outcome, Outcome::Ok(_))), "{outcomes:?}");

@@ -1,8 +1,22 @@
 //! The errors of [`Store`](super::Store).
 
 use crate::{ErrorCode, Outcome};
+use eraft_base::errors::for_display;
 
 /// The reason why an operation failed. The variant says whether a write may have taken effect.
+///
+/// ```no_run
+/// # async fn example(store: eraft_client::Store) {
+/// use eraft_client::{Error, ErrorCode};
+///
+/// match store.append("log", "one more line").await {
+///     Ok(()) => println!("appended"),
+///     Err(Error::NotExecuted { code: ErrorCode::ValueTooLarge, .. }) => println!("start a new key"),
+///     Err(error @ Error::NotExecuted { .. }) => println!("safe to repeat: {error}"),
+///     Err(error) => println!("read the key before repeating the append: {error}"),
+/// }
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -46,15 +60,22 @@ impl Error {
         message
     }
 
+    /// Creates the error of an operation that was not executed and would fail again.
+    pub(crate) fn permanent(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::NotExecuted { code, is_retryable: false, message: message.into() }
+    }
+
     /// Converts the outcome of a write.
     pub(crate) fn of_write<T>(outcome: Outcome<T>) -> Result<T, Self> {
         match outcome {
             Outcome::Ok(value) => Ok(value),
-            Outcome::Refused(refused) => Err(Self::NotExecuted {
-                code: refused.code(),
-                is_retryable: refused.unavailable,
-                message: refused.detail,
-            }),
+            Outcome::Refused(refused) => {
+                let (code, mut message) = (refused.code(), for_display(&refused.detail).into_owned());
+                if code == ErrorCode::TooManySessions {
+                    message += "; Rust clients should reuse one `Store` and call `close` before they exit";
+                }
+                Err(Self::NotExecuted { code, is_retryable: refused.unavailable, message })
+            }
             Outcome::Unknown(message) => Err(Self::Unknown { message }),
         }
     }
@@ -62,9 +83,7 @@ impl Error {
     /// Converts the outcome of a read, which has no effect whatever happened to it.
     pub(crate) fn of_read<T>(outcome: Outcome<T>) -> Result<T, Self> {
         Self::of_write(outcome).map_err(|error| match error {
-            Self::Unknown { message } => {
-                Self::NotExecuted { code: ErrorCode::Rejected, is_retryable: false, message }
-            }
+            Self::Unknown { message } => Self::permanent(ErrorCode::Rejected, message),
             error => error,
         })
     }

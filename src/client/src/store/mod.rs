@@ -1,11 +1,17 @@
 //! A key-value client with `Result`s, streams and a handle that is cheap to clone.
 
+#[cfg(not(madsim))]
+mod builder;
 mod error;
 mod feeds;
+mod into_bytes;
+mod operations;
 mod routing;
 mod sessions;
+mod streams;
 mod watcher;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +20,20 @@ use futures_util::StreamExt as _;
 use tokio::sync::Semaphore;
 
 use crate::group::{Request, Router as _};
-use crate::{CLOSE_MS, Client, Outcome, Page, Refused, own, unexpected};
+use crate::session::Session;
+use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};
+#[cfg(not(madsim))]
+pub use builder::{Builder, connect};
+use eraft_env::names::written;
 use eraft_env::timers::{Clock, Moment};
 use eraft_env::trace::TraceParent;
 pub use eraft_machine::kv::ETag;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
 pub use error::Error;
 use feeds::Feeds;
+pub use into_bytes::IntoBytes;
 use sessions::SessionPool;
+pub use streams::{Scan, Watch};
 #[doc(hidden)]
 pub use watcher::Watcher;
 
@@ -31,12 +43,19 @@ const WATCH_READS_MAX: usize = 128;
 /// The maximum number of sessions that are closed concurrently.
 const CLOSING_MAX: usize = 64;
 
-/// A handle on a cluster, sharded or not. Clones share their connections and sessions.
+/// A handle on a cluster, sharded or not. Created by `connect` or `Store::builder`.
+///
+/// Clones are cheap and share their connections and sessions, so a program needs only one `Store`. Operations run concurrently.
+/// Each is retried across failovers and shard migrations until its timeout, and a write takes effect at most once. If the future
+/// of a write is dropped, the write may still take effect.
+///
+/// The background tasks end when the last clone and the last stream have been dropped. Call [`Store::close`] before the program
+/// exits.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
 struct Inner {
-    client: Client,
+    client: Arc<Client>,
     sessions: SessionPool,
     feeds: Feeds,
     watch_reads: Semaphore,
@@ -69,19 +88,53 @@ pub enum Written {
 impl From<Client> for Store {
     /// Wraps `client`. Operations through the store are not added to the client's recorded history.
     fn from(client: Client) -> Self {
-        let (sessions, feeds) = Default::default();
+        let (client, (sessions, feeds)) = (Arc::new(client), Default::default());
         Self(Arc::new(Inner { client, sessions, feeds, watch_reads: Semaphore::new(WATCH_READS_MAX) }))
     }
 }
 
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Client { context, target, .. } = &*self.0.client;
+        let nodes: Vec<String> = context.options.nodes.values().copied().map(written).collect();
+        f.debug_struct("Store")
+            .field("nodes", &nodes)
+            .field("is_sharded", &matches!(target, Target::Shards(_)))
+            .field("timeout", &Duration::from_millis(context.options.deadline_ms))
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(not(madsim))]
+impl Drop for Inner {
+    /// Closes the sessions in the background. A forwarding client does not, because the task would keep its node alive.
+    fn drop(&mut self) {
+        let (client, sessions) = (self.client.clone(), self.sessions.all());
+        let has_runtime = tokio::runtime::Handle::try_current().is_ok();
+        if has_runtime && !sessions.is_empty() && client.context.forwarding.is_none() {
+            eraft_env::spawn(async move { close_sessions(&client, &sessions).await });
+        }
+    }
+}
+
+async fn close_sessions(client: &Client, sessions: &[Arc<Session>]) {
+    let deadline = client.context.deadline_within(CLOSE_MS);
+    let closing: Vec<_> = sessions.iter().map(|session| session.close(client, deadline)).collect();
+    futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
+}
+
 impl Store {
-    /// Closes the idle sessions, which the cluster otherwise keeps for an hour. Waits at most one second. The handle remains
-    /// usable.
+    /// Closes the idle sessions. Waits at most one second. The handle remains usable.
+    ///
+    /// The first write to a shard opens a session, which the cluster uses to deduplicate retries. Reads need none. Dropping the
+    /// last handle closes the sessions in the background, but a program that exits does not wait for that. **Call `close` before
+    /// a short-lived program exits**, or its sessions stay open for at least an hour.
+    ///
+    /// The session table holds 100,000 sessions by default, so about 28 such programs per second fill it. Writes that need a new
+    /// session then fail with [`ErrorCode::TooManySessions`](crate::ErrorCode::TooManySessions), while open sessions keep
+    /// working. The metric `eraft_session_active` shows the number of open sessions.
     pub async fn close(&self) {
-        let Inner { client, sessions, .. } = &*self.0;
-        let (sessions, deadline) = (sessions.all(), client.context.deadline_within(CLOSE_MS));
-        let closing: Vec<_> = sessions.iter().map(|session| session.close(client, deadline)).collect();
-        futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
+        close_sessions(&self.0.client, &self.0.sessions.all()).await;
     }
 
     fn deadline(&self, options: CallOptions) -> Moment {
@@ -99,7 +152,7 @@ impl Store {
 
     /// Reads `key`. A `stale` read is answered by any replica, preferably by the node that the client runs in.
     pub async fn read(&self, key: Bytes, stale: bool, options: CallOptions) -> Result<Option<Bytes>, Error> {
-        let (client, deadline) = (&self.0.client, self.deadline(options));
+        let (client, deadline) = (&*self.0.client, self.deadline(options));
         let get = |shard| {
             let operation = request::Operation::Get(pb::Get { key: key.clone(), stale });
             async move {
@@ -121,7 +174,7 @@ impl Store {
         options: CallOptions,
     ) -> Result<(Written, u64), Error> {
         use mutation_result::Result as Did;
-        let (Inner { client, sessions, .. }, deadline) = (&*self.0, self.deadline(options));
+        let (client, sessions, deadline) = (&*self.0.client, &self.0.sessions, self.deadline(options));
         let key = eraft_machine::kv::key_of(&mutation).unwrap_or_default();
         let execute = |shard| {
             let (session, mutation) = (sessions.take(&client.context, shard), mutation.clone());
