@@ -10,6 +10,7 @@ use super::client::{ClientArgs, signals};
 use super::failure::Failure;
 use super::operations::reporter;
 use super::output::{Output, command_line, note};
+use super::target::Fallback;
 use super::values::duration;
 use crate::ops::Error;
 use crate::ops::backup::{
@@ -137,7 +138,8 @@ impl Save {
         options.full_every = self.full_every;
         options.new_cluster = self.new_cluster;
         let Saved { path, manifest, file_bytes, received_bytes, elapsed, .. } =
-            backup::save(&self.client.connect()?, &self.path, &options, &reporter()).await?;
+            backup::save(&self.client.connect(Fallback::Never).await?, &self.path, &options, &reporter())
+                .await?;
         if output.is_json() {
             return output.json(&json!({
                 "file": path, "kind": manifest.kind(), "keys": manifest.keys(), "bytes": manifest.bytes(),
@@ -233,8 +235,13 @@ impl Restore {
         options.into_existing = self.into_existing;
         options.skip = self.skip;
         options.shards = self.shards.iter().copied().map(ShardId).collect();
-        let restore =
-            backup::Restore::prepare(&self.client.connect()?, &self.path, &options, &reporter()).await?;
+        let restore = backup::Restore::prepare(
+            &self.client.connect(Fallback::Never).await?,
+            &self.path,
+            &options,
+            &reporter(),
+        )
+        .await?;
         let mut signals = signals()?;
         let interrupted = async {
             signals.next().await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::failure::{Code, Failure};
-use super::target::Target;
+use super::target::{Fallback, Target, TargetArgs};
 use super::tls::TlsArgs;
 use super::values::{Cluster, duration};
 use crate::client::{Client, ClientOptions};
@@ -24,7 +24,7 @@ use crate::types::NodeId;
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ClientArgs {
     #[command(flatten)]
-    pub target: Target,
+    pub target: TargetArgs,
     #[command(flatten)]
     pub reach: Reach,
     /// W3C traceparent for this request; nodes include the trace ID in their logs [default: a new trace].
@@ -44,20 +44,15 @@ fn trace(text: &str) -> Result<TraceId, String> {
 /// The flags for reaching the controllers.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CtrlersArgs {
-    /// Controller addresses in node ID order, as HOST:PORT,HOST:PORT,…
-    #[arg(long, value_name = "A,B,C")]
-    pub ctrlers: Cluster,
     #[command(flatten)]
-    pub reach: Reach,
+    target: TargetArgs<true, false>,
+    #[command(flatten)]
+    reach: Reach,
 }
 
-/// The flags for reaching one group by its own nodes.
-#[derive(Clone, Debug, clap::Args)]
-pub(super) struct GroupArgs {
-    /// Addresses of the group's nodes in node ID order, as HOST:PORT,HOST:PORT,…
-    #[arg(long, value_name = "A,B,C")]
-    pub cluster: Cluster,
-    #[command(flatten)]
+/// The controllers that [`CtrlersArgs`] select.
+pub(super) struct Ctrlers {
+    pub addresses: Cluster,
     pub reach: Reach,
 }
 
@@ -110,28 +105,34 @@ impl Reach {
 }
 
 impl ClientArgs {
-    /// Creates a client. It connects when it is first used, and needs a runtime.
-    pub(super) fn client(&self, recorder: Option<Arc<Recorder>>) -> Result<Client, Failure> {
-        Ok(self.connect()?.client(recorder))
+    pub(super) async fn connect(&self, fallback: Fallback) -> Result<Connection, Failure> {
+        self.connect_to(&self.target.resolve(&self.reach, fallback).await?)
     }
 
-    pub(super) fn connect(&self) -> Result<Connection, Failure> {
-        let mut connection = self.reach.connect(&self.target)?;
+    /// Returns a connection with its own randomness, so that its clients get their own session IDs.
+    pub(super) fn connect_to(&self, target: &Target) -> Result<Connection, Failure> {
+        let mut connection = self.reach.connect(target)?;
         connection.trace = self.trace;
         Ok(connection)
     }
 }
 
-impl GroupArgs {
-    pub(super) fn connect(&self) -> Result<Connection, Failure> {
-        self.reach.connect(&Target::Group(self.cluster.clone()))
+impl CtrlersArgs {
+    pub(super) async fn resolve(&self, fallback: Fallback) -> Result<Ctrlers, Failure> {
+        match self.target.resolve(&self.reach, fallback).await? {
+            Target::Ctrlers(addresses) => Ok(Ctrlers { addresses, reach: self.reach.clone() }),
+            Target::Group(nodes) => Err(Failure::new(
+                Code::Refused,
+                format!("this command needs a sharded cluster, but the cluster at {nodes} is a single group"),
+            )),
+        }
     }
 }
 
-impl CtrlersArgs {
+impl Ctrlers {
     /// Creates a client of the controllers. It connects when it is first used, and needs a runtime.
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::new(self.reach.options(self.ctrlers.nodes()), self.reach.surroundings()?, None))
+        Ok(Client::new(self.reach.options(self.addresses.nodes()), self.reach.surroundings()?, None))
     }
 }
 

@@ -13,7 +13,7 @@ use super::failure::{Code, Failure, is_refusal};
 use super::nodes::dial;
 use super::output::Output;
 use super::status;
-use super::target::Target;
+use super::target::{Fallback, TargetArgs};
 use super::values::Cluster;
 use crate::env::names::one_dialable;
 use crate::ops::Reporter;
@@ -30,7 +30,7 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Compare {
     #[command(flatten)]
-    target: Target,
+    target: TargetArgs,
     #[command(flatten)]
     reach: Reach,
 }
@@ -52,7 +52,8 @@ struct Row {
 
 impl Compare {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let groups = self.reach.connect(&self.target)?.groups().await?;
+        let target = self.target.resolve(&self.reach, Fallback::Silent).await?;
+        let groups = self.reach.connect(&target)?.groups().await?;
         let compared = join_all(groups.iter().map(|group| self.compare(group))).await;
         let rows: Vec<Row> =
             compared.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();

@@ -68,7 +68,7 @@ pub(super) enum Config {
     },
     /// Change a setting on running nodes until they restart.
     #[command(after_help = "Examples:
-  eraft config set slow-request 200ms
+  eraft config set slow-request 200ms --endpoints db1:5001
   eraft config set log-level info,raft=debug --node 10.0.0.1:5001
 
 `eraft config show --node` shows which settings apply immediately; the others need a restart. Changes are not persisted, so update

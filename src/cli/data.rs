@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::client::{ClientArgs, HistoryArgs};
 use super::failure::{Code, Failure, outcome};
 use super::output::{Format, Output};
+use super::target::Fallback;
 use super::values::{ValueSource, argument, shown, to_hex};
 use crate::client::Outcome;
 use crate::history::{Operation, OperationResult};
@@ -85,8 +86,11 @@ impl DataArgs {
 
     /// Runs one operation and records it.
     async fn run(&self, operation: Operation) -> Result<OperationResult, Failure> {
+        let is_read = matches!(operation, Operation::Get { .. });
+        let connection =
+            self.client.connect(if is_read { Fallback::Silent } else { Fallback::Announced }).await?;
         let recorder = self.history.recorder()?;
-        let client = self.client.client(recorder.clone())?;
+        let client = connection.client(recorder.clone());
         let what = format!("{} {}", operation.name(), shown(operation.key()));
         let answer = client.execute(operation).await;
         if !matches!(answer, Outcome::Unknown(_)) {

@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::client::GroupArgs;
 use super::failure::Failure;
+use super::group::GroupArgs;
 use super::output::Output;
+use super::target::Fallback;
 use crate::ops::Connection;
 use crate::ops::members::{drain, undrain};
 use crate::types::NodeId;
@@ -23,7 +24,8 @@ pub(super) struct Drain {
 
 impl Drain {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let done = set_drained(&self.group.connect()?, NodeId(self.id), self.end).await?;
+        let done =
+            set_drained(&self.group.connect(Fallback::Never).await?, NodeId(self.id), self.end).await?;
         match output.is_json() {
             true => output.json(&json!({ "node": self.id, "drained": !self.end })),
             false => output.line(&done),

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::client::ClientArgs;
 use super::failure::{Code, Failure, outcome};
 use super::output::{Output, note};
+use super::target::Fallback;
 use super::values::argument;
 use crate::client::Page;
 use crate::ops::import::Line;
@@ -27,7 +28,7 @@ pub(super) struct Export {
 impl Export {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let prefix = argument("--prefix", &self.prefix, self.key_hex)?;
-        let client = self.client.client(None)?;
+        let client = self.client.connect(Fallback::Silent).await?.client(None);
         let mut keys = 0;
         for part in outcome("export", client.parts().await, "export again")? {
             let mut after: Option<Bytes> = None;

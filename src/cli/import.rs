@@ -3,13 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
-use clap::error::ErrorKind;
-use clap::{ArgMatches, Command};
-
 use super::client::ClientArgs;
 use super::failure::Failure;
 use super::operations::reporter;
 use super::output::{Output, note};
+use super::target::Fallback;
 use crate::ops::import::{self, Format, ImportOptions, Imported, Input};
 
 /// The format of the input.
@@ -57,58 +55,26 @@ pub(super) struct Import {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    destination: Destination,
-}
-
-/// The cluster to import into. Only a dry run may omit it.
-#[derive(Clone, Debug)]
-struct Destination(Option<ClientArgs>);
-
-impl clap::Args for Destination {
-    fn augment_args(command: Command) -> Command {
-        ClientArgs::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        ClientArgs::augment_args_for_update(command)
-    }
-}
-
-impl clap::FromArgMatches for Destination {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        // The derived parser has already removed `--dry-run` from `matches`, so `run` checks for it.
-        match ClientArgs::from_arg_matches(matches) {
-            Err(error) if error.kind() == ErrorKind::MissingRequiredArgument => Ok(Self(None)),
-            client => client.map(|client| Self(Some(client))),
-        }
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
+    client: ClientArgs,
 }
 
 impl Import {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let client = self.destination.0.as_ref();
-        if client.is_none() && !self.dry_run {
-            return Err(Failure::usage(
-                "import: no cluster given; pass --ctrlers <A,B,C> (or ERAFT_CTRLERS), or --cluster <A,B,C> for a single group",
-            ));
-        }
         let options = self.options();
         let input = match self.file.as_os_str() == "-" {
             true => Input::reader("standard input", io::stdin()),
             false => Input::file(&self.file),
         };
-        let connection = match client.map(ClientArgs::connect).transpose() {
+        let connection = match self.client.connect(Fallback::Never).await {
+            Ok(connection) => Some(connection),
             // A dry run can check the input without the cluster.
             Err(failure) if self.dry_run => {
-                note(&format!("cannot connect to the cluster: {}", failure.message));
+                if self.client.target.is_given() {
+                    note(&format!("cannot connect to the cluster: {}", failure.message));
+                }
                 None
             }
-            connection => connection?,
+            Err(failure) => return Err(failure),
         };
         let Imported { read, written, skipped, expiring, .. } = match &connection {
             Some(connection) if !self.dry_run => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::client::Reach;
 use super::failure::{Code, Failure};
 use super::output::Output;
-use super::target::Target;
+use super::target::{Fallback, TargetArgs};
 use super::values::duration;
 use crate::ops::inspect::{Finding, Inspection, inspect};
 
@@ -16,15 +16,15 @@ pub(super) struct Inspect {
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     patience: Duration,
     #[command(flatten)]
-    target: Target,
+    target: TargetArgs,
     #[command(flatten)]
     reach: Reach,
 }
 
 impl Inspect {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let Inspection { status, verdict, .. } =
-            inspect(&self.reach.connect(&self.target)?, self.patience).await;
+        let target = self.target.resolve(&self.reach, Fallback::Silent).await?;
+        let Inspection { status, verdict, .. } = inspect(&self.reach.connect(&target)?, self.patience).await;
         if output.is_json() {
             output.json(&verdict)?;
         } else {

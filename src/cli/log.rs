@@ -8,6 +8,7 @@ use super::client::Reach;
 use super::failure::Failure;
 use super::nodes::{Nodes, accepted, ask_each, first_failure};
 use super::output::Output;
+use super::target::Fallback;
 use super::values::positive_ms;
 use crate::proto::admin::{LogLevelReply, LogLevelRequest};
 
@@ -48,13 +49,15 @@ impl Log {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let Log::Level(level) = self;
         let around = level.reach.surroundings()?;
+        let fallback =
+            if level.filter.is_some() || level.revert { Fallback::Never } else { Fallback::Silent };
         let request = LogLevelRequest {
             cluster_id: level.reach.cluster_id.clone().unwrap_or_default(),
             filter: level.filter.unwrap_or_default(),
             for_ms: level.time_ms,
             revert: level.revert,
         };
-        let nodes = level.nodes.addresses(&level.reach, &around).await?;
+        let nodes = level.nodes.addresses(&level.reach, &around, fallback).await?;
         let answers = ask_each(nodes, level.reach.timeout, &around, |mut node| {
             let request = request.clone();
             Box::pin(async move { accepted(node.log_level(request).await?, |reply| &reply.refused) })

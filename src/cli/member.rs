@@ -2,11 +2,14 @@
 
 use serde_json::json;
 
-use super::client::GroupArgs;
+use super::client::Reach;
 use super::drain::Drain;
 use super::failure::Failure;
+use super::group::GroupArgs;
 use super::members::{Add, List, Promote, Remove, Replace};
 use super::output::Output;
+use super::target::{Fallback, Target};
+use super::values::Cluster;
 use crate::ops::members::{bootstrap_without, transfer_leadership};
 use crate::types::NodeId;
 
@@ -14,7 +17,8 @@ use crate::types::NodeId;
 pub(super) enum Member {
     /// Transfer leadership to another member without downtime.
     #[command(after_help = "Examples:
-  eraft member transfer --to 2
+  eraft member transfer --to 2 --endpoints db1:5001
+  eraft member transfer --to 2 --endpoints db1:5001 --group 100      in a sharded cluster
 
 The leader pauses new writes, brings the target up to date and tells it to start an election. If the transfer does
 not finish within an election timeout, the old leader resumes. Clients retry automatically.
@@ -33,7 +37,8 @@ the node does not respond.")]
     Drain(Drain),
     /// List the members of the group.
     #[command(after_help = "Examples:
-  eraft member list --cluster db1:5001,db2:5001,db3:5001
+  eraft member list --endpoints db1:5001
+  eraft member list --endpoints db1:5001 --group ctrler      the controllers of a sharded cluster
 
 One address is enough. BEHIND is the number of log entries that a member is missing.
 ROLE is one of: leader; voter; learner (replicates data but does not vote); awaited (added, but not started yet);
@@ -93,8 +98,12 @@ pub(super) struct Found {
     /// IDs of the nodes to exclude from the bootstrap.
     #[arg(long, value_name = "N,…", required = true, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
     without: Vec<u64>,
+    // There is no --endpoints, because a group has no members to discover before its bootstrap.
+    /// Addresses of all initial nodes of the group in node ID order, as HOST:PORT,HOST:PORT,…
+    #[arg(long, value_name = "A,B,C")]
+    cluster: Cluster,
     #[command(flatten)]
-    group: GroupArgs,
+    reach: Reach,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -124,7 +133,7 @@ impl Member {
 impl Found {
     async fn run(self, output: Output) -> Result<(), Failure> {
         let without: Vec<NodeId> = self.without.iter().copied().map(NodeId).collect();
-        let nodes = bootstrap_without(&self.group.connect()?, &without).await?;
+        let nodes = bootstrap_without(&self.reach.connect(&Target::Group(self.cluster))?, &without).await?;
         let founders: Vec<u64> = nodes.iter().map(|node| node.0).collect();
         if output.is_json() {
             return output.json(&json!({ "founders": founders }));
@@ -136,8 +145,8 @@ impl Found {
 
 impl Transfer {
     async fn run(self, output: Output) -> Result<(), Failure> {
-        let (now, moved) =
-            (NodeId(self.to), transfer_leadership(&self.group.connect()?, NodeId(self.to)).await?);
+        let (connection, now) = (self.group.connect(Fallback::Never).await?, NodeId(self.to));
+        let moved = transfer_leadership(&connection, now).await?;
         if output.is_json() {
             return output.json(&json!({ "leader": now.0, "transferred": moved }));
         }

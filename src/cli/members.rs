@@ -2,10 +2,11 @@
 
 use serde_json::json;
 
-use super::client::GroupArgs;
 use super::failure::Failure;
+use super::group::GroupArgs;
 use super::operations::reporter;
 use super::output::Output;
+use super::target::Fallback;
 use super::values::Cluster;
 use crate::ops::members::{self, ChangeOptions, Changed, ControllerUpdate, names};
 use crate::ops::status::behind;
@@ -111,7 +112,7 @@ fn node_ids(ids: &[u64]) -> Vec<NodeId> {
 
 impl List {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let status = members::leader_status(&self.group.connect()?).await?;
+        let status = members::leader_status(&self.group.connect(Fallback::Silent).await?).await?;
         if output.is_json() {
             let member = |member: &MemberStatus| {
                 json!({
@@ -140,7 +141,7 @@ impl List {
 
 impl Add {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (connection, address) = (self.at.group.connect()?, self.address.to_string());
+        let (connection, address) = (self.at.group.connect(Fallback::Never).await?, self.address.to_string());
         let (options, reporter) = (self.at.options(false), reporter());
         let ((id, changed), role) = match self.learner {
             true => (members::add_learner(&connection, &address, &options, &reporter).await?, "learner"),
@@ -152,7 +153,8 @@ impl Add {
 
 impl Promote {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (connection, options) = (self.at.group.connect()?, self.at.options(self.force));
+        let (connection, options) =
+            (self.at.group.connect(Fallback::Never).await?, self.at.options(self.force));
         let changed = members::promote(&connection, &node_ids(&self.ids), &options, &reporter()).await?;
         let voting = if self.ids.len() == 1 { "is a voter" } else { "are voters" };
         report(output, &changed, &format!("{} {voting}", names(&self.ids)))
@@ -161,7 +163,8 @@ impl Promote {
 
 impl Remove {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (connection, options) = (self.at.group.connect()?, self.at.options(self.force));
+        let (connection, options) =
+            (self.at.group.connect(Fallback::Never).await?, self.at.options(self.force));
         let changed = members::remove(&connection, &node_ids(&self.ids), &options, &reporter()).await?;
         let was = if self.ids.len() == 1 { "was" } else { "were" };
         report(output, &changed, &format!("{} {was} removed", names(&self.ids)))
@@ -170,7 +173,8 @@ impl Remove {
 
 impl Replace {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (connection, options) = (self.at.group.connect()?, self.at.options(self.force));
+        let (connection, options) =
+            (self.at.group.connect(Fallback::Never).await?, self.at.options(self.force));
         let (old, address) = (NodeId(self.id), self.address.map(|address| address.to_string()));
         let (new, changed) =
             members::replace(&connection, old, address.as_deref(), &options, &reporter()).await?;

@@ -15,6 +15,7 @@ mod data;
 mod drain;
 mod export;
 mod failure;
+mod group;
 mod guards;
 mod import;
 mod inspect;
@@ -62,10 +63,11 @@ pub use planted::main_with_mutants;
 
 const EXAMPLES: &str = "Examples:
   eraft up                                      start a sharded cluster on this machine
-  export ERAFT_CTRLERS=127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003
   eraft put greeting hello && eraft get greeting
-  eraft status
+  eraft status --endpoints db1:5001             use another cluster; the address of any node is enough
 
+Without an address, reads and single-key writes use the cluster of `eraft up` at 127.0.0.1:5001. Backups, bulk
+writes and changes to a cluster always need --endpoints.
 Every flag can also be set with the environment variable ERAFT_<FLAG>.
 Exit codes: 0 success, 1 refused or not found, 2 usage error, 3 unavailable (the request was not executed), 4
 outcome unknown (the request may have been executed), 5 unhealthy, 70 internal error.";
@@ -101,7 +103,7 @@ enum Command {
     #[command(after_help = "Examples:
   eraft up                               three controllers and two groups of three nodes
   eraft up --groups 3 --shards 64 --data /tmp/three --port-base 7001
-  eraft up --single                      one group and no controllers; use it with ERAFT_CLUSTER
+  eraft up --single                      one group and no controllers
   eraft up --nodes 5                     five nodes per group; resizes an existing cluster
   eraft up --admin-port-base 9001        serve /metrics and a status page on each node
 
@@ -116,6 +118,7 @@ in use, or the cluster did not become ready in time, 5 all nodes exited.")]
     /// Show the role, term, replication progress and size of every node.
     #[command(after_help = "Examples:
   eraft status
+  eraft status --endpoints db1:5001
   eraft status --list-shards
   eraft status -o json | jq '.nodes[] | select(.online | not)'
 
@@ -179,6 +182,7 @@ Exit codes: 1 refused, 3 there is no leader or a node did not respond, 5 a repli
     /// Print the value of a key.
     #[command(after_help = "Examples:
   eraft get greeting
+  eraft get greeting --endpoints db1:5001
   eraft get picture > picture.png        write the raw value, with no added newline
   eraft get --hex flags
   eraft get greeting -o json             {\"key\":\"greeting\",\"found\":true,\"value\":\"hello\"}
@@ -188,6 +192,7 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
     /// Set a key.
     #[command(after_help = "Examples:
   eraft put greeting hello
+  eraft put greeting hello --endpoints db1:5001
   eraft put picture --file picture.png
   date | eraft put now -
   eraft put --hex flags ff00")]
@@ -203,8 +208,8 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
     Delete(data::Delete),
     /// Compare and swap: set a key only if it has the expected value; exit code 1 otherwise.
     #[command(
-        override_usage = "eraft cas [OPTIONS] --ctrlers <A,B,C> <KEY> <OLD> <NEW>\n       \
-                          eraft cas [OPTIONS] --ctrlers <A,B,C> --absent <KEY> <NEW>",
+        override_usage = "eraft cas [OPTIONS] <KEY> <OLD> <NEW>\n       \
+                          eraft cas [OPTIONS] --absent <KEY> <NEW>",
         after_help = "Examples:
   eraft cas counter 1 2
   eraft cas lock --absent me             only if the key does not exist
@@ -231,7 +236,7 @@ each group, use `eraft backup save`.")]
     Export(export::Export),
     /// Import keys from the output of `eraft export`, etcdctl or Redis dump tools.
     #[command(after_help = "Examples:
-  eraft import all.jsonl
+  eraft import all.jsonl --endpoints db1:5001
   eraft import all.jsonl --dry-run       report all errors and write nothing
   etcdctl get --prefix '' -w json | eraft import - --from etcd
   redis-dump -d 0 | eraft import - --from redis --strings-only
@@ -245,7 +250,7 @@ same file again.")]
     Backup(backup::Backup),
     /// Measure throughput and latency.
     #[command(after_help = "Examples:
-  eraft bench --clients 50 --seconds 10
+  eraft bench --clients 50 --seconds 10 --endpoints db1:5001
   eraft bench --mix get=90,put=10 --zipf 0.99 --keys 100000 --value-bytes 1KiB
   eraft bench --clients 5 --keys 5 --history run.jsonl && eraft-check run.jsonl
 

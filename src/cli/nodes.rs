@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::client::Reach;
 use super::failure::Failure;
-use super::target::Target;
+use super::target::{Fallback, TargetArgs};
 use super::values::Cluster;
 use crate::env::Surroundings;
 use crate::ops::rpc::{self, Answer};
@@ -20,14 +20,14 @@ pub(super) enum Nodes {
     /// The nodes at these addresses.
     These(Cluster),
     /// All nodes of the cluster.
-    All(Target),
+    All(TargetArgs),
 }
 
 impl clap::Args for Nodes {
     fn augment_args(command: Command) -> Command {
         let parser = |text: &str| text.parse::<Cluster>();
         let node = Arg::new(NODE).long(NODE).value_name("A,B").value_parser(parser);
-        Target::augment_args(
+        <TargetArgs>::augment_args(
             command.arg(node.help("Target only the nodes at these addresses instead of the whole cluster")),
         )
     }
@@ -41,7 +41,7 @@ impl clap::FromArgMatches for Nodes {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         match matches.get_one::<Cluster>(NODE) {
             Some(nodes) => Ok(Self::These(nodes.clone())),
-            None => Target::from_arg_matches(matches).map(Self::All),
+            None => TargetArgs::from_arg_matches(matches).map(Self::All),
         }
     }
 
@@ -57,10 +57,13 @@ impl Nodes {
         &self,
         reach: &Reach,
         around: &Surroundings,
+        fallback: Fallback,
     ) -> Result<Vec<SocketAddr>, Failure> {
         let groups = match self {
             Self::These(nodes) => vec![nodes.clone()],
-            Self::All(target) => reach.connection(target, around.clone()).groups().await?,
+            Self::All(target) => {
+                reach.connection(&target.resolve(reach, fallback).await?, around.clone()).groups().await?
+            }
         };
         Ok(groups.iter().flat_map(|group| group.nodes().into_values()).collect())
     }

@@ -7,6 +7,7 @@ use super::client::ClientArgs;
 use super::data::Text;
 use super::failure::{Failure, outcome};
 use super::output::Output;
+use super::target::Fallback;
 use super::values::{argument, on_a_line, to_hex};
 
 /// The most pairs in one request.
@@ -33,7 +34,7 @@ pub(super) struct Scan {
 impl Scan {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let prefix = argument("--prefix", &self.prefix, self.key_hex)?;
-        let client = self.client.client(None)?;
+        let client = self.client.connect(Fallback::Silent).await?.client(None);
         let (mut after, mut left) = (None, self.limit.unwrap_or(u64::MAX));
         while left > 0 {
             let pairs_max = usize::try_from(left.min(PAGE_PAIRS_MAX)).unwrap_or(usize::MAX);

@@ -7,6 +7,7 @@ use super::failure::Failure;
 use super::nodes::{Nodes, accepted, ask_each, first_failure};
 use super::output::Output;
 use super::status;
+use super::target::Fallback;
 use super::tls::TlsArgs;
 use super::values::Cluster;
 use crate::env::Surroundings;
@@ -62,7 +63,7 @@ pub(super) async fn show_running(node: &Cluster, tls: &TlsArgs, output: Output) 
 impl Set {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let around = self.reach.surroundings()?;
-        let nodes = self.nodes.addresses(&self.reach, &around).await?;
+        let nodes = self.nodes.addresses(&self.reach, &around, Fallback::Never).await?;
         let request = SettingsRequest {
             cluster_id: self.reach.cluster_id.clone().unwrap_or_default(),
             name: self.setting.clone(),

@@ -1,18 +1,33 @@
-//! Parses `--ctrlers` (a sharded cluster, found through its controllers) or `--cluster` (a single group).
+//! The flags that select a cluster: `--endpoints` (any nodes), `--ctrlers` (the controllers of a sharded cluster) and `--cluster`
+//! (the nodes of one group).
 //!
-//! A flag takes precedence over an environment variable, so both variables may be set if a flag is given. Two flags, or
-//! two variables and no flag, are an error. Clap cannot express this, so the flags are parsed manually.
+//! A flag takes precedence over all variables, and `ERAFT_CTRLERS` and `ERAFT_CLUSTER` take precedence over `ERAFT_ENDPOINTS`.
+//! Two choices of the same rank are an error. Clap cannot express this, so the flags are parsed manually.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
+use super::client::Reach;
+use super::failure::{Code, Failure};
+use super::output::note;
 use super::values::Cluster;
+use crate::client::{Endpoints, Topology};
 
+const ENDPOINTS: &str = "endpoints";
 const CTRLERS: &str = "ctrlers";
 const CLUSTER: &str = "cluster";
 
-/// The nodes that data commands connect to.
+/// The first port of `eraft up`, unless `--port-base` or its variable sets another.
+pub(super) const DEFAULT_PORT: u16 = 5001;
+
+/// The maximum time for the default endpoint to answer. It is contacted only once.
+const DEFAULT_ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// The nodes that a command connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// The controllers of a sharded cluster.
@@ -21,15 +36,63 @@ pub(super) enum Target {
     Group(Cluster),
 }
 
-impl clap::Args for Target {
+impl From<Topology> for Target {
+    fn from(topology: Topology) -> Self {
+        match topology {
+            Topology::Single(nodes) => Self::Group(nodes.into()),
+            Topology::Sharded(ctrlers) => Self::Ctrlers(ctrlers.into()),
+        }
+    }
+}
+
+/// Whether a command that was given no address may use the local cluster of `eraft up`. A production node may listen on the same
+/// port, so this depends on the damage that the command can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fallback {
+    /// For commands that only read.
+    Silent,
+    /// For writes to a single key. The command names the address on standard error.
+    Announced,
+    /// For backups, bulk writes and changes to the cluster.
+    Never,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Given {
+    Target(Target),
+    Endpoints(Endpoints),
+}
+
+/// `--endpoints`, and those of `--ctrlers` and `--cluster` that the parameters enable.
+#[derive(Clone, Debug)]
+pub(super) struct TargetArgs<const HAS_CTRLERS: bool = true, const HAS_CLUSTER: bool = true> {
+    given: Option<Given>,
+    /// The name of the flag whose variable overrides `ERAFT_ENDPOINTS`.
+    overriding: Option<&'static str>,
+}
+
+impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> clap::Args for TargetArgs<HAS_CTRLERS, HAS_CLUSTER> {
     fn augment_args(command: Command) -> Command {
+        let endpoints = Arg::new(ENDPOINTS)
+            .long(ENDPOINTS)
+            .value_name("A,B")
+            .value_parser(|text: &str| text.parse::<Endpoints>().map_err(|error| error.message().to_owned()))
+            .help(
+                "Address of any node of the cluster, as HOST:PORT or a URL; list several in case one is down",
+            );
         let list = |name: &'static str, help: &'static str| {
             let parser = |text: &str| text.parse::<Cluster>();
             Arg::new(name).long(name).value_name("A,B,C").value_parser(parser).help(help)
         };
-        command.arg(list(CTRLERS, "Controller addresses in node ID order, as HOST:PORT,HOST:PORT,…")).arg(
-            list(CLUSTER, "Node addresses of an unsharded (single-group) cluster; use instead of --ctrlers"),
-        )
+        let ctrlers = "Controller addresses in node ID order; use instead of --endpoints";
+        let cluster = match HAS_CTRLERS {
+            true => "Node addresses of an unsharded (single-group) cluster; use instead of --endpoints",
+            false => "Addresses of the group's nodes in node ID order; use instead of --endpoints",
+        };
+        command
+            .arg(endpoints)
+            .args(HAS_CTRLERS.then(|| list(CTRLERS, ctrlers)))
+            .args(HAS_CLUSTER.then(|| list(CLUSTER, cluster)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -37,31 +100,32 @@ impl clap::Args for Target {
     }
 }
 
-impl clap::FromArgMatches for Target {
+impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> clap::FromArgMatches
+    for TargetArgs<HAS_CTRLERS, HAS_CLUSTER>
+{
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = |name| matches.get_one::<Cluster>(name).cloned();
-        let is_flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-        let error = |kind, text: &str| Err(clap::Error::raw(kind, text));
-        match (given(CTRLERS), given(CLUSTER)) {
-            (Some(ctrlers), None) => Ok(Self::Ctrlers(ctrlers)),
-            (None, Some(cluster)) => Ok(Self::Group(cluster)),
-            (Some(ctrlers), Some(cluster)) => match (is_flag(CTRLERS), is_flag(CLUSTER)) {
-                (true, false) => Ok(Self::Ctrlers(ctrlers)),
-                (false, true) => Ok(Self::Group(cluster)),
-                (true, true) => error(
-                    ErrorKind::ArgumentConflict,
-                    "--ctrlers and --cluster cannot be used together: use --ctrlers for a sharded cluster or \
-                     --cluster for a single group",
-                ),
-                (false, false) => error(
-                    ErrorKind::ArgumentConflict,
-                    "ERAFT_CTRLERS and ERAFT_CLUSTER are both set: unset one, or pass --ctrlers or --cluster",
-                ),
-            },
-            (None, None) => error(
-                ErrorKind::MissingRequiredArgument,
-                "no cluster address given: --ctrlers <A,B,C> (or ERAFT_CTRLERS) is required, or --cluster \
-                 <A,B,C> for a single group",
+        let list = |name, is_offered: bool| is_offered.then(|| matches.get_one::<Cluster>(name).cloned())?;
+        let all = [
+            (CTRLERS, list(CTRLERS, HAS_CTRLERS).map(Target::Ctrlers).map(Given::Target)),
+            (CLUSTER, list(CLUSTER, HAS_CLUSTER).map(Target::Group).map(Given::Target)),
+            (ENDPOINTS, matches.get_one::<Endpoints>(ENDPOINTS).cloned().map(Given::Endpoints)),
+        ];
+        let (flags, variables): (Vec<_>, Vec<_>) = all
+            .into_iter()
+            .filter_map(|(name, given)| Some((name, given?)))
+            .partition(|(name, _)| matches.value_source(name) == Some(ValueSource::CommandLine));
+        let conflict = |text: String| Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
+        match (&flags[..], &variables[..]) {
+            ([], []) => Ok(Self { given: None, overriding: None }),
+            ([(_, given)], _) | ([], [(_, given)]) => Ok(Self { given: Some(given.clone()), overriding: None }),
+            ([(one, _), (other, _), ..], _) => conflict(format!(
+                "--{one} and --{other} cannot be used together: pass only one of them; --endpoints accepts any node \
+                 of any cluster"
+            )),
+            ([], [(name, given), (ENDPOINTS, _)]) => Ok(Self { given: Some(given.clone()), overriding: Some(*name) }),
+            ([], _) => conflict(
+                "ERAFT_CTRLERS and ERAFT_CLUSTER are both set: unset one, or pass --endpoints, --ctrlers or --cluster"
+                    .to_owned(),
             ),
         }
     }
@@ -72,29 +136,132 @@ impl clap::FromArgMatches for Target {
     }
 }
 
+impl<const HAS_CTRLERS: bool, const HAS_CLUSTER: bool> TargetArgs<HAS_CTRLERS, HAS_CLUSTER> {
+    /// Whether a flag or a variable selects a cluster.
+    pub(super) fn is_given(&self) -> bool {
+        self.given.is_some()
+    }
+
+    /// Whether `--ctrlers` or `--cluster` lists the nodes, so that nothing has to be discovered.
+    pub(super) fn lists_nodes(&self) -> bool {
+        matches!(self.given, Some(Given::Target(_)))
+    }
+
+    /// Returns the nodes to connect to. Unless the flags list them, an endpoint is asked for them.
+    pub(super) async fn resolve(&self, reach: &Reach, fallback: Fallback) -> Result<Target, Failure> {
+        if let Some(name) = self.overriding {
+            note(&format!("warning: ERAFT_ENDPOINTS is ignored because {} is set", variable(name)));
+        }
+        match &self.given {
+            Some(Given::Target(target)) => Ok(target.clone()),
+            Some(Given::Endpoints(endpoints)) => discover(endpoints, reach).await,
+            None if fallback == Fallback::Never => {
+                Err(Self::missing("; this command never uses a default address"))
+            }
+            None => Self::discover_default(reach, fallback).await,
+        }
+    }
+
+    async fn discover_default(reach: &Reach, fallback: Fallback) -> Result<Target, Failure> {
+        let address = default_endpoint().map_err(|cause| Self::missing(&format!("; {cause}")))?;
+        let (around, timeout) = (reach.surroundings()?, reach.timeout.min(DEFAULT_ANSWER_MAX));
+        let found = async { Endpoints::parse([address])?.discover_once(&around, timeout).await };
+        let topology = found.await.map_err(|error| {
+            Self::missing(&format!("; no local cluster from `eraft up` was found ({})", error.message()))
+        })?;
+        if fallback == Fallback::Announced {
+            note(&format!(
+                "using the local cluster at {address}; set --endpoints or ERAFT_ENDPOINTS to choose one"
+            ));
+        }
+        Ok(topology.into())
+    }
+
+    /// The failure of a command without an address. `detail` says why the default did not apply.
+    fn missing(detail: &str) -> Failure {
+        let others = match (HAS_CTRLERS, HAS_CLUSTER) {
+            (true, true) => "--ctrlers <A,B,C> or --cluster <A,B,C>",
+            (true, false) => "--ctrlers <A,B,C>",
+            (false, _) => "--cluster <A,B,C> with the group's addresses, which `eraft status` shows",
+        };
+        Failure::usage(format!(
+            "no cluster address given: --endpoints <A,B> (or ERAFT_ENDPOINTS) is required, or {others}{detail}"
+        ))
+    }
+}
+
+async fn discover(endpoints: &Endpoints, reach: &Reach) -> Result<Target, Failure> {
+    let around = reach.surroundings()?;
+    if endpoints.requires_tls() && around.link.is_plain() {
+        return Err(Failure::usage("--endpoints: the URL's scheme requires TLS; pass --tls-ca"));
+    }
+    endpoints.discover(&around, reach.timeout).await.map(Target::from).map_err(|error| {
+        let code = if error.is_retryable() { Code::Unavailable } else { Code::Refused };
+        Failure::new(code, format!("--endpoints: {}", error.message()))
+    })
+}
+
+/// Returns the address at which `eraft up` without flags starts its first node, or the reason why commands must not use it.
+pub(super) fn default_endpoint() -> Result<SocketAddr, String> {
+    // The variable shows that the user works with some cluster, even if the command cannot use the variable.
+    let mut variables = [CTRLERS, CLUSTER, ENDPOINTS].map(variable).into_iter();
+    if let Some(set) = variables.find(|variable| std::env::var_os(variable).is_some()) {
+        return Err(format!("{set} does not apply to this command"));
+    }
+    let port = match std::env::var_os("ERAFT_PORT_BASE") {
+        Some(text) => text.to_str().and_then(|text| text.parse().ok()),
+        None => Some(DEFAULT_PORT),
+    };
+    Ok((Ipv4Addr::LOCALHOST, port.ok_or("ERAFT_PORT_BASE is not a port number")?).into())
+}
+
+fn variable(flag: &str) -> String {
+    format!("ERAFT_{}", flag.to_uppercase())
+}
+
 #[cfg(test)]
 mod tests {
     use clap::{Args as _, FromArgMatches as _};
 
     use super::*;
 
-    fn target(arguments: &[&str]) -> Result<Target, String> {
-        let command = Target::augment_args(Command::new("test").no_binary_name(true));
+    /// Parses `arguments`. Default values stand in for `variables`, which a test cannot set safely.
+    fn given(arguments: &[&str], variables: &[(&str, &'static str)]) -> Result<Option<Given>, String> {
+        let mut command = <TargetArgs>::augment_args(Command::new("test").no_binary_name(true));
+        for (name, value) in variables {
+            command = command.mut_arg(name, |arg| arg.default_value(*value));
+        }
         let matches = command.try_get_matches_from(arguments).map_err(|error| error.to_string())?;
-        Target::from_arg_matches(&matches).map_err(|error| error.to_string())
+        <TargetArgs>::from_arg_matches(&matches).map(|args| args.given).map_err(|error| error.to_string())
+    }
+
+    fn listed(kind: fn(Cluster) -> Target, text: &str) -> Result<Option<Given>, String> {
+        Ok(Some(Given::Target(kind(text.parse().unwrap()))))
     }
 
     #[test]
     fn it_is_one_or_the_other() {
-        let at = |text: &str| text.parse().unwrap();
-        assert_eq!(target(&["--ctrlers", "a:1"]), Ok(Target::Ctrlers(at("a:1"))));
-        assert_eq!(target(&["--cluster", "a:1"]), Ok(Target::Group(at("a:1"))));
-        assert!(
-            target(&["--cluster", "a:1", "--ctrlers", "b:1"])
-                .unwrap_err()
-                .contains("cannot be used together")
-        );
-        assert!(target(&[]).unwrap_err().contains("--ctrlers <A,B,C>"));
-        assert!(target(&["--ctrlers", "a"]).unwrap_err().contains("HOST:PORT"));
+        assert_eq!(given(&["--ctrlers", "a:1"], &[]), listed(Target::Ctrlers, "a:1"));
+        assert_eq!(given(&["--cluster", "a:1"], &[]), listed(Target::Group, "a:1"));
+        for [one, other] in
+            [["--cluster", "--ctrlers"], ["--cluster", "--endpoints"], ["--ctrlers", "--endpoints"]]
+        {
+            assert!(given(&[one, "a:1", other, "b:1"], &[]).unwrap_err().contains("cannot be used together"));
+        }
+        assert_eq!(given(&[], &[]), Ok(None));
+        assert!(given(&["--ctrlers", "a"], &[]).unwrap_err().contains("HOST:PORT"));
+    }
+
+    #[test]
+    fn target_args_rank_flags_then_node_lists_then_endpoints() {
+        let endpoints = |text: &str| Ok(Some(Given::Endpoints(text.parse().unwrap())));
+        let all = [(CTRLERS, "a:1"), (CLUSTER, "b:1"), (ENDPOINTS, "c:1")];
+        assert_eq!(given(&["--endpoints", "d:1"], &all), endpoints("d:1"));
+        assert_eq!(given(&["--cluster", "d:1"], &all), listed(Target::Group, "d:1"));
+        assert_eq!(given(&[], &all[1..]), listed(Target::Group, "b:1"));
+        assert_eq!(given(&[], &all[2..]), endpoints("c:1"));
+        for variables in [&all[..], &all[..2]] {
+            assert!(given(&[], variables).unwrap_err().contains("both set"));
+        }
     }
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 #[cfg(target_os = "linux")]
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use eraft::env::Surroundings;
@@ -54,9 +54,13 @@ pub async fn status_at(address: SocketAddr) -> Option<Status> {
     tokio::time::timeout(Duration::from_secs(5), asking).await.ok()?
 }
 
-/// The binary, without the `ERAFT_…` variables of the environment.
+/// The binary, without the `ERAFT_…` variables of the environment. Its default endpoint is an unused port of this process, so
+/// that a command without an address never reaches a developer's own cluster.
 pub fn eraft() -> Command {
-    without_settings(Command::new(env!("CARGO_BIN_EXE_eraft")))
+    static UNUSED_PORT: LazyLock<u16> = LazyLock::new(|| free_ports(1));
+    let mut command = without_settings(Command::new(env!("CARGO_BIN_EXE_eraft")));
+    command.env("ERAFT_PORT_BASE", UNUSED_PORT.to_string());
+    command
 }
 
 /// `command` without the `ERAFT_…` variables of the environment, and with no input.

@@ -16,6 +16,7 @@ use self::workload::{Keys, Mix, Worker};
 use super::client::{ClientArgs, HistoryArgs, signals, surroundings};
 use super::failure::{Code, Failure};
 use super::output::Output;
+use super::target::Fallback;
 use super::values::byte_count;
 use crate::client::{Client, Outcome};
 use crate::env::Surroundings;
@@ -107,6 +108,7 @@ impl Run {
 
 impl Bench {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+        let target = self.client.target.resolve(&self.client.reach, Fallback::Never).await?;
         let around = surroundings()?;
         let recorder = self.history.recorder()?;
         let mut signals = signals()?;
@@ -125,7 +127,7 @@ impl Bench {
         let mut workers = JoinSet::new();
         let mut clients = Vec::new();
         for number in 0..self.clients {
-            let client = Arc::new(self.client.client(recorder.clone())?);
+            let client = Arc::new(self.client.connect_to(&target)?.client(recorder.clone()));
             clients.push(client.clone());
             for lane in 0..self.pipeline {
                 let worker = u64::from(number) * u64::from(self.pipeline) + u64::from(lane);

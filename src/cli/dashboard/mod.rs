@@ -23,7 +23,7 @@ use self::view::View;
 use super::client::{Reach, signals};
 use super::failure::{Code, Failure};
 use super::output::Output;
-use super::target::Target;
+use super::target::{Fallback, Target, TargetArgs};
 use crate::env::Surroundings;
 use crate::ops::inspect::{TransientFilter, Verdict, check};
 use crate::ops::status::{ClusterStatus, Node, gather};
@@ -43,21 +43,24 @@ pub(super) struct Dashboard {
     #[arg(long)]
     allow_changes: bool,
     #[command(flatten)]
-    cluster: At,
+    target: TargetArgs,
+    #[command(flatten)]
+    reach: Reach,
 }
 
 /// The cluster that is shown.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug)]
 struct At {
-    #[command(flatten)]
     target: Target,
-    #[command(flatten)]
     reach: Reach,
 }
 
 impl Dashboard {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let around = self.cluster.reach.surroundings()?;
+        let fallback = if self.allow_changes { Fallback::Never } else { Fallback::Silent };
+        let cluster =
+            At { target: self.target.resolve(&self.reach, fallback).await?, reach: self.reach.clone() };
+        let around = self.reach.surroundings()?;
         let signals = signals()?;
         let unavailable = |error: io::Error| match error.kind() {
             io::ErrorKind::InvalidInput => Failure::usage(format!(
@@ -78,9 +81,9 @@ impl Dashboard {
             )));
         }
         let (latest, views) = watch::channel(Arc::from("{}"));
-        let gathering = look_again_and_again(self.cluster.clone(), around.clone(), latest);
+        let gathering = look_again_and_again(cluster.clone(), around.clone(), latest);
         let name = self.listen.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
-        let (changes, actor) = actions::changes(self.cluster, around)?;
+        let (changes, actor) = actions::changes(cluster, around)?;
         let router = server::router(name, self.allow_changes.then_some(changes), views);
         match output.is_json() {
             true => output.json(&serde_json::json!({ "url": format!("http://{address}/") }))?,

@@ -13,9 +13,10 @@ mod visit;
 use serde_json::json;
 
 use self::groups::{GroupAt, encode};
-use super::client::CtrlersArgs;
+use super::client::{Ctrlers, CtrlersArgs};
 use super::failure::{Failure, outcome};
 use super::output::{Output, note};
+use super::target::Fallback;
 use crate::client::{Client, Outcome, Which};
 use crate::proto::ctrler::change::Change;
 use crate::proto::ctrler::{Create, GroupIds, Move};
@@ -43,7 +44,7 @@ If the last group leaves, no key can be read or written.")]
     Leave(Leave),
     /// Move a shard to a group and pin it, so that rebalancing does not move it.
     #[command(after_help = "Examples:
-  eraft move 3 101
+  eraft move 3 101 --endpoints db1:5001
   eraft unpin 3                          rebalancing may move it again")]
     Move(MoveTo),
     /// Unpin a manually moved shard and rebalance.
@@ -165,12 +166,11 @@ pub(super) struct CreateCluster {
 
 impl PlacementCommand {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut notes = Vec::new();
+        // `to_visit` holds the command and the groups whose addresses are checked before the change.
+        let mut to_visit = None;
         let (what, change, ctrlers) = match self {
             Self::Join(Join { groups, force, ctrlers }) => {
-                if !force {
-                    notes = visit::visit("join", &groups, &ctrlers).await?;
-                }
+                to_visit = (!force).then(|| ("join", groups.clone()));
                 (format!("join {}", groups::ids(&groups)), Change::Join(encode(&groups)), ctrlers)
             }
             Self::Leave(Leave { groups, ctrlers }) => {
@@ -184,9 +184,7 @@ impl PlacementCommand {
                 (format!("unpin {shard}"), Change::Unpin(shard), ctrlers)
             }
             Self::Update(Update { groups, force, ctrlers }) => {
-                if !force {
-                    notes = visit::visit("update", &groups, &ctrlers).await?;
-                }
+                to_visit = (!force).then(|| ("update", groups.clone()));
                 (format!("update {}", groups::ids(&groups)), Change::Update(encode(&groups)), ctrlers)
             }
             Self::Rollback(Rollback { num, ctrlers }) => {
@@ -197,6 +195,11 @@ impl PlacementCommand {
             }
             Self::Query(query) => return query.run(output).await,
             Self::Rebalance(Rebalance::Plan(plan)) => return plan.run(output).await,
+        };
+        let ctrlers = ctrlers.resolve(Fallback::Never).await?;
+        let mut notes = match to_visit {
+            Some((command, groups)) => visit::visit(command, &groups, &ctrlers).await?,
+            None => Vec::new(),
         };
         let may_be_the_last = matches!(change, Change::Leave(_) | Change::Rollback(_));
         let num = make(&ctrlers.client()?, &what, change).await?;
@@ -212,7 +215,7 @@ impl PlacementCommand {
 }
 
 /// Says so if no group is joined in config `num`, which an operator has just made.
-async fn nobody_is_left(ctrlers: &CtrlersArgs, num: ConfigNum) -> Option<String> {
+async fn nobody_is_left(ctrlers: &Ctrlers, num: ConfigNum) -> Option<String> {
     let client = ctrlers.client().ok()?;
     let Outcome::Ok(found) = client.query(Which::Num(num)).await else { return None };
     let before = num.0.saturating_sub(1);

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::super::client::CtrlersArgs;
 use super::super::failure::{Code, Failure};
 use super::super::output::Output;
+use super::super::target::Fallback;
 use super::advice::with_advice;
 use super::groups::{GroupAt, ids};
 use super::query::ask;
@@ -78,7 +79,9 @@ struct Share {
 
 impl Plan {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let (config, ..) = ask(&self.ctrlers.client()?, "rebalance plan", Which::Latest).await?;
+        let (config, ..) =
+            ask(&self.ctrlers.resolve(Fallback::Silent).await?.client()?, "rebalance plan", Which::Latest)
+                .await?;
         let report = Report::new(&config, &self.after(&config)?);
         if output.is_json() {
             return output.json(&report);

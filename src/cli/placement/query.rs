@@ -3,6 +3,7 @@
 use super::super::client::CtrlersArgs;
 use super::super::failure::{Code, Failure, outcome};
 use super::super::output::Output;
+use super::super::target::Fallback;
 use crate::client::{Client, Found, Which};
 use crate::machine::ctrler::Config;
 use crate::ops::config_json::{Group, Report, groups};
@@ -22,7 +23,7 @@ pub(in crate::cli) struct Query {
 impl Query {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let which = self.num.map_or(Which::Latest, |num| Which::Num(ConfigNum(num)));
-        let client = self.ctrlers.client()?;
+        let client = self.ctrlers.resolve(Fallback::Silent).await?.client()?;
         let what = self.num.map_or_else(|| "query".to_owned(), |num| format!("query {num}"));
         let (config, latest, oldest) = ask(&client, &what, which).await?;
         if output.is_json() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::super::client::CtrlersArgs;
+use super::super::client::Ctrlers;
 use super::super::failure::{Code, Failure};
 use super::super::status;
 use super::groups::GroupAt;
@@ -24,13 +24,13 @@ use crate::types::GroupId;
 pub(super) async fn visit(
     command: &str,
     groups: &[GroupAt],
-    ctrlers: &CtrlersArgs,
+    ctrlers: &Ctrlers,
 ) -> Result<Vec<String>, Failure> {
     let visitor = Visitor {
         around: ctrlers.reach.surroundings()?,
         within: status::ANSWER_MAX.min(ctrlers.reach.timeout),
     };
-    let listed: Vec<SocketAddr> = ctrlers.ctrlers.nodes().into_values().collect();
+    let listed: Vec<SocketAddr> = ctrlers.addresses.nodes().into_values().collect();
     let mut own = visitor.answers(listed.clone()).await;
     own.retain(|status| ["", "ctrler"].contains(&&status.service[..]));
     let Some(cluster) = own.first().map(|status| &status.cluster_id) else {

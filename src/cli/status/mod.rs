@@ -11,7 +11,7 @@ use self::rows::{HEADER, SHARDS_HEADER, node_row, notice, shard_rows};
 use super::client::Reach;
 use super::failure::{Code, Failure};
 use super::output::{Output, note};
-use super::target::Target;
+use super::target::{Fallback, Target, TargetArgs};
 pub(super) use crate::ops::rpc::{ANSWER_MAX, ask, leader};
 use crate::ops::status::{Node, gather, split_brain};
 use crate::types::ConfigNum;
@@ -22,7 +22,7 @@ pub(super) struct StatusArgs {
     #[arg(long)]
     list_shards: bool,
     #[command(flatten)]
-    target: Target,
+    target: TargetArgs,
     #[command(flatten)]
     reach: Reach,
 }
@@ -39,9 +39,10 @@ struct Report<'a> {
 
 impl StatusArgs {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
-        let found = gather(&self.reach.connect(&self.target)?).await;
+        let target = self.target.resolve(&self.reach, Fallback::Silent).await?;
+        let found = gather(&self.reach.connect(&target)?).await;
         let config = found.config.as_ref().map(|config| config.num);
-        self.print(&Report { leader: found.leader(), config, nodes: &found.nodes }, output)?;
+        self.print(&target, &Report { leader: found.leader(), config, nodes: &found.nodes }, output)?;
         if let Some(reason) = &found.config_error {
             return Err(Failure::new(Code::Unavailable, format!("status: {reason}")));
         }
@@ -51,11 +52,11 @@ impl StatusArgs {
         }
     }
 
-    fn print(&self, report: &Report<'_>, output: Output) -> Result<(), Failure> {
+    fn print(&self, target: &Target, report: &Report<'_>, output: Output) -> Result<(), Failure> {
         if output.is_json() {
             return output.json(report);
         }
-        let is_sharded = matches!(self.target, Target::Ctrlers(_));
+        let is_sharded = matches!(target, Target::Ctrlers(_));
         let columns = if is_sharded { HEADER.len() } else { HEADER.len() - SHARDED_COLUMNS };
         let cut = |mut row: Vec<String>| {
             row.truncate(columns);

@@ -10,6 +10,7 @@ mod ready;
 mod resize;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use super::client::{signals, surroundings};
 use super::failure::{Code, Failure};
 use super::output::Output;
 use super::serve::{DEFAULT_CLUSTER_ID, DEFAULT_DB, group_directory};
+use super::target::{DEFAULT_PORT, default_endpoint};
 use crate::replica::Service;
 use crate::types::GroupId;
 
@@ -57,7 +59,7 @@ pub(super) struct Up {
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DB)]
     data: PathBuf,
     /// First port on 127.0.0.1. Nodes use consecutive ports: the controllers first, then each group.
-    #[arg(long, value_name = "P", default_value = "5001", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "P", default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     port_base: u16,
     /// First admin port on 127.0.0.1. Each node serves /metrics, health checks and a status page on its own port,
     /// assigned in the same order as --port-base.
@@ -79,6 +81,8 @@ struct Ready {
     shown: String,
     /// The command that sets the variable by which other commands find the cluster.
     export: String,
+    /// The address of the first node, for the example commands.
+    endpoint: SocketAddr,
 }
 
 impl Up {
@@ -195,7 +199,8 @@ impl Up {
         fresh: &BTreeSet<GroupId>,
     ) -> Result<Ready, Failure> {
         let (first, rest) = groups.split_first().expect("there is a group");
-        let cluster = first.addresses();
+        let (cluster, endpoint) =
+            (first.addresses(), *first.nodes.values().next().expect("a group has a node"));
         if self.single {
             let leader = waiting.single(first).await?;
             let nodes = count(first.nodes.len(), "node");
@@ -204,6 +209,7 @@ impl Up {
                 json: json!({ "cluster": cluster, "leader": leader }),
                 shown: format!("{nodes}{leads}"),
                 export: format!("ERAFT_CLUSTER={cluster}"),
+                endpoint,
             });
         }
         let config = waiting.sharded(first, rest, fresh, self.shards).await?;
@@ -218,6 +224,7 @@ impl Up {
             ),
             json: json!({ "ctrlers": cluster, "config": config.num, "groups": joined, "shards": shards }),
             export: format!("ERAFT_CTRLERS={cluster}"),
+            endpoint,
         })
     }
 
@@ -238,8 +245,18 @@ impl Up {
         if let Some(first) = self.admin_port_base {
             ready.shown += &format!("; node status pages start at http://127.0.0.1:{first}/");
         }
+        let endpoint = ready.endpoint;
+        // Another terminal may lack this one's ERAFT_PORT_BASE, so only the built-in default is left out.
+        let is_default = endpoint.port() == DEFAULT_PORT && default_endpoint() == Ok(endpoint);
+        let flag = if is_default { String::new() } else { format!(" --endpoints {endpoint}") };
         output.lines(&format!(
-            "ready after {:.1} s: {}, data and logs in {}\nexport {}\nPress Ctrl-C to stop",
+            "ready after {:.1} s: {}, data and logs in {}\n\
+             Write a key with either command:\n  \
+             eraft put hello world{flag}\n  \
+             curl -X PUT --data-binary world http://{endpoint}/v1/kv/hello\n\
+             Select this cluster for all commands, including those that change it:\n\
+             export {}\n\
+             Press Ctrl-C to stop",
             took.as_secs_f64(),
             ready.shown,
             crate::untrusted::escaped(&self.data.to_string_lossy()),

@@ -1,0 +1,145 @@
+//! Tests of `--endpoints` and of the default address. `ERAFT_PORT_BASE` moves the default to a port that the test owns.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run};
+
+/// Runs `eraft up` without a port flag. Returns its output up to the last line.
+fn up(data: &Path, port: u16, arguments: &[&str]) -> (Server, String) {
+    let mut command = eraft();
+    command.args(["up", "--data"]).arg(data).args(arguments).env("ERAFT_PORT_BASE", port.to_string());
+    let (mut server, mut printed) = Server::start(&mut command);
+    while !printed.ends_with("Press Ctrl-C to stop") {
+        printed += &format!("\n{}", server.line());
+    }
+    (server, printed)
+}
+
+fn by_default(port: u16, line: &str) -> Said {
+    run(eraft().args(line.split(' ')).env("ERAFT_PORT_BASE", port.to_string()))
+}
+
+fn through(endpoints: &str, line: &str) -> Said {
+    run(eraft().args(line.split(' ')).args(["--endpoints", endpoints]))
+}
+
+/// Returns the `address` fields of the JSON array `list` in the output.
+fn listed(said: &Said, list: &str) -> String {
+    let address = |item: &Value| item["address"].as_str().unwrap().to_owned();
+    said.json()[list].as_array().unwrap().iter().map(address).collect::<Vec<_>>().join(",")
+}
+
+#[test]
+fn commands_without_an_address_use_the_cluster_of_up_only_where_that_is_safe() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let (_up, printed) = up(directory.path(), port, &["--single", "--replicas", "1"]);
+    let address = addresses(port, 1);
+    assert!(printed.contains(&format!("\n  eraft put hello world --endpoints {address}\n")), "{printed}");
+    assert!(printed.contains(&format!("curl -X PUT --data-binary world http://{address}/v1/kv/hello\n")));
+    assert!(printed.contains(&format!("\nexport ERAFT_CLUSTER={address}\n")), "{printed}");
+
+    let put = by_default(port, "put a 1");
+    assert_eq!((put.code, put.text()), (Some(0), "OK\n"), "{put:?}");
+    assert!(put.err.contains(&format!("using the local cluster at {address}")), "{put:?}");
+    by_default(port, "get a").printed("1");
+    by_default(port, "scan").printed("a\t1\n");
+    for line in ["status", "member list", "log level", "compare", "export"] {
+        assert_eq!(by_default(port, line).code, Some(0), "{line}");
+    }
+    for line in [
+        "import -",
+        "backup save /none",
+        "backup restore /none",
+        "bench",
+        "leave 100",
+        "member remove 1",
+        "member transfer --to 1",
+        "member drain 1",
+        "config set slow-request 1s",
+        "log level debug",
+        "dashboard --allow-changes",
+    ] {
+        by_default(port, line).failed(2, &["--endpoints", "never uses a default address"]);
+    }
+    let mut list = eraft();
+    list.args(["member", "list"]).env("ERAFT_PORT_BASE", port.to_string());
+    run(list.env("ERAFT_CTRLERS", addresses(free_ports(1), 1))).failed(2, &["ERAFT_CTRLERS does not apply"]);
+}
+
+#[test]
+fn an_unused_default_port_is_a_usage_error_and_an_unused_endpoint_is_unavailable() {
+    let port = free_ports(1);
+    // A command that retried would outlast the test.
+    by_default(port, "put a 1 --timeout 1h").failed(2, &["--endpoints", "`eraft up`", &addresses(port, 1)]);
+    through(&addresses(port, 1), "put a 1 --timeout 200ms").failed(3, &["--endpoints", &addresses(port, 1)]);
+    through("db1", "get a").failed(2, &["--endpoints", "\"db1\"", "HOST:PORT"]);
+}
+
+#[test]
+fn endpoints_find_a_sharded_cluster_through_any_node() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(5));
+    let _up = up(directory.path(), port, &["--controllers", "1", "--groups", "2", "--replicas", "2"]);
+    assert_eq!(by_default(port, "put a 1").text(), "OK\n");
+    for node in port..port + 5 {
+        through(&addresses(node, 1), "get a").printed("1");
+    }
+    let node = format!("{},http://127.0.0.1:{}/", addresses(free_ports(1), 1), port + 4);
+    assert_eq!(listed(&through(&node, "status -o json"), "nodes"), addresses(port, 5));
+    through(&node, "move 0 101").printed("OK: config 2\n");
+    assert_eq!(through(&node, "query -o json").code, Some(0));
+    assert_eq!(
+        through(&node, "config set slow-request 1s -o json").json()["nodes"].as_array().unwrap().len(),
+        5
+    );
+
+    through(&node, "member remove 1").failed(2, &["sharded", "--group"]);
+    assert_eq!(listed(&through(&node, "member list --group 100 -o json"), "members"), addresses(port + 1, 2));
+    assert_eq!(listed(&through(&node, "member list --group ctrler -o json"), "members"), addresses(port, 1));
+    through(&node, "member list --group x").failed(2, &["--group x", "ctrler"]);
+    let by_cluster = ["member", "list", "-o", "json", "--cluster", &addresses(port, 1)];
+    assert_eq!(listed(&run(eraft().args(by_cluster).env("ERAFT_GROUP", "x")), "members"), addresses(port, 1));
+    through(&node, "member list --group 7").failed(1, &["--group 7", "no such group"]);
+    by_default(port, &format!("member list --group 100 --cluster {}", addresses(port, 1)))
+        .failed(2, &["--group cannot be used with --cluster"]);
+}
+
+#[test]
+fn endpoints_find_all_members_of_a_single_group_once() {
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let _up = up(directory.path(), port, &["--single"]);
+    let alias = format!("localhost:{}", port + 1);
+    through(&alias, "put a 1").printed("OK\n");
+    assert_eq!(listed(&through(&alias, "status -o json"), "nodes"), addresses(port, 3));
+    assert_eq!(listed(&through(&alias, "member list -o json"), "members"), addresses(port, 3));
+    through(&alias, "member list --group 100").failed(2, &["not sharded"]);
+    through(&alias, "query").failed(1, &["needs a sharded cluster"]);
+}
+
+/// As with a published container port, the advertised address leads to another process on the client's machine.
+#[test]
+fn an_endpoint_replaces_an_advertised_address_that_leads_elsewhere() {
+    let directory = tempfile::tempdir().unwrap();
+    let (other, published) = (Single::start(&directory.path().join("other")), addresses(free_ports(1), 1));
+    let mut serve = crate::support::serve(1, &addresses(other.port, 1), &directory.path().join("own"));
+    let _own = Server::start(serve.args(["--listen", &published]));
+    for value in ["1", "2"] {
+        through(&published, &format!("put a {value}")).printed("OK\n");
+    }
+    by_default(other.port, &format!("get a --cluster {published}")).printed("2");
+    other.run(&["get", "a"]).failed(1, &["no such key"]);
+}
+
+#[test]
+fn a_flag_beats_the_variables_and_eraft_cluster_beats_eraft_endpoints() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let (live, dead) = (addresses(node.port, 1), addresses(free_ports(1), 1));
+    run(eraft().args(["put", "a", "1"]).env("ERAFT_ENDPOINTS", &live)).printed("OK\n");
+    run(eraft().args(["get", "a", "--endpoints", &live]).env("ERAFT_CLUSTER", &dead)).printed("1");
+    run(eraft().args(["get", "a", "--cluster", &live]).env("ERAFT_ENDPOINTS", &dead)).printed("1");
+    let both = run(node.eraft(&["get", "a"]).env("ERAFT_ENDPOINTS", &dead));
+    assert_eq!(both.text(), "1");
+    assert!(both.err.contains("ERAFT_ENDPOINTS is ignored because ERAFT_CLUSTER is set"), "{both:?}");
+}
