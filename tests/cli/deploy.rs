@@ -21,6 +21,7 @@ fn scrape() -> String {
     metrics.took(NodeId(1), Measured::Request { operation: "put", code: "ok" }, Duration::ZERO);
     metrics.served(NodeId(1), ShardId(1), "put");
     metrics.refused("certificate");
+    metrics.took(NodeId(1), Measured::PeerRoundTrip { peer: NodeId(2) }, Duration::ZERO);
     let status = Status {
         node_id: 1,
         role: "leader".into(),

@@ -35,6 +35,7 @@ mod quota;
 mod reach;
 mod recover;
 mod rolling;
+mod round_trips;
 mod servers;
 mod shell;
 mod store;

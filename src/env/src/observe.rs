@@ -81,6 +81,11 @@ pub enum Measured {
     LogSync,
     /// A flush of the applied state, including its fsync.
     Flush,
+    /// A round trip over the network to another member of the group, without that member's processing time.
+    PeerRoundTrip {
+        /// The other member.
+        peer: NodeId,
+    },
 }
 
 /// Receives the events of nodes.

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::round_trips::RoundTrips;
 use eraft_proto::raft as pb;
 
 /// The reason why a group rejects all writes except those that free space.
@@ -21,9 +22,15 @@ pub(super) struct Condition {
     full: Mutex<Option<Full>>,
     /// Describes stalled leader work on this replica's node; empty if nothing is stalled.
     concern: Mutex<String>,
+    /// The probes for the round-trip times, which are piggybacked on the same batches.
+    pub round_trips: RoundTrips,
 }
 
 impl Condition {
+    pub fn new(round_trips: RoundTrips) -> Self {
+        Self { round_trips, ..Self::default() }
+    }
+
     /// The condition to report to peers, or `None` if there is nothing to report.
     pub fn told(&self) -> Option<pb::Condition> {
         let told = lock(&self.told);

@@ -21,6 +21,7 @@ mod node_list;
 mod options;
 mod pointer;
 pub(crate) mod recover;
+mod round_trips;
 mod service;
 mod snapshots;
 mod state;
@@ -54,6 +55,7 @@ pub use service::RaftService;
 pub use state::APPLIED_KEY;
 pub(crate) use state::StateCopy;
 
+use condition::Condition;
 use driver::{Answer, Driver, Event, Opened, Shared};
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{NodeId, StoreId};
@@ -70,6 +72,7 @@ use eraft_storage::{StorageError, Volume};
 use joining::JoiningNode;
 use members::{Change, ChangeError};
 use membership_state::MembershipState;
+use round_trips::RoundTrips;
 use timers::Moment;
 
 /// The name of the store that holds the log.
@@ -188,7 +191,7 @@ impl<M: StateMachine> Replica<M> {
             volume: setup.volume.clone(),
             mutants: setup.config.mutants,
             travelled: Arc::default(),
-            condition: Arc::default(),
+            condition: Arc::new(Condition::new(RoundTrips::new(setup.identity.id, &setup.observer))),
         });
         let shared = Shared {
             events: events.downgrade(),

@@ -195,6 +195,9 @@ impl<M: StateMachine> Handle<M> {
             let Some(pb::batch::Content::Messages(batch)) = batch.content else {
                 return Err("protocol error: expected Raft messages".to_owned());
             };
+            if let Some(timing) = batch.timing {
+                self.context.condition.round_trips.received(from, timing, &self.context.surroundings.clock);
+            }
             let messages = batch.messages.into_iter().map(Message::try_from).collect::<Result<Vec<_>, _>>();
             let messages = messages.map_err(|error| error.to_string())?;
             // Waiting here is the back-pressure, because the stream is not read meanwhile.

@@ -141,6 +141,7 @@ impl Transport {
     /// Removes the peer `node` and ends its stream.
     pub fn part_with(&mut self, node: NodeId) {
         self.peers.remove(&node);
+        self.condition.round_trips.forget(node);
     }
 
     /// Whether a peer has reported that this node was removed from the group.
@@ -375,8 +376,9 @@ impl Outbound {
             if !buffer.is_empty() {
                 let asks = buffer.iter().any(|message| message.body.is_request());
                 let messages = buffer.drain(..).map(|message| (&message).into()).collect();
-                let content =
-                    pb::batch::Content::Messages(pb::Messages { messages, condition: self.condition.told() });
+                let (condition, timing) =
+                    (self.condition.told(), self.condition.round_trips.sending(self.to, &clock));
+                let content = pb::batch::Content::Messages(pb::Messages { messages, condition, timing });
                 for frame in splitter.split(&pb::Batch { content: Some(content) }) {
                     tokio::select! {
                         biased;

@@ -6,6 +6,8 @@
 //!
 //! Label values are members of the node's own group, shard numbers or fixed words, so cardinality is bounded.
 
+mod peers;
+
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +26,7 @@ use eraft_base::types::{NodeId, ShardId};
 use eraft_env::observe::{Event, Measured, Observer};
 use eraft_proto::admin::Status;
 use eraft_raft::{Body, Effect, Payload, Raft};
+use peers::RoundTripTimes;
 
 /// Histogram buckets start at 0.1 ms and double up to about 13 seconds.
 const SHORTEST_SECONDS: f64 = 0.000_1;
@@ -150,6 +153,7 @@ pub struct Metrics {
     succeeded: [OnceLock<(Counter, Histogram)>; OF_USERS.len()],
     log_sync_seconds: Histogram,
     flush_seconds: Histogram,
+    round_trips: RoundTripTimes,
     refused: Family<Words<1>, Counter>,
 
     responsive: OptionalGauge,
@@ -227,6 +231,7 @@ impl Metrics {
             "Latency of state flushes, including fsync",
             flush_seconds.clone(),
         );
+        let round_trips = RoundTripTimes::register(own);
 
         let mut level = |name: &str, help: &str| OptionalGauge::register(own, name, help);
         let responsive = level(
@@ -283,6 +288,7 @@ impl Metrics {
             succeeded: Default::default(),
             log_sync_seconds,
             flush_seconds,
+            round_trips,
             refused,
             responsive,
             has_leader,
@@ -351,6 +357,7 @@ impl Metrics {
         let all = [&self.lag, &self.answers, &self.shard_states, &self.shard_keys, &self.shard_bytes];
         all.into_iter().for_each(Family::clear);
         let Some(status) = status else { return };
+        self.round_trips.retain(&status.members);
         let others = status.members.iter().filter(|member| member.id != status.node_id);
         for member in others.filter(|_| status.role == "leader") {
             let peer = vec![("peer", NodeId(member.id).to_string())];
@@ -466,6 +473,7 @@ impl Observer for Metrics {
             }
             Measured::LogSync => self.log_sync_seconds.observe(time.as_secs_f64()),
             Measured::Flush => self.flush_seconds.observe(time.as_secs_f64()),
+            Measured::PeerRoundTrip { peer } => self.round_trips.observe(peer, time),
             _ => {}
         }
     }

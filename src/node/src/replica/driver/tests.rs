@@ -450,7 +450,7 @@ async fn a_member_whose_log_is_full_is_sent_no_entries() {
     let (earlier, newer) = (open(), open());
     for (stream, log_full) in [(&newer, false), (&earlier, true), (&newer, false)] {
         let condition = log_full.then(|| pb::Condition { log_full, ..Default::default() });
-        let messages = pb::Messages { messages: Vec::new(), condition };
+        let messages = pb::Messages { messages: Vec::new(), condition, timing: None };
         stream.send(Ok(frame(Content::Messages(messages)))).expect("it is open");
         let mut has_come = false;
         while !has_come {
