@@ -41,6 +41,7 @@ mod status;
 mod stopped;
 mod stored;
 mod target;
+mod telemetry;
 mod tls;
 mod up;
 mod values;
@@ -320,6 +321,7 @@ fn run() -> Result<(), Failure> {
         .map_err(|error| Failure::new(Code::Internal, format!("cannot start the async runtime: {error}")))?;
     let ended = runtime.block_on(execute(cli.command, output));
     runtime.shutdown_timeout(if is_server { STOP_MAX } else { Duration::ZERO });
+    crate::process::telemetry::finish();
     if let Some(file) = logging::log_file() {
         file.finish();
     }

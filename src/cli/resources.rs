@@ -1,14 +1,15 @@
-//! Flags for a node's logging, memory and threads.
+//! Flags for a node's logging, tracing, memory and threads.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::failure::Failure;
+use super::telemetry::TracingArgs;
 use super::values::{byte_count, duration};
 use crate::process::logging::{FileOptions, LogFile};
 use crate::storage::leveldb::Sizes;
 
-/// Logging flags.
+/// Logging and tracing flags.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LogArgs {
     /// Log to this file instead of standard error. SIGHUP reopens the file, for use with logrotate.
@@ -24,11 +25,15 @@ pub(super) struct LogArgs {
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1s")]
     #[allow(dead_code, reason = "it can change at run time, so it is read from `Live`")]
     slow_request: Duration,
+    #[command(flatten)]
+    tracing: TracingArgs,
 }
 
 impl LogArgs {
-    /// Opens the file that the node logs to, if that is not standard error.
+    /// Opens the outputs of this process: starts the span exporter if there is one, and returns the file that the node logs to, if
+    /// that is not standard error.
     pub(super) fn open(&self) -> Result<Option<LogFile>, Failure> {
+        self.tracing.start()?;
         let LogArgs { log_file, log_file_bytes_max, log_files_max, .. } = self;
         let Some(path) = log_file else { return Ok(None) };
         let options = FileOptions {

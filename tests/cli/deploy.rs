@@ -22,6 +22,7 @@ fn scrape() -> String {
     metrics.served(NodeId(1), ShardId(1), "put");
     metrics.refused("certificate");
     metrics.took(NodeId(1), Measured::PeerRoundTrip { peer: NodeId(2) }, Duration::ZERO);
+    metrics.gateway_request(NodeId(1), "put", "ok", Some(Duration::ZERO));
     let status = Status {
         node_id: 1,
         role: "leader".into(),

@@ -42,6 +42,7 @@ mod store;
 mod supervisor;
 mod support;
 mod tls;
+mod tracing;
 mod unknown;
 mod untrusted;
 mod up;

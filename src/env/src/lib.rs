@@ -19,6 +19,8 @@ pub mod observe;
 pub mod random;
 #[cfg(not(madsim))]
 mod resolver;
+#[doc(hidden)]
+pub mod spans;
 mod streams;
 #[cfg(not(madsim))]
 pub mod system;

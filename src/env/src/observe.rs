@@ -119,6 +119,22 @@ pub trait Observer: Send + Sync + 'static {
 
     /// Called when a request on `node` reaches the latency returned by [`Observer::slow_after`].
     fn slow(&self, _node: NodeId, _request: &SlowRequest) {}
+
+    /// Called when an HTTP or typed gRPC request to `node` ends with the result `code`, if the observer
+    /// [wants durations](Observer::wants_times). Watches, and requests that were not admitted, have no `latency`.
+    #[doc(hidden)]
+    fn gateway_request(
+        &self,
+        _node: NodeId,
+        _operation: &'static str,
+        _code: &'static str,
+        _latency: Option<Duration>,
+    ) {
+    }
+
+    /// Called when the number of watches that wait on `node` changes by `change`, under the same condition.
+    #[doc(hidden)]
+    fn gateway_watches(&self, _node: NodeId, _change: i64) {}
 }
 
 impl<O: Observer + ?Sized> Observer for Arc<O> {
@@ -152,6 +168,20 @@ impl<O: Observer + ?Sized> Observer for Arc<O> {
 
     fn slow(&self, node: NodeId, request: &SlowRequest) {
         (**self).slow(node, request);
+    }
+
+    fn gateway_request(
+        &self,
+        node: NodeId,
+        operation: &'static str,
+        code: &'static str,
+        latency: Option<Duration>,
+    ) {
+        (**self).gateway_request(node, operation, code, latency);
+    }
+
+    fn gateway_watches(&self, node: NodeId, change: i64) {
+        (**self).gateway_watches(node, change);
     }
 }
 
@@ -200,6 +230,22 @@ impl<A: Observer, B: Observer> Observer for Both<A, B> {
         if is_slow(self.1.slow_after()) {
             self.1.slow(node, request);
         }
+    }
+
+    fn gateway_request(
+        &self,
+        node: NodeId,
+        operation: &'static str,
+        code: &'static str,
+        latency: Option<Duration>,
+    ) {
+        self.0.gateway_request(node, operation, code, latency);
+        self.1.gateway_request(node, operation, code, latency);
+    }
+
+    fn gateway_watches(&self, node: NodeId, change: i64) {
+        self.0.gateway_watches(node, change);
+        self.1.gateway_watches(node, change);
     }
 }
 

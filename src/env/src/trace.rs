@@ -2,7 +2,8 @@
 //!
 //! A command can be traced through a cluster without extra bytes: both the request and the log entry contain its
 //! session and sequence number, so every node that has the entry derives the same [`CommandId`]. A [`TraceId`] is
-//! supplied by the application that calls the client, and identifies the request on the node that serves it.
+//! supplied by the application that calls the client, and identifies the request on the node that serves it. A
+//! [`TraceParent`] also names a span, under which the nodes record their own spans.
 
 use std::fmt;
 use std::time::Duration;
@@ -51,6 +52,11 @@ impl TraceId {
         Self((u128::from(draw.bits()) << 64) | u128::from(draw.bits() | 1)) // never 0, which is none
     }
 
+    /// Joins two random numbers, which must not both be 0.
+    pub(crate) fn from_halves(high: u64, low: u64) -> Self {
+        Self((u128::from(high) << 64) | u128::from(low))
+    }
+
     /// Reads the id from a request; `None` if it has none.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let id = u128::from_be_bytes(bytes.try_into().ok()?);
@@ -95,27 +101,92 @@ impl TraceParent {
         let parent = Self { trace: TraceId(trace), span: span as u64, is_sampled: flags & 1 == 1 };
         (version != 0xff && trace != 0 && span != 0 && is_over).then_some(parent)
     }
+
+    /// The form that requests and log entries carry: the trace ID, the span ID and the flags.
+    #[doc(hidden)]
+    pub fn to_bytes(self) -> [u8; PARENT_BYTES] {
+        let mut bytes = [0; PARENT_BYTES];
+        bytes[..16].copy_from_slice(&self.trace.to_bytes());
+        bytes[16..24].copy_from_slice(&self.span.to_be_bytes());
+        bytes[24] = self.is_sampled.into();
+        bytes
+    }
+
+    /// Reads the result of [`Self::to_bytes`]. Returns `None` if `bytes` is not a valid parent.
+    #[doc(hidden)]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (trace, rest) = bytes.split_first_chunk::<16>()?;
+        let (span, &[flags]) = rest.split_first_chunk::<8>()? else { return None };
+        let (trace, span) = (TraceId::from_bytes(trace)?, u64::from_be_bytes(*span));
+        (span != 0).then_some(Self { trace, span, is_sampled: flags & 1 == 1 })
+    }
 }
 
-/// The encoding of a request on a client stream, with the trace ID as an additional field. The ID is not a field of
-/// [`Request`], because adding one would break programs that construct that struct.
+const PARENT_BYTES: usize = 25;
+
+/// The trace that a request belongs to, as far as its sender knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum TraceContext {
+    /// An ID for the logs. The sender has neither a span nor a sampling decision.
+    Id(TraceId),
+    /// The sender's span.
+    Parent(TraceParent),
+}
+
+impl TraceContext {
+    pub fn trace(self) -> TraceId {
+        match self {
+            Self::Id(trace) | Self::Parent(TraceParent { trace, .. }) => trace,
+        }
+    }
+
+    pub fn parent(self) -> Option<TraceParent> {
+        match self {
+            Self::Id(_) => None,
+            Self::Parent(parent) => Some(parent),
+        }
+    }
+}
+
+impl From<TraceId> for TraceContext {
+    fn from(trace: TraceId) -> Self {
+        Self::Id(trace)
+    }
+}
+
+impl From<TraceParent> for TraceContext {
+    fn from(parent: TraceParent) -> Self {
+        Self::Parent(parent)
+    }
+}
+
+/// The encoding of a request on a client stream, with the trace context in additional fields. They are not fields of
+/// [`Request`], because adding them would break programs that construct that struct.
 #[derive(Debug, Default, PartialEq)]
 #[doc(hidden)]
 pub struct Traced {
     pub request: Request,
-    pub trace: Option<TraceId>,
+    pub trace: Option<TraceContext>,
 }
 
-/// The number of that field, which `proto/kv.proto` reserves.
+/// The numbers of those fields, which `proto/kv.proto` reserves. Older nodes read only the trace ID, so it is sent with a parent too.
 const TRACE_TAG: u32 = 24;
+const PARENT_TAG: u32 = 25;
+
+fn encode_field(tag: u32, value: &[u8], buf: &mut impl BufMut) {
+    encoding::encode_key(tag, WireType::LengthDelimited, buf);
+    encoding::encode_varint(value.len() as u64, buf);
+    buf.put_slice(value);
+}
 
 impl Message for Traced {
     fn encode_raw(&self, buf: &mut impl BufMut) {
         self.request.encode_raw(buf);
-        if let Some(id) = self.trace.map(TraceId::to_bytes) {
-            encoding::encode_key(TRACE_TAG, WireType::LengthDelimited, buf);
-            encoding::encode_varint(id.len() as u64, buf);
-            buf.put_slice(&id);
+        let Some(context) = self.trace else { return };
+        encode_field(TRACE_TAG, &context.trace().to_bytes(), buf);
+        if let Some(parent) = context.parent() {
+            encode_field(PARENT_TAG, &parent.to_bytes(), buf);
         }
     }
 
@@ -126,19 +197,30 @@ impl Message for Traced {
         buf: &mut impl Buf,
         context: DecodeContext,
     ) -> Result<(), DecodeError> {
-        if tag != TRACE_TAG {
+        if tag != TRACE_TAG && tag != PARENT_TAG {
             return self.request.merge_field(tag, wire_type, buf, context);
         }
-        let mut id = bytes::Bytes::new();
-        encoding::bytes::merge(wire_type, &mut id, buf, context)?;
-        self.trace = TraceId::from_bytes(&id);
+        let mut value = bytes::Bytes::new();
+        encoding::bytes::merge(wire_type, &mut value, buf, context)?;
+        // A parent takes precedence over an ID, in whichever order they arrive.
+        self.trace = match tag {
+            PARENT_TAG => TraceParent::from_bytes(&value).map(Into::into).or(self.trace),
+            _ => self.trace.or(TraceId::from_bytes(&value).map(Into::into)),
+        };
         Ok(())
     }
 
     fn encoded_len(&self) -> usize {
-        // The key, one byte for the length, and the id.
-        self.request.encoded_len()
-            + self.trace.map_or(0, |id| encoding::key_len(TRACE_TAG) + 1 + id.to_bytes().len())
+        // The key, one byte for the length, and the value.
+        let field = |tag, bytes: usize| encoding::key_len(tag) + 1 + bytes;
+        let trace = match self.trace {
+            None => 0,
+            Some(TraceContext::Id(_)) => field(TRACE_TAG, size_of::<u128>()),
+            Some(TraceContext::Parent(_)) => {
+                field(TRACE_TAG, size_of::<u128>()) + field(PARENT_TAG, PARENT_BYTES)
+            }
+        };
+        self.request.encoded_len() + trace
     }
 
     fn clear(&mut self) {
@@ -213,12 +295,29 @@ mod tests {
         let request = Request { id: 7, deadline_ms: 5_000, operation: None, shard: Some(3) };
         let plain = request.encode_to_vec();
         let field = [&[0xC2, 0x01, 16][..], &9_u128.to_be_bytes()].concat();
-        for (trace, further) in [(None, &[][..]), (Some(TraceId(9)), &field)] {
+        let parent = TraceParent { trace: TraceId(9), span: 5, is_sampled: true };
+        let both =
+            [&field[..], &[0xCA, 0x01, 25], &9_u128.to_be_bytes(), &5_u64.to_be_bytes(), &[1]].concat();
+        for (trace, further) in
+            [(None, &[][..]), (Some(TraceId(9).into()), &field), (Some(parent.into()), &both)]
+        {
             let traced = Traced { request: request.clone(), trace };
             let bytes = traced.encode_to_vec();
             assert_eq!((&bytes, traced.encoded_len()), (&[&plain, further].concat(), bytes.len()));
             assert_eq!(Request::decode(&bytes[..]).as_ref(), Ok(&request));
             assert_eq!(Traced::decode(&bytes[..]), Ok(traced));
+        }
+    }
+
+    #[test]
+    fn traced_keeps_the_trace_id_if_the_parent_is_invalid() {
+        let valid = TraceParent { trace: TraceId(9), span: 5, is_sampled: false }.to_bytes();
+        let no_span = [&valid[..16], &[0; 9]].concat();
+        for parent in [&valid[..24], &[&valid[..], &[0]].concat(), &no_span, &[0; 25], &[]] {
+            let mut bytes = Vec::new();
+            encode_field(TRACE_TAG, &valid[..16], &mut bytes);
+            encode_field(PARENT_TAG, parent, &mut bytes);
+            assert_eq!(Traced::decode(&bytes[..]).unwrap().trace, Some(TraceId(9).into()), "{parent:?}");
         }
     }
 

@@ -15,7 +15,7 @@ use eraft_env::buggify::Point;
 use eraft_env::frames::MESSAGE_BYTES_MAX;
 use eraft_env::names::written;
 use eraft_env::timers::Moment;
-use eraft_env::trace::Traced;
+use eraft_env::trace::{TraceContext, Traced};
 use eraft_proto::kv::{self as pb, RefusedReason, reply};
 
 /// When the simulator forces a client to be hasty, it waits only for this fraction of the time for an answer.
@@ -127,7 +127,11 @@ impl<'a> Attempts<'a> {
             operation: Some(self.request.operation.clone()),
             shard: self.request.shard.map(|shard| shard.0),
         };
-        let trace = self.request.parent.map(|parent| parent.trace).or(self.context.trace.get().copied());
+        let trace = self
+            .request
+            .parent
+            .map(TraceContext::from)
+            .or_else(|| self.context.trace.get().map(|trace| (*trace).into()));
         let request = Traced { request, trace };
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {

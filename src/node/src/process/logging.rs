@@ -19,6 +19,7 @@ use super::stderr::Log;
 pub use file::{FileOptions, LogFile};
 pub use levels::{LEVELS, Level, Levels, PARTS};
 pub use lines::name_node;
+pub(super) use lines::node_labels;
 pub use observer::{LogObserver, SlowAfter};
 
 /// The format of log lines.

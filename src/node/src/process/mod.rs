@@ -12,6 +12,8 @@ pub mod room;
 pub mod shutdown;
 pub mod stderr;
 pub mod supervisor;
+#[doc(hidden)]
+pub mod telemetry;
 pub mod tls;
 mod transfer;
 

@@ -6,6 +6,7 @@
 mod condition;
 mod copies;
 mod driver;
+pub(crate) mod entry_trace;
 mod error_codes;
 mod fencing;
 mod identity;

@@ -16,7 +16,7 @@ use prost::Message as _;
 use super::replies::{denied, stopping};
 use super::requests::Begun;
 use crate::replica::{Decision, Denial, Recipient};
-use eraft_env::trace::Stages;
+use eraft_env::trace::{Stages, TraceParent};
 use eraft_proto::kv::Reply;
 
 /// While this many bytes of replies are queued for a stream, its further reads wait in the replica's loop.
@@ -135,6 +135,11 @@ impl Responder {
         self.begun.as_ref().map_or(0, |begun| begun.id)
     }
 
+    /// The span under which the other replicas record their work for this request, if the request is sampled.
+    pub(super) fn parent(&self) -> Option<TraceParent> {
+        self.begun.as_ref()?.parent
+    }
+
     /// Excludes the request from slow request reporting. Used for long polls, whose latency is not meaningful.
     pub(super) fn unwatch(&mut self) {
         if let Some(begun) = &mut self.begun {
@@ -151,8 +156,13 @@ impl Responder {
 
     /// Sends the reply, with the times at which the request reached each stage.
     pub(super) fn respond_after(mut self, stages: Stages, reply: Reply) {
-        if let Some(watched) = self.begun.as_mut().and_then(|begun| begun.watched.as_mut()) {
-            watched.stages = stages;
+        if let Some(Begun { watched, span, .. }) = &mut self.begun {
+            if let Some(watched) = watched {
+                watched.stages = stages;
+            }
+            if let Some(span) = span {
+                span.stages = stages;
+            }
         }
         self.respond(reply);
     }

@@ -6,27 +6,17 @@ use bytes::Bytes;
 use prost::Message as _;
 
 #[cfg(not(madsim))]
-use crate::replica::Service;
+use crate::replica::{Service, entry_trace};
 #[cfg(not(madsim))]
 use eraft_env::trace::CommandId;
-use eraft_proto::kv::{RefusedReason, Reply, WriteKind, mutation, reply, request};
 #[cfg(not(madsim))]
-use eraft_proto::{
-    kv::{Command, command},
-    shardkv,
-};
+use eraft_proto::kv::{Command, command};
+use eraft_proto::kv::{RefusedReason, Reply, WriteKind, mutation, reply, request};
 
 /// Returns the ID of the client command in a log entry of `service`, or `None` if the entry is not a session command.
 #[cfg(not(madsim))]
 pub(crate) fn command_of(service: Service, entry: &Bytes) -> Option<CommandId> {
-    let entry = match service {
-        Service::Kv | Service::Ctrler => entry.clone(),
-        Service::Shard(_) => match shardkv::Command::decode(entry.clone()).ok()?.operation? {
-            shardkv::command::Operation::Client(client) => client.command,
-            _ => return None,
-        },
-    };
-    match Command::decode(entry).ok()?.operation? {
+    match Command::decode(entry_trace::client_command(service, entry)?).ok()?.operation? {
         command::Operation::Execute(execute) => Some(CommandId::of(&execute)),
         _ => None,
     }
@@ -63,6 +53,22 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
                 Some(mutation::Operation::Application(_)) => "apply",
             }
         }
+    }
+}
+
+/// Whether `reply` reports a failure of the cluster, as opposed to a success, a redirect or an invalid request.
+pub(super) fn is_failure(reply: &Reply) -> bool {
+    match &reply.outcome {
+        Some(reply::Outcome::Done(_)) => false,
+        Some(reply::Outcome::Unknown(_)) | None => true,
+        Some(reply::Outcome::Refused(refused)) => matches!(
+            refused.reason(),
+            RefusedReason::RefusedOverloaded
+                | RefusedReason::RefusedFull
+                | RefusedReason::RefusedDeadline
+                | RefusedReason::RefusedSessionsFull
+                | RefusedReason::RefusedUnhealthy
+        ),
     }
 }
 

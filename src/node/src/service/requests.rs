@@ -20,14 +20,15 @@ use super::node::Ctrlers;
 use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
 use super::stamps::Stamps;
 use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, writes};
-use crate::replica::{Decision, Denial, Handle, Identity, Service};
+use crate::replica::{Decision, Denial, Handle, Identity, Service, entry_trace};
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_client::Client;
 use eraft_env::buggify::Point;
 use eraft_env::caller::{Caller, Role};
 use eraft_env::observe::{Measured, NoObserver, Observer};
+use eraft_env::spans::{self, ActiveSpan, SpanKind};
 use eraft_env::timers::Moment;
-use eraft_env::trace::{CommandId, SlowRequest, Stages, TraceId, Traced};
+use eraft_env::trace::{CommandId, SlowRequest, Stages, TraceContext, TraceId, TraceParent, Traced};
 use eraft_env::{Surroundings, spawn};
 use eraft_proto::ctrler::Claim;
 use eraft_proto::kv::{self as pb, RefusedReason, command, reply, request};
@@ -54,6 +55,10 @@ pub(super) struct Begun {
     /// The arrival time, if an observer measures latency.
     pub at: Option<Moment>,
     pub watched: Option<Watched>,
+    /// The request's span, if this node exports spans and the request is sampled.
+    pub span: Option<Box<ActiveSpan>>,
+    /// The context of `span` or, without one, the caller's span if that is sampled. It is passed on in the log entry.
+    pub parent: Option<TraceParent>,
 }
 
 /// The remaining work for a request that the replica's loop does not answer directly.
@@ -138,12 +143,12 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Starts executing an encoded request of `caller`. The reply is delivered to `answered`. If work is returned, it
-    /// must be run for the reply to arrive. `trace` is used if the request has no trace ID of its own.
+    /// must be run for the reply to arrive. `trace` is used if the request has no trace context of its own.
     pub(super) fn begin_encoded(
         self: &Arc<Self>,
         bytes: Bytes,
         caller: &Caller,
-        trace: Option<TraceId>,
+        trace: Option<TraceContext>,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
         match Traced::decode(bytes) {
@@ -161,7 +166,7 @@ impl<M: Served> ClientService<M> {
         self: &Arc<Self>,
         request: pb::Request,
         caller: &Caller,
-        trace: Option<TraceId>,
+        trace: Option<TraceContext>,
     ) -> pb::Reply {
         let answered = Arc::default();
         if let Some(work) = self.begin(request, caller, trace, &answered) {
@@ -176,9 +181,13 @@ impl<M: Served> ClientService<M> {
         self: &Arc<Self>,
         mut request: pb::Request,
         caller: &Caller,
-        trace: Option<TraceId>,
+        trace: Option<TraceContext>,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
+        let operation = measured::operation(request.operation.as_ref());
+        let admitted = self.admit(&request, operation, caller);
+        let span = admitted.as_ref().ok().and_then(|()| self.start_span(&request, operation, caller, trace));
+        let trace = span.as_ref().map(|active| active.span.context.into()).or(trace);
         let slow_after = self.observer.slow_after();
         let is_timed = self.observer.wants_times() || slow_after.is_some();
         let watched = |after| Watched {
@@ -188,18 +197,19 @@ impl<M: Served> ClientService<M> {
                 Some(request::Operation::Execute(execute)) => Some(CommandId::of(execute)),
                 _ => None,
             },
-            trace,
+            trace: trace.map(TraceContext::trace),
         };
         let begun = Begun {
             id: request.id,
-            operation: measured::operation(request.operation.as_ref()),
+            operation,
             shard: request.shard.map(ShardId),
             at: is_timed.then(|| self.surroundings.clock.now()),
             placement: audit::placement(&request)
                 .map(|what| audit::UnderWay::new(self.identity.id, caller, what).into()),
             watched: slow_after.map(watched),
+            span,
+            parent: trace.and_then(TraceContext::parent).filter(|parent| parent.is_sampled),
         };
-        let admitted = self.admit(&request, begun.operation, caller);
         let responder = Responder::new(begun, answered.clone());
         if let Some(operation) = &mut request.operation {
             writes::scope_idempotency(operation, caller);
@@ -213,9 +223,36 @@ impl<M: Served> ClientService<M> {
         }
     }
 
+    /// Starts the span of a request, if this node exports spans and the request is sampled.
+    fn start_span(
+        &self,
+        request: &pb::Request,
+        operation: &'static str,
+        caller: &Caller,
+        trace: Option<TraceContext>,
+    ) -> Option<Box<ActiveSpan>> {
+        use request::Operation::{Execute, Get, Query, Read, Scan};
+        let tracer = spans::tracer()?;
+        // Background requests start no traces. A forwarded request without a parent was not sampled by its gateway.
+        let may_start_trace =
+            !caller.forwards() && matches!(request.operation, Some(Execute(_) | Get(_) | Scan(_) | Read(_)));
+        if !may_start_trace && trace.and_then(TraceContext::parent).is_none() {
+            return None;
+        }
+        let mut active =
+            ActiveSpan::start(tracer, SpanKind::Replica, operation, trace, &self.surroundings.clock)?;
+        active.span.shard = request.shard;
+        active.is_read = matches!(request.operation, Some(Get(_) | Scan(_) | Read(_) | Query(_)));
+        Some(active)
+    }
+
     /// Reports the `reply` to the audit log and the observer, and adds the addresses that the client may need.
     pub(super) fn end(&self, begun: Begun, reply: &mut pb::Reply) {
-        let Begun { id: _, operation, shard, placement, at, watched } = begun;
+        let Begun { id: _, operation, shard, placement, at, watched, span, parent: _ } = begun;
+        if let Some(mut active) = span {
+            (active.span.code, active.span.is_error) =
+                (Some(measured::code(reply)), measured::is_failure(reply));
+        }
         if let Some(placement) = placement {
             placement.ended(audit::outcome(reply));
         }
@@ -418,7 +455,7 @@ impl<M: Served> ClientService<M> {
         }
         let service = self.clone();
         drop(spawn(async move {
-            let (stages, reply) = service.execute(id, command, shard, deadline).await;
+            let (stages, reply) = service.execute(id, command, shard, responder.parent(), deadline).await;
             first.finish(reply.outcome.as_ref());
             responder.respond_after(stages, reply);
         }));
@@ -431,13 +468,14 @@ impl<M: Served> ClientService<M> {
         id: u64,
         operation: command::Operation,
         shard: Option<ShardId>,
+        parent: Option<TraceParent>,
         deadline: Moment,
     ) -> (Stages, pb::Reply) {
         // Opening a session removes those that the latest time in the log shows as expired: this node has to know that time.
         if matches!(operation, command::Operation::OpenSession(_)) {
             self.look_at_time(shard, deadline).await;
         }
-        match self.entry(operation, shard) {
+        match self.entry(operation, shard, parent) {
             Ok(entry) => {
                 let (decision, stages) = self.handle.propose_timed(entry, deadline).await;
                 (stages, decided::<M>(id, decision))
@@ -455,12 +493,12 @@ impl<M: Served> ClientService<M> {
         deadline: Moment,
         responder: Responder,
     ) {
-        let id = responder.id();
+        let (id, parent) = (responder.id(), responder.parent());
         let end = move |stages: Stages, reply: pb::Reply| {
             first.finish(reply.outcome.as_ref());
             responder.respond_after(stages, reply);
         };
-        match self.entry(operation, shard) {
+        match self.entry(operation, shard, parent) {
             Ok(entry) => self.handle.propose_then(entry, deadline, move |decision, stages| {
                 end(stages, decided::<M>(id, decision));
             }),
@@ -470,7 +508,12 @@ impl<M: Served> ClientService<M> {
 
     /// Returns the log entry for a command, including everything needed to apply it identically on all replicas, or the
     /// reason why the group cannot accept it.
-    fn entry(&self, operation: command::Operation, shard: Option<ShardId>) -> Result<Bytes, Refusal> {
+    fn entry(
+        &self,
+        operation: command::Operation,
+        shard: Option<ShardId>,
+        parent: Option<TraceParent>,
+    ) -> Result<Bytes, Refusal> {
         if super::room::needs_room(&operation)
             && let Some(full) = self.handle.full()
         {
@@ -490,7 +533,10 @@ impl<M: Served> ClientService<M> {
             limits: self.machine.limits(),
             operation: Some(operation),
         };
-        Ok(self.machine.entry(command, shard))
+        let entry = self.machine.entry(command, shard);
+        Ok(parent
+            .and_then(|parent| entry_trace::with_parent(self.identity.service, &entry, parent))
+            .unwrap_or(entry))
     }
 
     /// Learns the time of the log, if this node leads. If that fails, timestamps stay as they were.

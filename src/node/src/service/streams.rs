@@ -25,7 +25,7 @@ use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::hello::{HANDSHAKE_MAX, first_message};
 use eraft_env::incoming;
 use eraft_env::link::{Channel, Frames, Party, Route};
-use eraft_env::trace::TraceId;
+use eraft_env::trace::{TraceContext, TraceParent};
 use eraft_proto::kv as pb;
 use eraft_proto::kv::kv_server::Kv;
 
@@ -82,8 +82,8 @@ impl<M: Served> ClientService<M> {
 }
 
 /// The trace that the caller has begun, as the metadata of its call says.
-fn trace_of<T>(request: &Request<T>) -> Option<TraceId> {
-    TraceId::from_traceparent(request.metadata().get("traceparent")?.to_str().ok()?)
+fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
+    TraceParent::parse(request.metadata().get("traceparent")?.to_str().ok()?).map(TraceContext::Parent)
 }
 
 /// The frames of a caller on a client stream.
@@ -98,7 +98,7 @@ impl<M: Served> ClientService<M> {
         &self,
         mut requests: impl Requests + Unpin,
         caller: Caller,
-        trace: Option<TraceId>,
+        trace: Option<TraceContext>,
     ) -> Result<Replies, Status> {
         let Ok(one) = self.streams.clone().try_acquire_owned() else {
             let most = self.handle.options().client_streams_max;
@@ -146,7 +146,7 @@ struct Conversation<M: Served> {
     is_open: bool,
     joiner: Joiner,
     caller: Caller,
-    trace: Option<TraceId>,
+    trace: Option<TraceContext>,
     service: Arc<ClientService<M>>,
     /// The number of requests that have no reply yet.
     under_way: usize,

@@ -6,6 +6,7 @@
 //!
 //! Label values are members of the node's own group, shard numbers or fixed words, so cardinality is bounded.
 
+mod gateway;
 mod peers;
 
 use std::fs;
@@ -26,6 +27,7 @@ use eraft_base::types::{NodeId, ShardId};
 use eraft_env::observe::{Event, Measured, Observer};
 use eraft_proto::admin::Status;
 use eraft_raft::{Body, Effect, Payload, Raft};
+use gateway::GatewayMetrics;
 use peers::RoundTripTimes;
 
 /// Histogram buckets start at 0.1 ms and double up to about 13 seconds.
@@ -154,6 +156,7 @@ pub struct Metrics {
     log_sync_seconds: Histogram,
     flush_seconds: Histogram,
     round_trips: RoundTripTimes,
+    gateway: GatewayMetrics,
     refused: Family<Words<1>, Counter>,
 
     responsive: OptionalGauge,
@@ -232,6 +235,7 @@ impl Metrics {
             flush_seconds.clone(),
         );
         let round_trips = RoundTripTimes::register(own);
+        let gateway = GatewayMetrics::register(own);
 
         let mut level = |name: &str, help: &str| OptionalGauge::register(own, name, help);
         let responsive = level(
@@ -289,6 +293,7 @@ impl Metrics {
             log_sync_seconds,
             flush_seconds,
             round_trips,
+            gateway,
             refused,
             responsive,
             has_leader,
@@ -480,6 +485,20 @@ impl Observer for Metrics {
 
     fn served(&self, _: NodeId, shard: ShardId, operation: &'static str) {
         self.vitals.served_for(shard, operation);
+    }
+
+    fn gateway_request(
+        &self,
+        _: NodeId,
+        operation: &'static str,
+        code: &'static str,
+        latency: Option<Duration>,
+    ) {
+        self.gateway.count(operation, code, latency);
+    }
+
+    fn gateway_watches(&self, _: NodeId, change: i64) {
+        self.gateway.watches.inc_by(change);
     }
 
     fn describe(&self, status: &mut Status) {

@@ -31,6 +31,11 @@ pub fn name_node(node: NodeId, service: Service) {
     let _ = LABELS.set(NodeLabels { node: node.to_string(), group });
 }
 
+/// Returns the node and the group that were passed to [`name_node`].
+pub(in crate::process) fn node_labels() -> Option<(&'static str, &'static str)> {
+    LABELS.get().map(|labels| (labels.node.as_str(), labels.group.as_str()))
+}
+
 /// Includes `term` in all subsequent log lines.
 pub(super) fn name_term(term: u64) {
     TERM.store(term, Ordering::Relaxed);

@@ -141,7 +141,10 @@ impl<M: StateMachine> Driver<M> {
         if matches!(entry.payload, Payload::Membership(_)) {
             self.peers.sync_membership(&self.raft);
         }
+        let is_own = || self.proposals.is_waiting_for(entry.position());
+        let span = self.apply_spans.start(entry, &self.context.surroundings.clock, is_own);
         let result = self.applier.apply(entry, self.raft.log(), &self.context)?;
+        drop(span);
         if matches!(&entry.payload, Payload::Command(command) if command == MARK) {
             self.consistency.marker_applied(entry.index, self.applier.state(), &self.inbox, &self.context)?;
         }

@@ -46,6 +46,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::Setup;
 use super::condition::Condition;
+use super::entry_trace::ApplySpans;
 use super::fencing::standby;
 use super::leadership::Leadership;
 use super::membership_state::MembershipState;
@@ -123,6 +124,7 @@ pub(super) struct Driver<M: StateMachine> {
     consistency: ConsistencyCheck,
     capacity: Capacity,
     catch_up: CatchUp,
+    apply_spans: ApplySpans,
 }
 
 impl<M: StateMachine> Driver<M> {
@@ -137,6 +139,7 @@ impl<M: StateMachine> Driver<M> {
         let Setup { machine, config: _, identity, options, surroundings, observer, volume } = setup;
         let mutants = opened.raft.config().mutants;
         let context = Context { id: identity.id, options, surroundings, observer, volume, mutants };
+        let apply_spans = ApplySpans::new(identity.service, opened.raft.log().last());
         let peers = Peers::start(identity, membership_state.clone(), condition.clone(), &context);
         let mut timers = Timers::new(&context);
         if opened.has_partial_snapshot {
@@ -164,6 +167,7 @@ impl<M: StateMachine> Driver<M> {
             consistency: ConsistencyCheck::new(condition.clone()),
             capacity: Capacity::new(condition.clone()),
             catch_up: CatchUp::new(condition),
+            apply_spans,
         }
     }
 

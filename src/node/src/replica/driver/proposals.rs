@@ -104,6 +104,11 @@ impl<R> Proposals<R> {
         }
     }
 
+    /// Whether a client of this node waits for the entry at `position`.
+    pub fn is_waiting_for(&self, position: Position) -> bool {
+        self.appended.get(&position.index).is_some_and(|(term, _)| *term == position.term)
+    }
+
     /// Answers the proposal at the index of an applied entry, if any. `result` is `None` if the entry is not a command.
     pub fn complete(
         &mut self,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
+use super::meter::Observed;
 use super::{Gateway, GatewayOptions};
 use crate::replica::{Service, cluster_name};
 use crate::service::{ClientService, RateLimiter, Served};
@@ -66,10 +67,13 @@ impl Gateway {
             ..ClientOptions::new(nodes)
         };
         let host = Arc::new(Node { service: Arc::downgrade(service), address });
-        Self::new(
+        let observer = service.observer.clone();
+        let observed = observer.wants_times().then_some(Observed { node: identity.id, observer });
+        Self::with_observer(
             Client::forwarding(client, env, identity.service != Service::Kv, Some(host)),
             options,
             rate_limiter,
+            observed,
         )
     }
 }

@@ -5,6 +5,7 @@
 
 pub mod grpc;
 mod host;
+mod meter;
 mod problem;
 mod write;
 
@@ -22,6 +23,7 @@ use eraft_client::{Client, Store};
 use eraft_env::caller::{Caller, Role};
 pub use eraft_machine::kv::ETag;
 use eraft_machine::kv::KvLimits;
+use meter::{Meter, Observed};
 pub use problem::{Class, Problem};
 pub use write::{Change, Tags, Write};
 
@@ -77,6 +79,7 @@ struct Inner {
     requests: Arc<Semaphore>,
     write_bytes: Arc<Semaphore>,
     watches: Arc<Semaphore>,
+    observed: Option<Observed>,
 }
 
 /// An authorized request, which counts against the gateway's limits until it is dropped.
@@ -86,6 +89,14 @@ pub struct Admitted {
     options: CallOptions,
     permit: OwnedSemaphorePermit,
     reserved: Option<OwnedSemaphorePermit>,
+    meter: Meter,
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let Inner { store, observed, .. } = &*self.gateway.0;
+        self.meter.report(observed.as_ref(), store.clock());
+    }
 }
 
 /// A page of a scan.
@@ -109,10 +120,27 @@ pub enum Waited {
 impl Gateway {
     /// Creates a gateway that executes requests with `client`, which must be a forwarding client.
     pub fn new(client: Client, options: GatewayOptions, rate_limiter: Option<Arc<RateLimiter>>) -> Self {
+        Self::with_observer(client, options, rate_limiter, None)
+    }
+
+    fn with_observer(
+        client: Client,
+        options: GatewayOptions,
+        rate_limiter: Option<Arc<RateLimiter>>,
+        observed: Option<Observed>,
+    ) -> Self {
         let limit = |max: usize| Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
         let (requests, watches) = (limit(options.requests_max), limit(options.watches_max));
         let write_bytes = limit(options.write_bytes_max.max(options.value_bytes_max));
-        Self(Arc::new(Inner { store: client.into(), options, rate_limiter, requests, write_bytes, watches }))
+        Self(Arc::new(Inner {
+            store: client.into(),
+            options,
+            rate_limiter,
+            requests,
+            write_bytes,
+            watches,
+            observed,
+        }))
     }
 
     pub fn options(&self) -> &GatewayOptions {
@@ -130,8 +158,20 @@ impl Gateway {
         &self,
         operation: &'static str,
         caller: Caller,
-        options: CallOptions,
+        mut options: CallOptions,
     ) -> Result<Admitted, Problem> {
+        let (observed, clock) = (self.0.observed.as_ref(), self.0.store.clock());
+        let permit = self.permit(operation, &caller).inspect_err(|problem| {
+            if let Some(observed) = observed {
+                observed.rejected(operation, problem);
+            }
+        })?;
+        let meter = Meter::start(operation, &mut options.parent, observed, clock);
+        Ok(Admitted { gateway: self.clone(), caller, options, permit, reserved: None, meter })
+    }
+
+    /// Returns a permit for one request, if `caller` is authorized and no limit is reached.
+    fn permit(&self, operation: &'static str, caller: &Caller) -> Result<OwnedSemaphorePermit, Problem> {
         let Inner { store, rate_limiter, requests, .. } = &*self.0;
         caller.check(operation, &[Role::Client, Role::Operator]).map_err(|detail| {
             Problem::new(
@@ -144,11 +184,7 @@ impl Gateway {
             let detail = "this client exceeded the node's per-client rate limit (--client-requests-max)";
             return Err(Problem::new(Class::Overloaded, ErrorCode::RateLimited, detail));
         }
-        let permit = requests
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| overloaded(self.options().requests_max, "requests"))?;
-        Ok(Admitted { gateway: self.clone(), caller, options, permit, reserved: None })
+        requests.clone().try_acquire_owned().map_err(|_| overloaded(self.options().requests_max, "requests"))
     }
 }
 
@@ -162,7 +198,7 @@ impl Admitted {
         match self.gateway.options().key_bytes_max {
             max if key.len() > max => {
                 let detail = format!("the key has {} bytes; at most {max} are allowed", key.len());
-                Err(Problem::new(Class::TooLarge, ErrorCode::KeyTooLarge, detail))
+                Err(self.meter.fail(Problem::new(Class::TooLarge, ErrorCode::KeyTooLarge, detail)))
             }
             _ => Ok(()),
         }
@@ -178,12 +214,13 @@ impl Admitted {
             let max = options.value_bytes_max;
             let detail =
                 format!("the value has {bytes} bytes; at most {max} are allowed (--value-bytes-max)");
-            return Err(Problem::new(Class::TooLarge, ErrorCode::ValueTooLarge, detail));
+            return Err(self.meter.fail(Problem::new(Class::TooLarge, ErrorCode::ValueTooLarge, detail)));
         };
         let held = self.reserved.as_ref().map_or(0, |permit| permit.num_permits() as u32);
         if bytes > held {
             let more = write_bytes.clone().try_acquire_many_owned(bytes - held);
-            let more = more.map_err(|_| overloaded(options.write_bytes_max, "bytes of writes"))?;
+            let more =
+                more.map_err(|_| self.meter.fail(overloaded(options.write_bytes_max, "bytes of writes")))?;
             match &mut self.reserved {
                 Some(reserved) => reserved.merge(more),
                 none => *none = Some(more),
@@ -193,13 +230,21 @@ impl Admitted {
     }
 
     /// Reads `key`. A `stale` read uses this node's replica if it has the key's shard, and any replica otherwise.
-    pub async fn get(self, key: Bytes, stale: bool) -> Result<Option<Bytes>, Problem> {
+    pub async fn get(mut self, key: Bytes, stale: bool) -> Result<Option<Bytes>, Problem> {
+        self.meter.begin();
         self.check_key(&key)?;
-        Ok(self.store().read(key, stale, self.options).await?)
+        let result = self.store().read(key, stale, self.options).await;
+        self.meter.end(result.map_err(Problem::from))
     }
 
     /// Executes `write`. Returns false if it deletes a key that does not exist.
     pub async fn write(mut self, write: Write) -> Result<bool, Problem> {
+        self.meter.begin();
+        let result = self.execute(write).await;
+        self.meter.end(result)
+    }
+
+    async fn execute(&mut self, write: Write) -> Result<bool, Problem> {
         self.check_key(&write.key)?;
         self.reserve(write.value_bytes() as u64)?;
         let mutation = write.encode(self.caller.idempotency_scope())?;
@@ -220,7 +265,18 @@ impl Admitted {
 
     /// Reads a page of the keys that start with `prefix` and sort after `after`.
     pub async fn scan(
-        self,
+        mut self,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        limit: Option<usize>,
+    ) -> Result<ScanPage, Problem> {
+        self.meter.begin();
+        let result = self.read_page(prefix, after, limit).await;
+        self.meter.end(result)
+    }
+
+    async fn read_page(
+        &self,
         prefix: Bytes,
         after: Option<Bytes>,
         limit: Option<usize>,
@@ -240,6 +296,17 @@ impl Admitted {
     /// Waits up to `wait` until the value of `key` is not in `known`. With `known` set to `None`, waits until the key exists.
     /// Failures that may be temporary are retried until the wait is over.
     pub async fn wait(mut self, key: Bytes, known: Option<Tags>, wait: Duration) -> Result<Waited, Problem> {
+        self.meter.begin();
+        let result = self.wait_for_change(key, known, wait).await;
+        self.meter.end(result)
+    }
+
+    async fn wait_for_change(
+        &mut self,
+        key: Bytes,
+        known: Option<Tags>,
+        wait: Duration,
+    ) -> Result<Waited, Problem> {
         if wait > WAIT_MAX {
             return Err(Problem::invalid(format!("the wait is {wait:?}; at most {WAIT_MAX:?} are allowed")));
         }
@@ -270,20 +337,27 @@ impl Admitted {
         mut self,
         key: Bytes,
     ) -> Result<impl Stream<Item = Result<Option<Bytes>, Problem>> + Send + 'static, Problem> {
-        self.begin_watch(&key)?;
+        let begun = self.begin_watch(&key);
+        // A stream normally ends because its caller closes it, which is not a cancellation.
+        self.meter.end(begun)?;
+        // The reads of a stream get no spans, because they would extend one trace without limit.
+        if let Some(parent) = &mut self.options.parent {
+            parent.is_sampled = false;
+        }
         let values = self.store().watcher(key).into_stream(self.options);
         Ok(values.map(move |value| {
-            let _counted = &self;
-            Ok(value?)
+            let admitted = &self;
+            value.map_err(|error| admitted.meter.fail(error.into()))
         }))
     }
 
     /// Counts this request as a watch from now on.
     fn begin_watch(&mut self, key: &[u8]) -> Result<(), Problem> {
         self.check_key(key)?;
-        let Inner { options, watches, .. } = &*self.gateway.0;
+        let Inner { options, watches, observed, .. } = &*self.gateway.0;
         self.permit =
             watches.clone().try_acquire_owned().map_err(|_| overloaded(options.watches_max, "watches"))?;
+        self.meter.begin_watch(observed.as_ref());
         Ok(())
     }
 }
@@ -292,4 +366,19 @@ fn overloaded(max: usize, what: &str) -> Problem {
     let detail =
         format!("the node is overloaded: it has reached its limit of {max} {what} in flight; retry later");
     Problem::new(Class::Overloaded, ErrorCode::Overloaded, detail)
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    /// A node holds one such future for each waiting long poll.
+    #[test]
+    fn wait_future_stays_small() {
+        fn size<F: Future>(_: fn(Admitted, Bytes, Option<Tags>, Duration) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = size(Admitted::wait);
+        assert!(bytes <= 1536, "{bytes} bytes");
+    }
 }
