@@ -3,6 +3,7 @@
 //! Once an invariant is violated, nothing more is recorded: the violation is the last event of the run.
 
 mod canonical;
+mod gateway;
 mod group;
 mod kv;
 mod ledger;
@@ -69,6 +70,8 @@ struct State {
     stage: Option<Stage>,
     /// The commands and counts that the steps ask about; only in a run with a script.
     ledger: Option<Ledger>,
+    /// The versions of all keys; only in a run with gateway clients.
+    writes: Option<gateway::Writes>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// Whether the run is over: later events are no part of it.
@@ -103,6 +106,7 @@ impl Watcher {
             opened: 0,
             stage,
             ledger: None,
+            writes: None,
             members: (cluster.spares > 0).then(Default::default),
             is_closed: false,
         };
@@ -413,6 +417,12 @@ impl State {
             for turn in std::mem::take(&mut self.shards.turns) {
                 self.fire(triggers::of(turn), node);
             }
+        }
+        if let (Event::Applied { entry, batch, .. }, Some(writes)) = (event, &mut self.writes)
+            && let Err(violation) = writes.applied(Place::of(node), entry, batch)
+            && self.checks.contains(&violation.oracle)
+        {
+            return Err(violation);
         }
         Ok(())
     }

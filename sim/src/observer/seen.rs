@@ -9,6 +9,7 @@ use super::group::Group;
 use super::{Watcher, canonical};
 use crate::coverage::Coverage;
 use crate::outcome::Violation;
+use crate::scenario::oracles::GATEWAY_IDEMPOTENCY;
 use crate::scenario::places::Place;
 use crate::trace::Record;
 
@@ -49,6 +50,9 @@ impl Watcher {
         }
         if let Some(ledger) = &state.ledger {
             judged.insert("sim.script".to_owned(), ledger.judged);
+        }
+        if let Some(writes) = state.writes.as_ref().filter(|_| state.checks.contains(GATEWAY_IDEMPOTENCY)) {
+            judged.insert(GATEWAY_IDEMPOTENCY.to_owned(), writes.retries);
         }
         // `sim.panic` checks each step, because a node that panicked takes no more steps. `sim.exit` checks each start,
         // because it looks for nodes that exited unexpectedly.

@@ -24,6 +24,12 @@ pub(crate) const FENCING_FOREIGN: &str = "fencing.foreign";
 pub(crate) const FENCING_SUPERSEDED: &str = "fencing.superseded";
 pub(crate) const FENCING_HANDOVER: &str = "fencing.handover";
 
+/// The oracles of `client.gateway`. They check only scenarios that have gateway clients.
+pub(crate) const GATEWAY_ERROR_CODE: &str = "gateway.error_code";
+pub(crate) const GATEWAY_IDEMPOTENCY: &str = "gateway.idempotency";
+pub(crate) const GATEWAY_WATCH_ORDER: &str = "gateway.watch_order";
+pub(crate) const GATEWAY_WATCH_LIVENESS: &str = "gateway.watch_liveness";
+
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
 pub const ORACLES: &[Oracle] = &[
     Oracle { id: "raft.election_safety", about: "at most one leader per term", source: "Raft, figure 3" },
@@ -183,6 +189,26 @@ pub const ORACLES: &[Oracle] = &[
         source: "Schneider 1990",
     },
     Oracle {
+        id: GATEWAY_ERROR_CODE,
+        about: "a gateway's status agrees with its error code, and only a write can have an unknown outcome",
+        source: "this project's API, proto/api.proto",
+    },
+    Oracle {
+        id: GATEWAY_IDEMPOTENCY,
+        about: "a retry with the same idempotency key is not executed, at any node and after any shard migration",
+        source: "the IETF draft of the Idempotency-Key header",
+    },
+    Oracle {
+        id: GATEWAY_WATCH_ORDER,
+        about: "a watch starts with the current value, and delivers only values that the key had, in order",
+        source: "etcd's watch guarantees",
+    },
+    Oracle {
+        id: GATEWAY_WATCH_LIVENESS,
+        about: "a watch survives failover and shard migration, and delivers the key's final value",
+        source: "this project's API, proto/api.proto",
+    },
+    Oracle {
         id: "sim.liveness",
         about: "once faults stop, a leader is elected and operations are acknowledged",
         source: "Raft, 5.6: a leader is elected once the timing requirement holds",
@@ -212,7 +238,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
         ADJACENT_MAJORITIES => cluster.spares > 0,
-        id if id.starts_with("fencing.") => false,
+        id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
         id if id.starts_with("ctrler.") => has_configs,
         id if id.starts_with("shard.") => has_configs && has_keys,
         _ => true,
@@ -229,7 +255,7 @@ mod tests {
     use super::*;
 
     /// Oracles that no mutant is expected to violate, each with a test in which it finds a violation.
-    const SHOWN_BY_TESTS: [(&str, &str, &str); 8] = [
+    const SHOWN_BY_TESTS: [(&str, &str, &str); 10] = [
         (
             "raft.leader_append_only",
             include_str!("../../pure/src/invariants/tests.rs"),
@@ -255,6 +281,16 @@ mod tests {
             "kv.replicas_equal",
             include_str!("../world/stored.rs"),
             "a_state_that_is_not_what_its_record_says_is_noticed",
+        ),
+        (
+            GATEWAY_ERROR_CODE,
+            include_str!("../world/gateway/application.rs"),
+            "wrong_code_finds_errors_that_contradict_themselves_or_the_request",
+        ),
+        (
+            GATEWAY_WATCH_ORDER,
+            include_str!("../observer/gateway.rs"),
+            "find_rejects_values_that_are_too_old_or_were_never_written",
         ),
         (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.

@@ -128,7 +128,17 @@ pub(super) fn mutation(mutation: Option<&kv::Mutation>) -> String {
         Some(Operation::Append(append)) => format!("append {}", key(&append.key)),
         Some(Operation::Delete(delete)) => format!("delete {}", key(&delete.key)),
         Some(Operation::Cas(cas)) => format!("cas {}", key(&cas.key)),
-        Some(Operation::Write(write)) => format!("write {}", key(&write.key)),
+        Some(Operation::Write(write)) => {
+            let kind = match write.kind() {
+                kv::WriteKind::WritePut => "put",
+                kv::WriteKind::WriteAppend => "append",
+                kv::WriteKind::WriteDelete => "delete",
+            };
+            let is_conditional = write.if_match.is_some() || write.if_none_match.is_some();
+            let condition = if is_conditional { "conditional " } else { "" };
+            let id = write.idempotency.as_ref().map(|id| format!(" with idempotency key {}", key(&id.key)));
+            format!("{condition}{kind} {}{}", key(&write.key), id.unwrap_or_default())
+        }
         Some(Operation::Change(change)) => of_change(change),
         Some(Operation::Application(command)) => format!("a command of {} bytes", command.len()),
         None => "nothing".to_owned(),
@@ -250,6 +260,22 @@ mod tests {
             assert_eq!(words(GROUP, &command), said);
             assert_eq!(about(GROUP, &command), About { shards, config }, "{said}");
         }
+    }
+
+    #[test]
+    fn words_name_the_condition_and_the_idempotency_key_of_a_write() {
+        let write = kv::Write {
+            kind: kv::WriteKind::WriteDelete.into(),
+            key: "k7".into(),
+            if_match: Some(kv::Tags::default()),
+            idempotency: Some(kv::Idempotency { key: "c1-4".into(), ..Default::default() }),
+            ..Default::default()
+        };
+        let command = execute(kv::mutation::Operation::Write(Box::new(write)));
+        assert_eq!(
+            words(Place::Alone, &command),
+            "conditional delete k7 with idempotency key c1-4 (number 9)"
+        );
     }
 
     #[test]

@@ -13,8 +13,17 @@ use crate::scenario::places::Place;
 /// Entries of one append that are named.
 const ENTRIES_MAX: usize = 4;
 
+/// The frames of gateway clients consist of one of these prefixes and their label.
+pub(crate) const GATEWAY_REQUEST: &str = "gateway request: ";
+pub(crate) const GATEWAY_REPLY: &str = "gateway reply: ";
+
 /// Kind and words of what one frame on `channel` to or from a group at `place` says; `is_reply`: it comes from a server.
 pub fn frame(place: Place, channel: Channel, is_reply: bool, frame: &Bytes) -> (&'static str, String) {
+    for (kind, prefix) in [("request", GATEWAY_REQUEST), ("reply", GATEWAY_REPLY)] {
+        if frame.starts_with(prefix.as_bytes()) {
+            return (kind, String::from_utf8_lossy(frame).into_owned());
+        }
+    }
     let joined = Joiner::default().join(frame.clone()).ok().flatten();
     match channel {
         Channel::Snapshot => ("snapshot", format!("a part of a snapshot, {} bytes", frame.len())),

@@ -13,7 +13,7 @@ use eraft::env::random::Draws;
 use eraft::env::timers::Clock;
 
 use super::workload::{self, Progress, Work};
-use super::{World, lock};
+use super::{World, gateway, lock};
 use crate::scenario::places::{self, Place};
 
 /// One attempt at one node takes at most this, and at most a third of the operation's deadline.
@@ -43,9 +43,17 @@ impl Start {
         let Some(world) = self.world.upgrade() else { return };
         let start = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
         let pipeline = world.plan.configuration.workload.pipeline;
+        let has_watches = world.has_gateway_clients();
+        if has_watches {
+            tokio::spawn(gateway::run_watches(self.progress.clone()));
+        }
         let work = world.work(self.number, start, self.progress);
         drop(world);
         workload::run(work, pipeline).await;
+        // The process ends when this function returns, but the watches must stay open until they have been checked.
+        if has_watches {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
@@ -70,6 +78,11 @@ impl World {
         for progress in progresses {
             progress.is_over().await;
         }
+    }
+
+    /// The progress of the workload's client with this number.
+    pub(super) fn progress_of(&self, number: u64) -> Option<Arc<Progress>> {
+        lock(&self.clients).get(&number).map(|client| client.progress.clone())
     }
 
     /// Ends a client's process, which `owner` will start again. Returns false if it does not run.

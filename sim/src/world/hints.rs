@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use eraft::machine::kv::{ETag, unconditional};
 use eraft::proto::kv::mutation::Operation;
 use eraft::proto::kv::{Append, Cas, Delete, Mutation, Put};
 use eraft::types::Index;
@@ -18,8 +19,8 @@ use serde_json::Value;
 
 use crate::recorded::Line;
 
-/// A request as the history writes it: kind, key, value and expected value.
-type Asked = (String, String, String, String);
+/// A request as the history writes it: kind, key, value and the ETag of the expected value.
+type Asked = (String, String, String, Option<Vec<u8>>);
 
 /// The fields that every line is read for. The rest is read only where the outcome is unknown.
 #[derive(Deserialize)]
@@ -36,26 +37,38 @@ struct Brief<'a> {
 /// The request of a line that was read as [`Brief`].
 fn asked_in(line: &[u8]) -> Option<Asked> {
     let line: Line = serde_json::from_slice(line).ok()?;
-    Some((line.f, line.key.to_string(), line.value.to_string(), line.expected.to_string()))
+    let expected = line.expected.as_str().map(|expected| tag_of(expected.as_bytes()));
+    Some((line.f, line.key.to_string(), line.value.to_string(), expected))
+}
+
+fn tag_of(value: &[u8]) -> Vec<u8> {
+    ETag::of(String::from_utf8_lossy(value).as_bytes()).as_bytes().to_vec()
 }
 
 fn written(bytes: &[u8]) -> String {
     Value::from(String::from_utf8_lossy(bytes).as_ref()).to_string()
 }
 
-fn asked(mutation: Mutation) -> Option<Asked> {
-    let none = || Value::Null.to_string();
-    Some(match mutation.operation? {
-        Operation::Put(Put { key, value }) => ("put".to_owned(), written(&key), written(&value), none()),
+fn asked(operation: Operation) -> Option<Asked> {
+    Some(match operation {
+        Operation::Put(Put { key, value }) => ("put".to_owned(), written(&key), written(&value), None),
         Operation::Append(Append { key, value }) => {
-            ("append".to_owned(), written(&key), written(&value), none())
+            ("append".to_owned(), written(&key), written(&value), None)
         }
-        Operation::Delete(Delete { key }) => ("delete".to_owned(), written(&key), none(), none()),
+        Operation::Delete(Delete { key }) => {
+            ("delete".to_owned(), written(&key), Value::Null.to_string(), None)
+        }
         Operation::Cas(Cas { key, expected, new }) => {
-            let expected = expected.map_or_else(none, |expected| written(&expected));
-            ("cas".to_owned(), written(&key), written(&new), expected)
+            ("cas".to_owned(), written(&key), written(&new), expected.as_deref().map(tag_of))
         }
-        Operation::Write(_) => return None,
+        Operation::Write(write) if write.if_match.is_none() && write.if_none_match.is_none() => {
+            return asked(unconditional(*write));
+        }
+        // The only conditional write of a gateway client is a compare-and-set.
+        Operation::Write(write) => {
+            let expected = write.if_match.as_ref().and_then(|tags| tags.hashes.first());
+            ("cas".to_owned(), written(&write.key), written(&write.value), expected.map(|tag| tag.to_vec()))
+        }
         Operation::Change(_) | Operation::Application(_) => return None, // no history of keys has it
     })
 }
@@ -105,7 +118,7 @@ pub(crate) fn resolve(history: Vec<u8>, effects: Vec<(Index, Mutation)>) -> Vec<
     let mut unclaimed: BTreeMap<Asked, VecDeque<Index>> = BTreeMap::new();
     for (index, mutation) in effects {
         if !claimed.contains(&index.0)
-            && let Some(asked) = asked(mutation)
+            && let Some(asked) = mutation.operation.and_then(asked)
         {
             unclaimed.entry(asked).or_default().push_back(index);
         }
@@ -144,6 +157,32 @@ mod tests {
             "process": 0, "type": "info", "f": "put", "error": "its client went away", "index": 4
         });
         assert_eq!((resolved.lines().count(), end), (3, expected));
+    }
+
+    #[test]
+    fn resolve_matches_gateway_writes_to_their_operations() {
+        use eraft::proto::kv::{Tags, Write, WriteKind};
+        let history = [
+            r#"{"format":"eraft-history","version":1,"model":"kv"}"#,
+            r#"{"process":0,"type":"invoke","f":"append","key":"k","value":"1"}"#,
+            r#"{"process":1,"type":"invoke","f":"cas","key":"k","expected":"1","value":"2"}"#,
+        ];
+        let write = |index, kind: WriteKind, value: &'static str, if_match| {
+            let write = Write {
+                kind: kind.into(),
+                key: "k".into(),
+                value: value.into(),
+                if_match,
+                ..Write::default()
+            };
+            (Index(index), Mutation { operation: Some(Operation::Write(Box::new(write))) })
+        };
+        let tags = Tags { any: false, hashes: vec![tag_of(b"1").into()] };
+        let effects =
+            vec![write(4, WriteKind::WriteAppend, "1", None), write(5, WriteKind::WritePut, "2", Some(tags))];
+        let resolved = String::from_utf8(resolve(history.join("\n").into_bytes(), effects)).unwrap();
+        let index = |line| serde_json::from_str::<Value>(line).unwrap()["index"].as_u64();
+        assert_eq!(resolved.lines().skip(3).map(index).collect::<Vec<_>>(), [Some(4), Some(5)]);
     }
 
     #[test]

@@ -142,6 +142,8 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::ClientPause => Injection::counted_by(Counter::Net(|net| net.client_pauses))
             .start(|world, fired| fired.hit.iter().for_each(|party| world.net.pause(*party)))
             .undo(World::resume_parties),
+        Action::ClientGateway { .. } => Injection::new()
+            .follow_up(|world, fault, hit| Box::pin(async move { world.switch_to_gateway(&fault, &hit) })),
         Action::OpsTransfer => Injection::new()
             .operator(|world, _, hit| Box::pin(async move { world.transfer_leadership(&hit).await })),
         Action::OpsMembers => Injection::new()

@@ -171,7 +171,7 @@ impl World {
     }
 
     /// Returns the role of `id` if it is not part of the cluster's history.
-    fn outsider(&self, id: NodeId) -> Option<Outsider> {
+    pub(super) fn outsider(&self, id: NodeId) -> Option<Outsider> {
         let is_foreign = matches!(self.mistake_of(id), Some(Mistake::OtherCluster { .. }));
         is_foreign.then_some(Outsider::Foreign).or_else(|| self.superseded(id))
     }

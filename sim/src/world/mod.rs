@@ -5,6 +5,7 @@
 
 mod clients;
 mod faults;
+mod gateway;
 mod hints;
 mod injection;
 mod judge;
@@ -105,6 +106,7 @@ pub struct World {
     /// The operator that makes the placement changes of the schedule.
     steward: Mutex<Option<ops::Steward>>,
     recovery: Mutex<Option<recovery::Recovery>>,
+    gateways: gateway::Gateways,
 }
 
 /// What is left after the runtime has ended.
@@ -227,6 +229,7 @@ impl World {
             exits,
             steward: Mutex::default(),
             recovery: Mutex::default(),
+            gateways: gateway::Gateways::default(),
             plan: request.plan.clone(),
         })
     }

@@ -41,6 +41,9 @@ pub(crate) async fn drive(
     exited: mpsc::UnboundedReceiver<Exit>,
     until_ms: Option<u64>,
 ) -> Ended {
+    if world.has_gateway_clients() {
+        world.watcher.track_writes();
+    }
     world.start_nodes();
     world.spawn(world.clone().supervise(exited));
     let watcher = world.watcher.clone();
@@ -107,6 +110,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
         let _ = operator.await;
     }
     settle(&world).await;
+    world.check_gateways(&healthy.concat()).await;
     steward.abort();
     world.check_old_members().await;
     no_leak(&world, &healthy.concat()).await;

@@ -12,6 +12,7 @@ use madsim::time::TimeHandle;
 use tokio::sync::Notify;
 
 use super::Outstanding;
+use super::gateway::Switch;
 use crate::net::SimNet;
 use crate::observer::Watcher;
 use crate::outcome::Violation;
@@ -75,7 +76,8 @@ pub struct Progress {
     safety: Mutex<VecDeque<Operation>>,
     /// Operations left for the time after that.
     liveness: Mutex<VecDeque<Operation>>,
-    memory: Memory,
+    pub(super) memory: Memory,
+    pub(super) gateway: Switch,
     is_over: AtomicBool,
     over: Notify,
 }
@@ -87,6 +89,7 @@ impl Progress {
             safety: Mutex::new(safety.into()),
             liveness: Mutex::new(liveness.into()),
             memory: Memory::default(),
+            gateway: Switch::default(),
             is_over: AtomicBool::new(false),
             over: Notify::new(),
         }
@@ -228,7 +231,10 @@ impl Work {
         };
         let what = format!("{} k{}", asked.name(), operation.key);
         let entry = self.outstanding.begin(self.number, what, self.time.elapsed() + deadline);
-        let outcome = client.execute(asked.clone()).await;
+        let outcome = match self.progress.gateway.get() {
+            Some(application) => Box::pin(application.execute(asked.clone(), deadline)).await,
+            None => client.execute(asked.clone()).await,
+        };
         drop(entry);
         self.progress.memory.remember(&asked, &outcome);
         let (word, result) = match outcome {

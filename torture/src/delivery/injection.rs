@@ -11,6 +11,8 @@ use crate::shim::{Count, stores_bits};
 /// The reason why operator errors are injected only in the simulator.
 pub(super) const NO_MISTAKES: &str = "real nodes always start with the correct node list and data directory";
 
+const NO_GATEWAY_CLIENTS: &str = "the clients of real nodes use only the session protocol";
+
 /// Returns how `action` is injected.
 pub(crate) fn of(action: &Action) -> Injection {
     const HEALTHY: Condition = Condition::HEALTHY;
@@ -49,6 +51,7 @@ pub(crate) fn of(action: &Action) -> Injection {
         }
         Action::ClientCrash => Injection::CrashClients,
         Action::ClientPause => Injection::PauseClients,
+        Action::ClientGateway { .. } => Injection::Unsupported(NO_GATEWAY_CLIENTS),
         Action::OpsTransfer => Injection::TransferLeadership,
         Action::OpsMembers => Injection::ChangeMembers,
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {

@@ -20,7 +20,10 @@ use super::entry::{Ends, Hits, Rules, catalogue, percent, profile_field, seconds
 use super::profile::{Numbers, Profile};
 use super::values::{Direction, RotStore, Shape, Stores};
 use crate::scenario::Target::{All, Client, Follower, Leader, Minority, Random};
-use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED};
+use crate::scenario::oracles::{
+    FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED, GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY,
+    GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
+};
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
 use crate::scenario::reader::{ScenarioError, Section};
 use crate::scenario::{CommandKind, Setting, places};
@@ -315,6 +318,30 @@ catalogue! {
         ends: Ends::ByUndo(Required),
         rules: CLIENTS,
         describe: |target| format!("{target} is paused"),
+    }
+    37: "client.gateway" ClientGateway {
+        about: "switch the client to the typed gRPC API, behind a round-robin load balancer over all nodes",
+        parameters: {
+            watched_keys: u64 in factor = Parameter {
+                key: "watched_keys",
+                about: "The number of keys that each client watches.",
+                bounds: 0..=1_000,
+                default: Setting::Fixed(8),
+            };
+        },
+        ends: Ends::Immediately,
+        rules: Rules {
+            is_opt_in: true,
+            oracles: |_| &[GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_ORDER, GATEWAY_WATCH_LIVENESS],
+            ..CLIENTS
+        },
+        describe: |target| {
+            format!("a load balancer takes over the requests of {target} (watched keys: {watched_keys})")
+        },
+        simpler: [
+            Action::ClientGateway { watched_keys: 0 },
+            Action::ClientGateway { watched_keys: watched_keys / 2 },
+        ],
     }
     21: "disk.bitrot" DiskBitrot {
         about: "flip a bit in the log or the state, on at most a minority of the disks",

@@ -26,7 +26,7 @@ pub struct Profile {
     pub delay_ms: Setting<u64>,
     /// For net.slow.
     pub bytes_per_second: Setting<u64>,
-    /// For disk.slow: every operation takes this many times as long.
+    /// For disk.slow: every operation takes this many times as long. For client.gateway: the number of watched keys.
     pub factor: Setting<u64>,
     /// For clock.skew: the speed of the clock, 1 being normal.
     pub speed: Setting<f64>,

@@ -419,4 +419,17 @@ catalogue! {
     FencingRequestUnchecked = "fencing"."request_unchecked", caught by "shard.no_loss" at [Simulation],
         "Old members answer a pull that was meant for the recovered group, and return stale data.",
         seen in "no public report known";
+
+    GatewayUnknownAsNotExecuted = "gateway"."unknown_as_not_executed", caught by "kv.linearizable"
+        at [Simulation],
+        "A gateway reports a write whose outcome is unknown as not executed.",
+        seen in "no public report known";
+    GatewayIdempotencyKeyIgnored = "gateway"."idempotency_key_ignored", caught by "gateway.idempotency"
+        at [Simulation],
+        "A write's idempotency key is ignored, so a retry through another node is executed again.",
+        seen in "no public report known";
+    GatewayResetIgnored = "gateway"."reset_ignored", caught by "gateway.watch_liveness" at [Simulation],
+        "After a failover or a shard migration, a change feed continues at the new leader without waking its \
+         watchers, which miss the writes in between.",
+        seen in "no public report known";
 }

@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use super::Error;
 use crate::group::{Request, Router as _};
 use crate::{Client, Outcome, unexpected};
+use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_machine::kv::change_hash;
 use eraft_proto::kv::{self as pb, done, request};
@@ -172,7 +173,8 @@ async fn run(shared: Arc<Shared>, client: Arc<Client>, shard: Option<ShardId>) {
         match polled {
             _ if feed.keys.is_empty() => {}
             Ok(changes) => {
-                feed.deliver(&changes);
+                mutate!(client.context.options.mutants, feed.deliver(&changes),
+                    GatewayResetIgnored if changes.reset && after.is_some() => ());
                 after = changes.next;
                 continue;
             }

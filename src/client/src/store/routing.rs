@@ -2,6 +2,7 @@
 
 use crate::group::{Group, Request, Router};
 use crate::{Client, Outcome, Refused, Target};
+use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_proto::kv as pb;
@@ -30,6 +31,9 @@ impl Client {
         };
         loop {
             let outcome = operation(shard).await;
+            mutate!(self.context.options.mutants, (),
+                GatewayUnknownAsNotExecuted if matches!(outcome, Outcome::Unknown(_)) =>
+                    return Outcome::Refused(Refused { unavailable: true, detail: "timed out".to_owned() }));
             if !matches!(outcome, Outcome::Refused(_)) {
                 return outcome;
             }

@@ -160,7 +160,7 @@ fn execute_once(
         ),
         Number::Known(kept) => Reply::Mutation(sessions.result(&client, &kept)?),
         Number::New => {
-            let result = execute_unless_recorded(sessions, request.operation, batch, execute)?;
+            let result = execute_unless_recorded(mutants, sessions, request.operation, batch, execute)?;
             mutate!(mutants, remember(&mut session, request.sequence, &result),
                 KvDedupNotReplicated if mutants.process() != 1 => ());
             Reply::Mutation(result)
@@ -172,12 +172,14 @@ fn execute_once(
 
 /// Executes `operation`, unless its idempotency key already has a result.
 fn execute_unless_recorded(
+    mutants: Mutants,
     sessions: &mut Sessions<'_>,
     operation: mutation::Operation,
     batch: &mut Batch,
     execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
 ) -> Result<MutationResult, ViewError> {
     let keyed = if let mutation::Operation::Write(write) = &operation { Keyed::of(write) } else { None };
+    let keyed = mutate!(mutants, keyed, GatewayIdempotencyKeyIgnored => None);
     if let Some(keyed) = &keyed
         && let Some(result) = sessions.replay(keyed)?
     {

@@ -30,11 +30,11 @@ impl KeyValueService {
     fn admit<T>(&self, operation: &'static str, request: Request<T>) -> Result<(Admitted, T), Problem> {
         let parent =
             request.metadata().get("traceparent").and_then(|value| TraceParent::parse(value.to_str().ok()?));
-        let admitted = self.gateway.admit(
-            operation,
-            Caller::of(request.extensions()),
-            CallOptions { timeout: None, parent },
-        )?;
+        let options = CallOptions { timeout: None, parent };
+        // Simulated clients choose short timeouts, so that a brief outage can end a call.
+        #[cfg(madsim)]
+        let options = request.extensions().get().copied().unwrap_or(options);
+        let admitted = self.gateway.admit(operation, Caller::of(request.extensions()), options)?;
         Ok((admitted, request.into_inner()))
     }
 }
@@ -91,6 +91,14 @@ impl KeyValue for KeyValueService {
     type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
     async fn get(&self, request: Request<pb::GetRequest>) -> Result<Response<pb::GetResponse>, Status> {
+        // The simulator has no HTTP, so its long polls use extensions of this call.
+        #[cfg(madsim)]
+        if let Some((known, wait)) = request.extensions().get().cloned() {
+            let (admitted, get) = self.admit("get", request)?;
+            let mut response = Response::new(pb::GetResponse::default());
+            response.extensions_mut().insert(admitted.wait(get.key, known, wait).await?);
+            return Ok(response);
+        }
         let (admitted, get) = self.admit("get", request)?;
         let (found, value, etag) = state(admitted.get(get.key, get.stale).await?);
         Ok(Response::new(pb::GetResponse { found, value, etag }))
