@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
 
 use super::Error;
@@ -32,6 +32,10 @@ const POLL: Duration = Duration::from_secs(5);
 /// use the connections of ordinary requests, where a long poll would delay the detection of a dead connection.
 const FEEDS_PER_LANE: u64 = 128;
 
+/// The maximum number of concurrent reads by the watchers of one shard, which all read their keys after a failover. Each shard has
+/// its own limit, so that the reads of an unavailable shard do not delay the others.
+pub(super) const READS_MAX: usize = 64;
+
 /// The feeds of one client. Dropping this value stops them.
 #[derive(Default)]
 pub(super) struct Feeds(Arc<Shared>);
@@ -48,6 +52,7 @@ struct State {
 struct Feed {
     /// The watched keys with their hashes, and the number of subscriptions to each.
     keys: BTreeMap<(u64, Bytes), (Arc<Slot>, usize)>,
+    reads: Arc<Semaphore>,
     task: JoinHandle<()>,
 }
 
@@ -69,6 +74,8 @@ pub(super) struct Subscription {
     pub shard: Option<ShardId>,
     key: (u64, Bytes),
     pub slot: Arc<Slot>,
+    /// The permits for reads of the shard.
+    pub reads: Arc<Semaphore>,
 }
 
 impl Feeds {
@@ -78,12 +85,13 @@ impl Feeds {
         let feed = feeds.entry(shard).or_insert_with(|| {
             let lane = lanes.entry(shard.map_or(0, |shard| shard.0 / FEEDS_PER_LANE));
             let client = lane.or_insert_with(|| Arc::new(client.sibling())).clone();
-            Feed { keys: BTreeMap::new(), task: eraft_env::spawn(run(self.0.clone(), client, shard)) }
+            let reads = Arc::new(Semaphore::new(READS_MAX));
+            Feed { keys: BTreeMap::new(), reads, task: eraft_env::spawn(run(self.0.clone(), client, shard)) }
         });
         let key = (change_hash(&key), key);
         let (slot, subscriptions) = feed.keys.entry(key.clone()).or_default();
         *subscriptions += 1;
-        Subscription { shared: self.0.clone(), shard, key, slot: slot.clone() }
+        Subscription { shared: self.0.clone(), shard, key, slot: slot.clone(), reads: feed.reads.clone() }
     }
 }
 
@@ -121,7 +129,7 @@ impl Slot {
         }
     }
 
-    fn notify(&self) {
+    pub(super) fn notify(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.notified.notify_waiters();
     }

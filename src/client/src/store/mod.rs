@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use tokio::sync::Semaphore;
 
 use crate::group::{Request, Router as _};
 use crate::session::Session;
@@ -37,9 +36,6 @@ pub use streams::{Scan, Watch};
 #[doc(hidden)]
 pub use watcher::Watcher;
 
-/// The maximum number of concurrent reads by watchers, which all read their keys after a failover.
-const WATCH_READS_MAX: usize = 128;
-
 /// The maximum number of sessions that are closed concurrently.
 const CLOSING_MAX: usize = 64;
 
@@ -58,7 +54,6 @@ struct Inner {
     client: Arc<Client>,
     sessions: SessionPool,
     feeds: Feeds,
-    watch_reads: Semaphore,
 }
 
 /// The options of one operation.
@@ -89,7 +84,7 @@ impl From<Client> for Store {
     /// Wraps `client`. Operations through the store are not added to the client's recorded history.
     fn from(client: Client) -> Self {
         let (client, (sessions, feeds)) = (Arc::new(client), Default::default());
-        Self(Arc::new(Inner { client, sessions, feeds, watch_reads: Semaphore::new(WATCH_READS_MAX) }))
+        Self(Arc::new(Inner { client, sessions, feeds }))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Follows the value of one key.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use futures_util::Stream;
 
 use super::feeds::Subscription;
 use super::{CallOptions, Error, Store};
-use crate::Outcome;
+use crate::{ErrorCode, Outcome};
 
 /// The pause before a failed read is repeated. The read itself has already been retried until its deadline.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -85,8 +86,13 @@ impl Watcher {
     ) -> Result<(u64, Option<Bytes>), Error> {
         let subscription = self.subscription.as_ref().expect("the caller has subscribed");
         let slot = &subscription.slot;
+        // The time in the queues counts against the timeout. During an outage, every read ahead of this one takes its full timeout.
+        let (clock, deadline) = (self.store.clock(), self.store.deadline(options));
+        let left = || deadline.since(clock.now());
         let read = async || {
-            let _permit = self.store.0.watch_reads.acquire().await;
+            let _permit =
+                clock.within(left(), pin!(subscription.reads.acquire())).await.ok_or_else(queue_timeout)?;
+            let options = CallOptions { timeout: Some(left()), ..options };
             let generation = slot.generation();
             Ok((generation, self.store.read(self.key.clone(), false, options).await?))
         };
@@ -94,7 +100,8 @@ impl Watcher {
         if !subscription.is_shared() || previous.is_none_or(|previous| previous == notified) {
             return read().await;
         }
-        let mut shared = slot.shared_read.lock().await;
+        let mut shared =
+            clock.within(left(), pin!(slot.shared_read.lock())).await.ok_or_else(queue_timeout)?;
         // This watcher's last read may have ended after the shared one began, and may have returned a newer value.
         let newer_than = self.last_read_ended;
         if let Some(result) =
@@ -131,5 +138,67 @@ impl Watcher {
                 self.changed().await;
             }
         }
+    }
+}
+
+fn queue_timeout() -> Error {
+    let message =
+        "timed out behind the reads of other watchers; the key's shard is unavailable or overloaded"
+            .to_owned();
+    Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::super::feeds::READS_MAX;
+    use super::*;
+    use crate::Client;
+    use crate::testing::{got, options, refused, start_node, surroundings};
+    use eraft_base::types::ShardId;
+    use eraft_proto::kv::{RefusedReason, request};
+
+    /// Returns a store whose node answers every read, and never answers a poll for changes.
+    async fn store() -> Store {
+        let node = start_node(|request| match request.operation {
+            Some(request::Operation::Get(_)) => got("value"),
+            _ => refused(RefusedReason::RefusedOverloaded, "not now", 0),
+        });
+        Client::new(options(node.await), surroundings(), None).into()
+    }
+
+    fn subscribe(store: &Store, shard: Option<ShardId>) -> Subscription {
+        store.0.feeds.subscribe(&store.0.client, shard, "key".into())
+    }
+
+    async fn assert_times_out(watcher: &mut Watcher) {
+        let options = CallOptions { timeout: Some(Duration::from_millis(10)), ..CallOptions::default() };
+        let read = tokio::time::timeout(Duration::from_secs(60), watcher.read(options)).await;
+        assert_eq!(read.expect("the read ends at its timeout"), Err(queue_timeout()));
+    }
+
+    #[tokio::test]
+    async fn watcher_read_times_out_behind_other_reads_of_its_shard() {
+        let store = store().await;
+        let other = subscribe(&store, None);
+        let _reading = other.reads.acquire_many(READS_MAX as u32).await;
+        assert_times_out(&mut store.watcher("key".into())).await;
+    }
+
+    #[tokio::test]
+    async fn watcher_read_times_out_behind_a_shared_read() {
+        let store = store().await;
+        let (other, mut watcher) = (subscribe(&store, None), store.watcher("key".into()));
+        watcher.read(CallOptions::default()).await.expect("the node answers");
+        let _reading = other.slot.shared_read.lock().await;
+        other.slot.notify();
+        assert_times_out(&mut watcher).await;
+    }
+
+    #[tokio::test]
+    async fn watcher_read_does_not_wait_for_reads_of_another_shard() {
+        let store = store().await;
+        let other = subscribe(&store, Some(ShardId(1)));
+        let _reading = other.reads.acquire_many(READS_MAX as u32).await;
+        assert_eq!(store.watcher("key".into()).read(CallOptions::default()).await, Ok(Some("value".into())));
     }
 }
