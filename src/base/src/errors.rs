@@ -59,6 +59,20 @@ error_codes! {
     // The HTTP and typed gRPC APIs.
     /// The request is malformed, for example because a parameter or header has an invalid value.
     InvalidRequest = "invalid_request",
+    /// The path is not part of the HTTP API.
+    RouteNotFound = "route_not_found",
+    /// The path does not support the HTTP method.
+    MethodNotAllowed = "method_not_allowed",
+    /// The request's body has a content encoding, such as gzip. Values are stored as they are sent.
+    UnsupportedEncoding = "unsupported_encoding",
+    /// The request's body arrived too slowly. Nothing was written.
+    RequestTimeout = "request_timeout",
+    /// A web page of another origin made the request.
+    ForbiddenOrigin = "forbidden_origin",
+    /// The host name of a plaintext request is not one of the server's own names and is not in `--allowed-hosts`.
+    ForbiddenHost = "forbidden_host",
+    /// The server has reached its limit of client connections, which follows from its open file limit.
+    TooManyConnections = "too_many_connections",
     /// The key does not exist.
     KeyNotFound = "key_not_found",
     /// The condition of a write did not hold, so nothing was written.

@@ -189,6 +189,12 @@ impl Caller {
         }
     }
 
+    /// Whether the caller's connection has TLS.
+    #[doc(hidden)]
+    pub fn has_tls(&self) -> bool {
+        self.party.as_ref().is_some_and(|party| party.has_tls)
+    }
+
     /// The caller's rate limit key.
     #[doc(hidden)]
     pub fn id(&self) -> &str {

@@ -31,6 +31,8 @@ const METHODS: &[(&str, Needed)] = &[
     ("/eraft.api.v1.KeyValue/Delete", &[Client, Operator]),
     ("/eraft.api.v1.KeyValue/Scan", &[Client, Operator]),
     ("/eraft.api.v1.KeyValue/Watch", &[Client, Operator]),
+    ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[Client, Operator]),
+    ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", &[Client, Operator]),
     // What each request on a session needs is said below.
     ("/eraft.kv.v1.Kv/Session", &[Client, Operator, Peer]),
     ("/eraft.kv.v1.Kv/Call", &[Client, Operator, Peer]),
@@ -127,7 +129,10 @@ mod tests {
             include_str!("../../../../proto/shardkv.proto"),
         ];
         let health = ["Check", "Watch"].map(|method| format!("/grpc.health.v1.Health/{method}"));
-        let all: BTreeSet<String> = protos.into_iter().flat_map(methods).chain(health).collect();
+        let reflection = ["v1", "v1alpha"]
+            .map(|version| format!("/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo"));
+        let all: BTreeSet<String> =
+            protos.into_iter().flat_map(methods).chain(health).chain(reflection).collect();
         let listed: BTreeSet<String> = METHODS.iter().map(|(path, _)| (*path).to_owned()).collect();
         assert_eq!(all, listed);
         assert!(METHODS.iter().all(|(_, needed)| !needed.is_empty()));

@@ -3,24 +3,38 @@
 #[cfg(not(madsim))]
 mod authenticator;
 #[cfg(not(madsim))]
+mod connection;
+#[cfg(not(madsim))]
 mod direct;
+#[cfg(not(madsim))]
+mod grpc;
 #[cfg(not(madsim))]
 mod guard;
 #[cfg(not(madsim))]
 mod handshake;
 #[cfg(not(madsim))]
+mod http1;
+#[cfg(not(madsim))]
 mod limit;
 #[cfg(not(madsim))]
+mod rewind;
+#[cfg(not(madsim))]
+mod routes;
+#[cfg(not(madsim))]
+mod shutdown;
+#[cfg(not(madsim))]
 mod tcp;
+#[cfg(not(madsim))]
+pub(crate) mod traffic;
 
 use std::time::Duration;
-
-use tonic::transport::Server;
 
 #[cfg(not(madsim))]
 pub(crate) use authenticator::Authenticator;
 #[cfg(not(madsim))]
 pub(super) use direct::Streams;
+#[cfg(not(madsim))]
+pub(super) use routes::Routes;
 #[cfg(madsim)]
 pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
 #[cfg(not(madsim))]
@@ -31,13 +45,18 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The connection is closed if the ping is not answered within this time, which frees the client's resources.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A gRPC server without services.
-pub(super) fn server() -> Server {
-    with_keepalive(KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT)
+/// A server without services.
+#[cfg(not(madsim))]
+pub(super) fn server() -> Routes {
+    Routes::new((KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT))
 }
 
-fn with_keepalive(interval: Duration, timeout: Duration) -> Server {
-    Server::builder().http2_keepalive_interval(Some(interval)).http2_keepalive_timeout(Some(timeout))
+/// A gRPC server without services.
+#[cfg(madsim)]
+pub(super) fn server() -> tonic::transport::Server {
+    tonic::transport::Server::builder()
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
 }
 
 /// The simulator models neither file descriptor limits nor vanished hosts. Its server binds the address itself and

@@ -17,6 +17,8 @@
 
 mod access;
 mod answered;
+#[cfg(not(madsim))]
+mod api;
 mod application;
 mod audit;
 mod backup;
@@ -53,7 +55,7 @@ pub use backup::checksum as backup_checksum;
 #[doc(hidden)]
 pub use controls::Controls;
 #[cfg(not(madsim))]
-pub(crate) use listen::Authenticator;
+pub(crate) use listen::{Authenticator, traffic};
 #[cfg(not(madsim))]
 pub(crate) use measured::command_of;
 #[cfg(not(madsim))]

@@ -12,8 +12,12 @@ use tokio::sync::oneshot;
 #[cfg(not(madsim))]
 use tonic_health::pb::health_server::HealthServer;
 
+#[cfg(not(madsim))]
+use super::api::add_apis;
 use super::changes::ChangeLogs;
-use super::gateway::{Gateway, GatewayOptions, grpc::KeyValueService};
+#[cfg(madsim)]
+use super::gateway::grpc::KeyValueService;
+use super::gateway::{Gateway, GatewayOptions};
 use super::listen::{for_clients, for_operators, for_peers, listen, serve_router, server};
 #[cfg(not(madsim))]
 use crate::replica::inspect::{self, Inspection};
@@ -30,6 +34,7 @@ use eraft_env::observe::{Both, Observer};
 use eraft_env::{Surroundings, spawn};
 use eraft_machine::kv::LimitError;
 use eraft_proto::admin::admin_server::AdminServer;
+#[cfg(madsim)]
 use eraft_proto::api::key_value_server::KeyValueServer;
 use eraft_proto::backup::backup_server::BackupServer;
 use eraft_proto::kv::kv_server::KvServer;
@@ -226,8 +231,6 @@ pub async fn serve_with<M: Served>(
     // The gateway holds only a weak reference, so that open connections do not keep the data directory locked.
     let shared = Arc::new(service.clone());
     let gateway = Gateway::of_node(&shared, address, asked.gateway, asked.rate_limiter);
-    let api_server = KeyValueServer::new(KeyValueService::new(gateway.clone()))
-        .max_decoding_message_size(gateway.message_bytes_max());
     let kv_server = KvServer::new(service.clone())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -237,16 +240,24 @@ pub async fn serve_with<M: Served>(
         .add_service(for_peers(raft_server))
         .add_service(for_peers(FoundingServer::new(handle.raft_service())))
         .add_service(for_clients(kv_server))
-        .add_service(for_clients(api_server))
         .add_service(for_clients(BackupServer::new(service.clone())))
         .add_service(for_operators(AdminServer::new(service)));
     #[cfg(not(madsim))]
-    let router = router.add_service(for_operators(HealthServer::new(health)));
+    let router = {
+        let advertised = eraft_env::names::written(address);
+        add_apis(router, gateway, clock.clone(), Some(&advertised), health.readiness())
+            .add_service(for_operators(HealthServer::new(health)))
+    };
+    #[cfg(madsim)]
+    let router = router.add_service(for_clients(
+        KeyValueServer::new(KeyValueService::new(gateway.clone()))
+            .max_decoding_message_size(gateway.message_bytes_max()),
+    ));
     let stopped = async move {
         let _ = stopped.await;
     };
     #[cfg(not(madsim))]
-    let serving = serve_router(router, listener, id, clock, sessions, stopped);
+    let serving = serve_router(router, listener, id, clock, Some(sessions), stopped);
     #[cfg(madsim)]
     let serving = serve_router(router, listener, id, clock, stopped);
     let server = spawn(serving);

@@ -23,6 +23,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::vitals::{OF_USERS, Vitals};
+use crate::service::traffic;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::observe::{Event, Measured, Observer};
 use eraft_proto::admin::Status;
@@ -195,6 +196,8 @@ impl Metrics {
         let build: Levels = Family::default();
         own.register("build_info", "Always 1; the label holds the version", build.clone());
         build.get_or_create(&vec![("version", env!("CARGO_PKG_VERSION").to_owned())]).set(1.0);
+        own.register("client_received_bytes", "Bytes received from clients", traffic::RECEIVED_BYTES.clone());
+        own.register("client_sent_bytes", "Bytes sent to clients", traffic::SENT_BYTES.clone());
 
         let mut counter = |name: &str, help: &str| {
             let counter = Counter::default();

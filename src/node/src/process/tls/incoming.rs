@@ -24,6 +24,9 @@ use eraft_tls::{CLIENTS, PEERS, provider};
 /// The first byte of a TLS handshake. The plaintext protocols start with other bytes.
 const HANDSHAKE: u8 = 22;
 
+/// The ALPN protocols for clients, in order of preference. A client may also omit ALPN.
+const CLIENT_PROTOCOLS: &[&[u8]] = &[CLIENTS, b"http/1.1", b"http/1.0"];
+
 /// The TLS configuration for a node's incoming connections.
 #[derive(Clone)]
 pub struct Server {
@@ -35,7 +38,7 @@ struct Rules {
     refused: Arc<Refused>,
 }
 
-fn config(loaded: &Loaded, protocol: &[u8]) -> io::Result<Arc<ServerConfig>> {
+fn config(loaded: &Loaded, protocols: &[&[u8]]) -> io::Result<Arc<ServerConfig>> {
     let own = loaded.own.clone().ok_or_else(|| io::Error::other("the node has no certificate"))?;
     let provider = provider();
     let verifier = match &loaded.ca {
@@ -49,7 +52,7 @@ fn config(loaded: &Loaded, protocol: &[u8]) -> io::Result<Arc<ServerConfig>> {
         .map_err(io::Error::other)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-    config.alpn_protocols = vec![protocol.to_vec()];
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     // Disable resumption: a resumed session would skip the check of a certificate that may have expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -196,14 +199,15 @@ impl Rules {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(refuse)?;
         let is_peer = start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == PEERS));
         let NodeCredentials { clients, peers, .. } = &self.credentials;
-        let (credentials, protocol) = if is_peer { (peers, PEERS) } else { (clients, CLIENTS) };
+        let (credentials, protocols) =
+            if is_peer { (peers, &[PEERS][..]) } else { (clients, CLIENT_PROTOCOLS) };
         let Some(credentials) = credentials else {
             let whom = if is_peer { "nodes" } else { "clients" };
             let reason = format!("TLS is not enabled for {whom} on this node");
             self.refused.refused(&from.to_string(), Why::Handshake, &reason);
             return Err(io::Error::other(reason));
         };
-        let stream = start.into_stream(config(&credentials.current(), protocol)?).await.map_err(refuse)?;
+        let stream = start.into_stream(config(&credentials.current(), protocols)?).await.map_err(refuse)?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(names::read);
         Ok((Box::new(stream), self.secured(from, is_peer, shown)))
     }

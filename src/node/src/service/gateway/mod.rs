@@ -5,6 +5,8 @@
 
 pub mod grpc;
 mod host;
+#[cfg(not(madsim))]
+pub mod http;
 mod meter;
 mod problem;
 mod write;
@@ -173,13 +175,7 @@ impl Gateway {
     /// Returns a permit for one request, if `caller` is authorized and no limit is reached.
     fn permit(&self, operation: &'static str, caller: &Caller) -> Result<OwnedSemaphorePermit, Problem> {
         let Inner { store, rate_limiter, requests, .. } = &*self.0;
-        caller.check(operation, &[Role::Client, Role::Operator]).map_err(|detail| {
-            Problem::new(
-                Class::Forbidden,
-                ErrorCode::from_message(&detail).unwrap_or(ErrorCode::PermissionDenied),
-                detail,
-            )
-        })?;
+        caller.check(operation, &[Role::Client, Role::Operator]).map_err(Problem::forbidden)?;
         if rate_limiter.as_ref().is_some_and(|limiter| !limiter.allows(caller.id(), store.clock().now())) {
             let detail = "this client exceeded the node's per-client rate limit (--client-requests-max)";
             return Err(Problem::new(Class::Overloaded, ErrorCode::RateLimited, detail));

@@ -46,6 +46,26 @@ impl Problem {
     pub fn invalid(detail: impl Into<String>) -> Self {
         Self::new(Class::Invalid, ErrorCode::InvalidRequest, detail)
     }
+
+    /// The problem of a caller that failed the role check with the message `detail`.
+    pub fn forbidden(detail: String) -> Self {
+        Self::new(
+            Class::Forbidden,
+            ErrorCode::from_message(&detail).unwrap_or(ErrorCode::PermissionDenied),
+            detail,
+        )
+    }
+
+    /// The problem of a connection that exceeds the server's limit.
+    pub fn too_many_connections(detail: String) -> Self {
+        Self::new(Class::Overloaded, ErrorCode::TooManyConnections, detail)
+    }
+
+    /// The problem that ends a watch when the server shuts down.
+    pub fn shutting_down() -> Self {
+        let detail = "this server is shutting down; repeat the request at another one";
+        Self::new(Class::Unavailable, ErrorCode::NodeUnavailable, detail)
+    }
 }
 
 impl From<Error> for Problem {

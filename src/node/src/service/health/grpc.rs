@@ -14,6 +14,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::{ANSWER_MAX, Question, Said, checks};
 use crate::replica::Handle;
+use crate::service::gateway::http::Readiness;
 use eraft_env::timers::Clock;
 use eraft_machine::StateMachine;
 
@@ -21,7 +22,7 @@ use eraft_machine::StateMachine;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The service names that report readiness. The empty name refers to the whole node.
-const READY: [&str; 4] = ["", "readyz", "eraft.kv.v1.Kv", "eraft.admin.v1.Admin"];
+const READY: [&str; 5] = ["", "readyz", "eraft.api.v1.KeyValue", "eraft.kv.v1.Kv", "eraft.admin.v1.Admin"];
 const LIVES: &str = "livez";
 
 /// The health service of one node.
@@ -48,6 +49,19 @@ fn question(service: &str) -> Option<Question> {
 }
 
 impl<M: StateMachine> HealthService<M> {
+    /// The readiness check for the HTTP API's health route.
+    pub fn readiness(&self) -> Readiness {
+        let node = self.clone();
+        Arc::new(move || {
+            let node = node.clone();
+            Box::pin(async move {
+                let said = node.ask().await;
+                let checks = checks(Question::Ready, &said, node.is_draining.load(Ordering::Relaxed));
+                checks.into_iter().try_for_each(|(_, result)| result)
+            })
+        })
+    }
+
     async fn ask(&self) -> Said {
         match self.clock.timeout(ANSWER_MAX, self.handle.status()).await {
             Some(Some(status)) => Said::Status(Box::new(status)),

@@ -1,22 +1,21 @@
-//! Serves direct streams and hands all other connections to the gRPC server.
+//! Serves direct streams.
 
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt as _};
 use tokio::io::AsyncWrite;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::handshake::Handshake;
 use super::limit::{Connection, ConnectionState, admit_peer};
+use super::traffic::{RECEIVED_BYTES, SENT_BYTES};
 use crate::service::access;
 use crate::service::streams::Replies;
 use eraft_env::BoxFuture;
@@ -34,6 +33,9 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// A connection yields to other tasks after sending this many bytes.
 const SENT_AT_ONCE_MAX: u64 = 1 << 20;
+
+/// The size of the length field that precedes each frame.
+const LENGTH_BYTES: usize = 4;
 
 /// The node's handlers for direct streams.
 pub trait Streams: Send + Sync + 'static {
@@ -53,72 +55,36 @@ pub trait Streams: Send + Sync + 'static {
     ) -> BoxFuture<Result<(), String>>;
 }
 
-/// Serves the direct streams among `connections` and yields all other connections. Dropping the returned stream closes
-/// the direct streams.
-pub(super) fn others(
-    connections: impl Stream<Item = io::Result<Connection>> + Send,
-    streams: Arc<dyn Streams>,
-    clock: Clock,
-) -> impl Stream<Item = io::Result<Connection>> + Send {
-    async_stream::stream! {
-        let mut connections = pin!(connections);
-        // Each connection waits for its first bytes in its own task, so a slow caller does not delay others.
-        let mut callers = JoinSet::new();
-        loop {
-            // Hand over classified connections before accepting new ones, because each holds a file descriptor while
-            // it waits.
-            let other = tokio::select! {
-                biased;
-                dispatched = callers.join_next(), if !callers.is_empty() => match dispatched {
-                    Some(Ok(Ok(Some(connection)))) => Ok(connection),
-                    _ => continue,
-                },
-                connection = connections.next() => match connection {
-                    Some(Ok(connection)) => {
-                        callers.spawn(dispatch(connection, streams.clone(), clock.clone()));
-                        continue;
-                    }
-                    Some(Err(error)) => Err(error),
-                    None => return,
-                },
-            };
-            yield other;
-        }
-    }
-}
-
-/// Serves a direct stream until it ends. Returns the connection instead if it uses another protocol.
-async fn dispatch(
+/// Serves a direct stream until it ends.
+pub(super) async fn serve(
     mut connection: Connection,
     streams: Arc<dyn Streams>,
     clock: Clock,
-) -> io::Result<Option<Connection>> {
-    if !connection.is_direct().await? {
-        return Ok(Some(connection));
-    }
+) -> io::Result<()> {
     let preface = expect_preface(&mut connection).await?;
     let (stream, state, mut handshake) = connection.into_parts();
     keep_alive(&stream)?;
     let (read, write) = stream.into_split();
     let (caller, mut writer) = (state.caller(), Writer::new(write));
     if preface == MESSAGES {
-        return receive(read, handshake, writer, &state, &*streams).await.map(|()| None);
+        return receive(read, handshake, writer, &state, &*streams).await;
     }
     let admitted = caller.check("Session", access::method(METHOD)).map_err(Status::permission_denied);
     let admitted = admitted.and_then(|()| state.admit().map_err(Status::resource_exhausted));
     let received = Arc::new(AtomicU64::new(0));
     let count = received.clone();
-    let requests = Reader::new(read).inspect(move |_| {
+    let requests = Reader::new(read).inspect(move |frame| {
         count.fetch_add(1, Ordering::Relaxed);
+        RECEIVED_BYTES.inc_by(frame.as_ref().map_or(0, |frame| (LENGTH_BYTES + frame.len()) as u64));
     });
     let served = admitted.and_then(|()| streams.serve(requests.boxed(), caller));
     writer.push_answer(served.as_ref().err());
     let Ok(mut replies) = served else {
         poll_fn(|context| writer.poll_flush(context)).await?;
-        return Ok(None);
+        return Ok(());
     };
     let mut idle = IdleTimer::new(clock, IDLE_MAX);
-    let serving = poll_fn(|context| match poll_send(&mut replies, &mut writer, context) {
+    let serving = poll_fn(|context| match poll_send_counted(&mut replies, &mut writer, context) {
         Poll::Ready(ended) => Poll::Ready(ended),
         Poll::Pending => {
             let received = received.load(Ordering::Relaxed);
@@ -129,7 +95,7 @@ async fn dispatch(
             idle.poll(received + writer.written(), context).map(Ok)
         }
     });
-    serving.await.map(|()| None)
+    serving.await
 }
 
 /// Detects an idle connection. It is polled whenever the connection's task wakes, but polls its timer only after the
@@ -214,6 +180,18 @@ async fn receive(
         poll_fn(|context| writer.poll_flush(context)).await?;
     }
     Ok(())
+}
+
+/// Like [`poll_send`], and adds the bytes to the traffic counter.
+fn poll_send_counted(
+    replies: &mut Replies,
+    writer: &mut Writer<impl AsyncWrite + Unpin>,
+    context: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    let before = writer.written();
+    let sent = poll_send(replies, writer, context);
+    SENT_BYTES.inc_by(writer.written() - before);
+    sent
 }
 
 /// Sends `replies` until they end. Replies that are ready at the same time are sent in one write.

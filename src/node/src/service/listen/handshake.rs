@@ -1,8 +1,9 @@
 //! The deadline by which an incoming connection must complete its handshake.
 //!
-//! The handshake consists of the TLS handshake, if any, followed by either the HTTP/2 connection preface with its
-//! SETTINGS frame or the preface and first frame of a direct stream. The deadline is checked only while the node is
-//! waiting for the caller, so a node that was itself paused does not drop callers whose bytes have already arrived.
+//! The handshake consists of the TLS handshake, if any, followed by the HTTP/2 connection preface with its SETTINGS
+//! frame, the head of an HTTP/1 request, or the preface and first frame of a direct stream. The deadline is checked only
+//! while the node is waiting for the caller, so a node that was itself paused does not drop callers whose bytes have
+//! already arrived.
 
 use std::io;
 use std::task::{Context, Poll, ready};

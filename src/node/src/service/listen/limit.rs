@@ -19,11 +19,10 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tonic::transport::server::Connected;
 
 use super::authenticator::Known;
 use super::handshake::Handshake;
-use eraft_base::types::NodeId;
+use super::traffic::Uncounted;
 use eraft_env::caller::Caller;
 use eraft_env::direct::poll_is_direct;
 
@@ -55,7 +54,8 @@ impl Shares {
 
 /// Counts and limits the connections of one node.
 pub(super) struct ConnectionLimit {
-    node: NodeId,
+    /// The server's name in messages.
+    node: String,
     files_max: u64,
     shares: Shares,
     clients: Arc<Semaphore>,
@@ -82,11 +82,18 @@ enum Kind {
 
 impl ConnectionLimit {
     /// Creates the limit for `node`, whose process may have `files_max` open files.
-    pub(super) fn new(node: NodeId, files_max: u64) -> Arc<Self> {
+    pub(super) fn new(node: impl std::fmt::Display, files_max: u64) -> Arc<Self> {
         let shares = Shares::of(files_max);
         let clients = Arc::new(Semaphore::new(shares.clients_max));
         let has_refused = AtomicBool::new(false);
-        Arc::new(Self { node, files_max, shares, clients, has_refused, pending: Mutex::default() })
+        Arc::new(Self {
+            node: node.to_string(),
+            files_max,
+            shares,
+            clients,
+            has_refused,
+            pending: Mutex::default(),
+        })
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {
@@ -103,7 +110,18 @@ impl ConnectionLimit {
         let (number, (close, closed)) = (pending.last, oneshot::channel());
         pending.connections.insert((Kind::New, number), close);
         let state = ConnectionState { limit: self.clone(), number, known, permit: OnceLock::new() };
-        Connection { stream, closed: Some(closed), handshake: None, state: Arc::new(state) }
+        Connection {
+            stream,
+            closed: Some(closed),
+            handshake: None,
+            state: Arc::new(state),
+            traffic: Uncounted::default(),
+        }
+    }
+
+    /// Whether the next connection would evict another one.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.pending().connections.len() >= self.shares.pending_max
     }
 
     /// Closes one pending connection, if there is any, to free its file descriptor.
@@ -205,9 +223,30 @@ pub(super) struct Connection<S = TcpStream> {
     /// `None` once the handshake is complete.
     handshake: Option<Handshake>,
     state: Arc<ConnectionState>,
+    traffic: Uncounted,
 }
 
 impl<S> Connection<S> {
+    pub(super) fn state(&self) -> Arc<ConnectionState> {
+        self.state.clone()
+    }
+
+    /// Hands the handshake deadline to a protocol other than HTTP/2, which must enforce it from now on.
+    pub(super) fn take_handshake(&mut self) -> Option<Handshake> {
+        self.handshake.take()
+    }
+
+    /// Records the bytes of an I/O operation. They reach the metrics once the connection is known to be a client's.
+    fn count(&mut self, received: usize, sent: &Poll<io::Result<usize>>) {
+        self.traffic.received += received as u64;
+        if let Poll::Ready(Ok(sent)) = sent {
+            self.traffic.sent += *sent as u64;
+        }
+        if self.state.permit.get().is_some() {
+            self.traffic.count();
+        }
+    }
+
     /// Returns an error if the connection has been evicted, and otherwise arranges to wake the task on eviction.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let Some(closed) = &mut self.closed else { return Ok(()) };
@@ -263,14 +302,6 @@ impl Connection {
     }
 }
 
-impl<S: Send + 'static> Connected for Connection<S> {
-    type ConnectInfo = Arc<ConnectionState>;
-
-    fn connect_info(&self) -> Arc<ConnectionState> {
-        self.state.clone()
-    }
-}
-
 impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -281,6 +312,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         self.handshake.take_if(|handshake| handshake.advance(&buffer.filled()[before..]));
+        self.count(buffer.filled().len() - before, &Poll::Pending);
         self.unless_closed(context, read)
     }
 }
@@ -292,6 +324,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.count(0, &written);
         self.unless_closed(context, written)
     }
 
@@ -301,6 +334,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.count(0, &written);
         self.unless_closed(context, written)
     }
 
@@ -324,6 +358,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
     use super::*;
+    use eraft_base::types::NodeId;
 
     fn accept(limit: &Arc<ConnectionLimit>) -> Connection<DuplexStream> {
         limit.accept(duplex(1).0, Known::default())

@@ -1,22 +1,28 @@
 //! Accepts a node's TCP connections in production builds.
 
+use std::fmt::Display;
 use std::future::Future;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tonic::transport::server::{Router, TcpIncoming};
+use tokio::sync::mpsc;
+use tonic::transport::server::TcpIncoming;
 
 use super::KEEPALIVE_INTERVAL;
 use super::authenticator::{Authenticated, Authenticator, Known};
-use super::direct::{Streams, others};
+use super::connection;
+use super::direct::Streams;
 use super::guard::Guarded;
 use super::limit::{Connection, ConnectionLimit, admit_client, admit_operator, admit_peer};
+use super::routes::{Routes, Server};
+use super::shutdown::Trigger;
 use crate::service::node::NodeError;
-use eraft_base::types::NodeId;
+use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::hello::HANDSHAKE_MAX;
 use eraft_env::timers::{Clock, Moment};
@@ -54,25 +60,29 @@ pub async fn listen(address: SocketAddr) -> Result<Listener, NodeError> {
 
 /// Wraps a service that only peers use.
 pub fn for_peers<S>(service: S) -> Guarded<S> {
-    Guarded::new(service, admit_peer)
+    Guarded { service, admission: admit_peer }
 }
 
 /// Wraps a service that clients use. A client's connection may stay open indefinitely.
 pub fn for_clients<S>(service: S) -> Guarded<S> {
-    Guarded::new(service, admit_client)
+    Guarded { service, admission: admit_client }
 }
 
 /// Wraps a service for short operator calls.
 pub fn for_operators<S>(service: S) -> Guarded<S> {
-    Guarded::new(service, admit_operator)
+    Guarded { service, admission: admit_operator }
 }
 
+/// Serves `routes` and, on connections without an authenticator, direct `streams`. `node` names the server in messages.
+///
+/// Once `stopped` completes, this closes the port, lets requests in flight finish, and returns when all connections have
+/// closed. Dropping the future does the same without waiting.
 pub async fn serve_router(
-    router: Router,
+    routes: Routes,
     listener: Listener,
-    node: NodeId,
+    node: impl Display + Copy + Send + Sync,
     clock: Clock,
-    streams: Arc<dyn Streams>,
+    streams: Option<Arc<dyn Streams>>,
     stopped: impl Future<Output = ()> + Send,
 ) {
     // If the limit cannot be read, assume the Linux default.
@@ -84,25 +94,43 @@ pub async fn serve_router(
         .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
         .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
     let limit = ConnectionLimit::new(node, files_max);
-    let served = match authenticator {
+    let server = Arc::new(Server { routes, clock: clock.clone(), shutdown: Arc::default() });
+    let trigger = Trigger(server.shutdown.clone());
+    let detections = match authenticator {
         None => {
             let accepted = accepted.map(|stream| stream.and_then(trusted));
-            let accepted = connections(accepted, limit, handshake_max, node, clock.clone());
-            router.serve_with_incoming_shutdown(others(accepted, streams, clock), stopped).await
+            let detect = move |accepted| connection::plain(accepted, streams.clone(), server.clone()).boxed();
+            connections(accepted, limit, handshake_max, node, clock).map(detect).left_stream()
         }
         Some(authenticator) => {
             let accepted =
                 accepted.map(move |stream| stream.and_then(|stream| authenticated(&*authenticator, stream)));
-            router
-                .serve_with_incoming_shutdown(
-                    connections(accepted, limit, handshake_max, node, clock),
-                    stopped,
-                )
-                .await
+            let detect = move |accepted| connection::http(accepted, server.clone()).boxed();
+            connections(accepted, limit, handshake_max, node, clock).map(detect).right_stream()
         }
     };
-    if let Err(error) = served {
-        tracing::error!(target: "eraft::service::listen::tcp", %error, "the server stopped");
+    let (open, mut all_closed) = mpsc::channel::<()>(1);
+    spawn_each(detections.take_until(stopped), open).await;
+    drop(trigger);
+    all_closed.recv().await;
+}
+
+/// Runs each connection in its own task, which holds a clone of `open`. A connection first detects its protocol, which
+/// yields the future that serves it.
+async fn spawn_each(
+    detections: impl Stream<Item = BoxFuture<Option<BoxFuture<()>>>>,
+    open: mpsc::Sender<()>,
+) {
+    let mut detections = pin!(detections);
+    while let Some(detection) = detections.next().await {
+        let open = open.clone();
+        tokio::spawn(async move {
+            let serving = detection.await;
+            if let Some(serving) = serving {
+                serving.await;
+            }
+            drop(open);
+        });
     }
 }
 
@@ -122,20 +150,24 @@ fn authenticated(authenticator: &dyn Authenticator, stream: TcpStream) -> io::Re
 }
 
 /// Registers accepted connections with `limit` and starts their handshake deadline. Pauses after an error, because
-/// tonic would retry immediately even if the process has no free file descriptor.
+/// the process may have no free file descriptor.
 fn connections<S: Send>(
     accepted: impl Stream<Item = io::Result<(S, Known)>> + Send,
     limit: Arc<ConnectionLimit>,
     handshake_max: Duration,
-    node: NodeId,
+    node: impl Display + Send + Sync,
     clock: Clock,
-) -> impl Stream<Item = io::Result<Connection<S>>> + Send {
+) -> impl Stream<Item = Connection<S>> + Send {
     async_stream::stream! {
-        let mut accepted = std::pin::pin!(accepted);
+        let mut accepted = pin!(accepted);
         let mut said: Option<Moment> = None;
         while let Some(next) = accepted.next().await {
+            // Let pending connections read the requests that have already arrived, so that a burst does not evict them.
+            if limit.is_crowded() {
+                tokio::task::yield_now().await;
+            }
             match next {
-                Ok((stream, known)) => yield Ok(limit.accept(stream, known).with_deadline(clock.sleep(handshake_max))),
+                Ok((stream, known)) => yield limit.accept(stream, known).with_deadline(clock.sleep(handshake_max)),
                 // The other side closed the connection before it was accepted.
                 Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
                 Err(error) => {
@@ -162,12 +194,11 @@ mod tests {
     use std::time::Instant;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
-    use tonic::service::Routes;
 
     use super::super::direct::Echo;
-    use super::super::{server, with_keepalive};
+    use super::super::server;
     use super::*;
-    use eraft_env::BoxFuture;
+    use eraft_base::types::NodeId;
     use eraft_env::direct::{self, Opened};
     use eraft_env::link::Link;
     use eraft_env::wire::BoxWire;
@@ -180,7 +211,7 @@ mod tests {
         let begun = Instant::now();
         let mut connections =
             Box::pin(connections(accepted, limit, HANDSHAKE_MAX, NodeId(1), Clock::default()));
-        assert!(matches!(connections.next().await, Some(Ok(_))));
+        assert!(connections.next().await.is_some());
         assert!(begun.elapsed() >= 2 * ACCEPT_PAUSE);
     }
 
@@ -190,9 +221,16 @@ mod tests {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let address = listener.tcp.local_addr().expect("its address");
         let wait = Duration::from_millis(50);
-        let router = with_keepalive(wait, wait).add_routes(Routes::default());
+        let router = Routes::new((wait, wait));
         let never = std::future::pending();
-        tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+        tokio::spawn(serve_router(
+            router,
+            listener,
+            NodeId(1),
+            Clock::default(),
+            Some(Arc::new(Echo)),
+            never,
+        ));
         let mut client = TcpStream::connect(address).await.expect("it listens");
         let greeting = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"; // no settings follow
         client.write_all(greeting).await.expect("it is taken");
@@ -220,9 +258,11 @@ mod tests {
     #[tokio::test]
     async fn listener_closes_exactly_the_connections_that_miss_the_handshake_deadline() {
         const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        const HTTP1: &[u8] = b"GET / HTTP/1.1\r\nhost: localhost\r\naccept: */*\r\n\r\n";
         let session = [&direct::PREFACE[..], b"\0\0\0\x01a"].concat();
         for authenticator in [None, Some(Arc::new(AfterFirstByte) as Arc<dyn Authenticator>)] {
-            let complete: &[&[u8]] = if authenticator.is_none() { &[HTTP2, &session] } else { &[HTTP2] };
+            let complete: &[&[u8]] =
+                if authenticator.is_none() { &[HTTP1, HTTP2, &session] } else { &[HTTP1, HTTP2] };
             let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
             let listener = Listener { authenticator, handshake_max: Duration::from_millis(200), ..listener };
             let address = listener.tcp.local_addr().expect("its address");
@@ -236,12 +276,28 @@ mod tests {
                 kept.push(send(bytes).await);
             }
             let (preface, messages) = (&direct::PREFACE[..], &direct::MESSAGES[..]);
-            for bytes in [&[][..], b"e", b"P", &HTTP2[..24], &HTTP2[..32], preface, messages, &session[..28]]
-            {
+            for bytes in [
+                &[][..],
+                b"e",
+                b"P",
+                &HTTP2[..24],
+                &HTTP2[..32],
+                &HTTP1[..HTTP1.len() - 1],
+                preface,
+                messages,
+                &session[..28],
+            ] {
                 closed.push((bytes, send(bytes).await));
             }
-            let (router, never) = (server().add_routes(Routes::default()), std::future::pending());
-            tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+            let (router, never) = (server(), std::future::pending());
+            tokio::spawn(serve_router(
+                router,
+                listener,
+                NodeId(1),
+                Clock::default(),
+                Some(Arc::new(Echo)),
+                never,
+            ));
             let is_closed = async |caller: &mut TcpStream, within| {
                 tokio::time::timeout(within, caller.read_to_end(&mut Vec::new())).await.is_ok()
             };
@@ -258,9 +314,16 @@ mod tests {
     async fn session_streams_and_http2_come_to_one_port() {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let address = listener.tcp.local_addr().expect("its address");
-        let router = server().add_routes(Routes::default());
+        let router = server();
         let never = std::future::pending();
-        tokio::spawn(serve_router(router, listener, NodeId(1), Clock::default(), Arc::new(Echo), never));
+        tokio::spawn(serve_router(
+            router,
+            listener,
+            NodeId(1),
+            Clock::default(),
+            Some(Arc::new(Echo)),
+            never,
+        ));
 
         let (mut silent, link) = (TcpStream::connect(address).await.expect("it listens"), Link);
         let Ok(Opened::Session(mut session)) = direct::open(&link, address).await else {

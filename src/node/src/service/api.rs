@@ -1,0 +1,33 @@
+//! Adds the HTTP and typed gRPC APIs to the server of a node or of a standalone gateway.
+
+use tonic_reflection::server::Builder;
+
+use super::gateway::Gateway;
+use super::gateway::grpc::KeyValueService;
+use super::gateway::http::{HttpApi, Readiness};
+use super::listen::{Routes, for_clients};
+use eraft_env::timers::Clock;
+use eraft_proto::api::key_value_server::{KeyValueServer, SERVICE_NAME};
+
+/// Adds the APIs of `gateway` to `routes`. `advertised` is the server's own host name, if it has one.
+pub(super) fn add_apis(
+    routes: Routes,
+    gateway: Gateway,
+    clock: Clock,
+    advertised: Option<&str>,
+    readiness: Readiness,
+) -> Routes {
+    const VALID: &str = "the build script has compiled the descriptors";
+    let reflection = || {
+        Builder::configure()
+            .register_encoded_file_descriptor_set(eraft_proto::API_DESCRIPTORS)
+            .with_service_name(SERVICE_NAME)
+    };
+    let typed = KeyValueServer::new(KeyValueService::new(gateway.clone()))
+        .max_decoding_message_size(gateway.message_bytes_max());
+    routes
+        .add_service(for_clients(typed))
+        .add_service(for_clients(reflection().build_v1().expect(VALID)))
+        .add_service(for_clients(reflection().build_v1alpha().expect(VALID)))
+        .with_http(HttpApi::new(gateway, clock, advertised, readiness))
+}

@@ -1,0 +1,169 @@
+//! The HTTP API, which `docs/reference/HTTP_API.md` and `openapi.json` describe.
+//!
+//! | file | responsibility |
+//! |---|---|
+//! | `browser.rs` | rejects requests that web pages make |
+//! | `keys.rs`, `scan.rs` | the handlers for one key and for pages of keys |
+//! | `url.rs`, `headers.rs`, `body.rs` | parse the parts of a request |
+//! | `rejection.rs` | error responses |
+
+mod body;
+mod browser;
+mod headers;
+mod keys;
+mod rejection;
+mod scan;
+mod url;
+
+use std::future::ready;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use futures_util::FutureExt as _;
+use futures_util::future::Either;
+use hyper::body::Incoming;
+use tonic::codegen::Service as _;
+
+use super::{Admitted, Class, Gateway, Problem};
+pub(crate) use body::{BodyRead, LINGER_MAX};
+use browser::Hosts;
+pub use browser::allowed_host;
+pub(crate) use browser::check_origin;
+use eraft_base::errors::ErrorCode;
+use eraft_client::store::CallOptions;
+use eraft_env::BoxFuture;
+use eraft_env::caller::{Caller, Role};
+use eraft_env::timers::Clock;
+use eraft_env::trace::TraceParent;
+use rejection::Rejection;
+
+const OPENAPI: &str = include_str!("openapi.json");
+
+const HEALTH_PATH: &str = "/v1/health";
+
+/// Returns the reason why the server should receive no traffic, if there is one.
+pub(crate) type Readiness = Arc<dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync>;
+
+/// Serves the HTTP API. The default has no routes.
+#[derive(Default)]
+pub(crate) struct HttpApi {
+    router: Router,
+    hosts: Hosts,
+}
+
+/// The state of the handlers.
+struct Api {
+    gateway: Gateway,
+    clock: Clock,
+}
+
+impl HttpApi {
+    /// Creates the API of a server that others reach under the host name `advertised`, if it has one.
+    pub fn new(gateway: Gateway, clock: Clock, advertised: Option<&str>, readiness: Readiness) -> Self {
+        let hosts = Hosts::new(gateway.options().allowed_hosts.iter().map(String::as_str).chain(advertised));
+        let key = get(keys::get).put(keys::put).delete(keys::delete);
+        // A wildcard does not match the empty key.
+        let router = Router::new()
+            .route("/v1/kv", get(scan::scan))
+            .route("/v1/kv/", key.clone())
+            .route("/v1/kv/{*key}", key)
+            .route("/v1/append/", post(keys::append))
+            .route("/v1/append/{*key}", post(keys::append))
+            .route(HEALTH_PATH, get(move || health(readiness())))
+            .route("/v1/openapi.json", get(async || json(OPENAPI)))
+            .method_not_allowed_fallback(async |method: Method| Rejection::wrong_method(&method))
+            .fallback(async || Rejection::unknown_route())
+            .with_state(Arc::new(Api { gateway, clock }));
+        Self { router, hosts }
+    }
+
+    /// Handles a request from `caller`. `admit` counts the connection against the limit for clients.
+    pub fn call(
+        &self,
+        mut request: Request<Incoming>,
+        caller: Caller,
+        admit: &dyn Fn() -> Result<(), String>,
+    ) -> impl Future<Output = Response> + Send + use<> {
+        if let Err(problem) = self.authorize(&request, &caller, admit) {
+            return Either::Left(ready(finish(problem.into_response())));
+        }
+        request.extensions_mut().insert(caller);
+        // A router is a reference-counted handle, and is always ready.
+        Either::Right(self.router.clone().call(request).map(|Ok(response)| finish(response)))
+    }
+
+    fn authorize(
+        &self,
+        request: &Request<Incoming>,
+        caller: &Caller,
+        admit: &dyn Fn() -> Result<(), String>,
+    ) -> Result<(), Problem> {
+        check_origin(request, caller.has_tls())?;
+        // With TLS, a browser has verified that the certificate is valid for the host.
+        if !caller.has_tls() {
+            self.hosts.check(request)?;
+        }
+        let is_probe = request.uri().path() == HEALTH_PATH;
+        let roles: &[Role] = if is_probe {
+            &[Role::Client, Role::Operator, Role::Peer]
+        } else {
+            &[Role::Client, Role::Operator]
+        };
+        caller.check("this request", roles).map_err(|detail| match caller.has_tls() {
+            true => Problem::forbidden(detail),
+            false => Problem::new(
+                Class::Forbidden,
+                ErrorCode::TlsRequired,
+                "this server requires TLS; use an https URL",
+            ),
+        })?;
+        if is_probe { Ok(()) } else { admit().map_err(Problem::too_many_connections) }
+    }
+}
+
+impl Api {
+    fn admit(
+        &self,
+        operation: &'static str,
+        headers: &HeaderMap,
+        extensions: &mut Extensions,
+    ) -> Result<Admitted, Problem> {
+        let parent = headers.get("traceparent").and_then(|value| TraceParent::parse(value.to_str().ok()?));
+        let caller = extensions.remove::<Caller>().unwrap_or_else(Caller::nobody);
+        self.gateway.admit(operation, caller, CallOptions { timeout: None, parent })
+    }
+}
+
+/// Whether `request` is a read that may wait for a change.
+pub(crate) fn is_wait<B>(request: &Request<B>) -> bool {
+    let has_wait = |query: &str| query.split('&').any(|parameter| parameter.starts_with("wait="));
+    request.uri().query().is_some_and(has_wait) && matches!(*request.method(), Method::GET | Method::HEAD)
+}
+
+/// Adds the headers that every response has.
+fn finish(mut response: Response) -> Response {
+    // axum sets a length of zero, which these statuses must not have.
+    if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+        response.headers_mut().remove(CONTENT_LENGTH);
+    } else {
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    }
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+fn json(body: impl Into<axum::body::Body>) -> Response {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+async fn health(readiness: BoxFuture<Result<(), String>>) -> Result<Response, Problem> {
+    readiness.await.map_err(|reason| Problem::new(Class::Unavailable, ErrorCode::NodeUnavailable, reason))?;
+    Ok(json("{\"status\":\"ok\"}\n"))
+}

@@ -1,0 +1,109 @@
+//! Detects the protocol of an incoming connection and serves it.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use hyper::server::conn::http2::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+use super::direct::{self, Streams};
+use super::http1;
+use super::limit::{Connection, ConnectionState};
+use super::rewind::Rewind;
+use super::routes::{HEAD_BYTES_MAX, Server};
+use super::shutdown::Signal;
+use eraft_env::BoxFuture;
+use eraft_env::direct::PREFACE;
+use eraft_env::wire::Wire;
+
+/// The start of the HTTP/2 connection preface. No HTTP/1 method is named `PRI`.
+const HTTP2: &[u8; 4] = b"PRI ";
+
+/// Serves a connection without an authenticator, which may be a direct stream if there are `streams`.
+pub(super) async fn plain(
+    mut connection: Connection,
+    streams: Option<Arc<dyn Streams>>,
+    server: Arc<Server>,
+) -> Option<BoxFuture<()>> {
+    let mut shutdown = server.shutdown.signal();
+    match streams {
+        Some(streams) if shutdown.or(pin!(connection.is_direct())).await?.ok()? => {
+            Some(Box::pin(async move {
+                shutdown.or(pin!(direct::serve(connection, streams, server.clock.clone()))).await;
+            }))
+        }
+        _ => http(connection, server).await,
+    }
+}
+
+/// Reads the first bytes of `connection`, and returns the future that serves it with HTTP/1 or HTTP/2. The protocols are
+/// boxed separately, so that a connection needs only the memory of its own.
+pub(super) async fn http(
+    mut connection: Connection<impl Wire>,
+    server: Arc<Server>,
+) -> Option<BoxFuture<()>> {
+    let mut shutdown = server.shutdown.signal();
+    let first = shutdown.or(pin!(first_bytes(&mut connection))).await?.ok()?;
+    let (state, is_http1) = (connection.state(), is_http1(&first));
+    let handshake = if is_http1 { connection.take_handshake() } else { None };
+    let mut stream = Rewind::new(Box::new(connection));
+    stream.unread(&first);
+    Some(match is_http1 {
+        true => Box::pin(http1::serve(stream, handshake, state, server, shutdown)),
+        false => Box::pin(http2(stream, state, server, shutdown)),
+    })
+}
+
+async fn first_bytes(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; HTTP2.len()]> {
+    let mut first = [0; HTTP2.len()];
+    stream.read_exact(&mut first).await?;
+    Ok(first)
+}
+
+/// Whether a connection that starts with `first` uses HTTP/1. Unknown protocols go to the HTTP/2 server, because clients
+/// recognize from its reply that this port does not offer TLS or direct streams.
+fn is_http1(first: &[u8; HTTP2.len()]) -> bool {
+    first != HTTP2
+        && !PREFACE.starts_with(first)
+        && (first[0].is_ascii_alphabetic() || b"\r\n".contains(&first[0]))
+}
+
+async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Server>, mut shutdown: Signal) {
+    let (interval, timeout) = server.routes.keepalive;
+    let service = service_fn(move |request| server.call(request, &connection).map(Ok::<_, Infallible>));
+    let mut http = pin!(
+        Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(interval)
+            .keep_alive_timeout(timeout)
+            .max_concurrent_streams(None)
+            .max_header_list_size(HEAD_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), service)
+    );
+    if shutdown.or(http.as_mut()).await.is_none() {
+        http.as_mut().graceful_shutdown();
+        let _ = http.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn protocol_detection_takes_only_http_methods_for_http1() {
+        for method in
+            [b"GET ", b"PUT ", b"POST", b"PATC", b"PROP", b"HEAD", b"DELE", b"OPTI", b"put ", b"\r\nGE"]
+        {
+            assert!(is_http1(method) && method[0] != PREFACE[0], "{}", method.escape_ascii());
+        }
+        for other in [HTTP2, b"eraf", b"\x16\x03\x01\x02"] {
+            assert!(!is_http1(other), "{}", other.escape_ascii());
+        }
+    }
+}

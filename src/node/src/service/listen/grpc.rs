@@ -1,0 +1,100 @@
+//! Applies the deadline of a gRPC call, and gives the typed API's transport errors their codes.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use http_body_util::{BodyStream, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::{HeaderMap, Request, Response};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::shutdown::{Shutdown, Signal};
+use crate::service::gateway::{Class, Problem};
+use eraft_base::errors::ErrorCode;
+use eraft_env::BoxFuture;
+use eraft_env::timers::Clock;
+
+/// The future of a server that tonic has generated.
+pub(super) type Calling = BoxFuture<Result<Response<Body>, Infallible>>;
+
+/// The start of the paths of the typed API.
+const TYPED: &str = "/eraft.api.v1.KeyValue/";
+
+/// Calls `service`. As in tonic's server, the deadline applies until the response starts.
+pub(super) fn call(
+    service: &dyn Fn(Request<Incoming>) -> Calling,
+    request: Request<Incoming>,
+    clock: &Clock,
+    shutdown: &Arc<Shutdown>,
+) -> impl Future<Output = Response<Body>> + Send + use<> {
+    let method = request.uri().path().strip_prefix(TYPED);
+    let (is_typed, shutdown) = (method.is_some(), (method == Some("Watch")).then(|| shutdown.signal()));
+    let timeout = request.headers().get("grpc-timeout").and_then(|value| timeout(value.to_str().ok()?));
+    let (calling, clock) = (service(request), clock.clone());
+    async move {
+        let response = match timeout {
+            Some(timeout) => clock.within(timeout, calling).await,
+            None => Some(calling.await),
+        };
+        let Some(Ok(response)) = response else {
+            // Released clients expect the code that tonic's server uses.
+            let code = if is_typed { Code::DeadlineExceeded } else { Code::Cancelled };
+            return Status::new(code, "Timeout expired").into_http();
+        };
+        let code = response.headers().get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
+        match (code, shutdown) {
+            // The typed API never returns this code. tonic does, for a message that exceeds the limit.
+            (Some(Code::OutOfRange), _) if is_typed => {
+                let detail = "the request exceeds the size limits for a key and a value (--value-bytes-max)";
+                Status::from(Problem::new(Class::TooLarge, ErrorCode::RequestTooLarge, detail)).into_http()
+            }
+            (None, Some(shutdown)) => response.map(|body| until(shutdown, body)),
+            _ => response,
+        }
+    }
+}
+
+/// Ends a response stream with an error at `shutdown`, so that the client continues at another node.
+fn until(mut shutdown: Signal, body: Body) -> Body {
+    let mut frames = BodyStream::new(body);
+    Body::new(StreamBody::new(async_stream::stream! {
+        while let Some(frame) = shutdown.or(frames.next()).await {
+            let Some(frame) = frame else { return };
+            yield frame;
+        }
+        let mut trailers = HeaderMap::new();
+        yield Status::from(Problem::shutting_down()).add_header(&mut trailers).map(|()| Frame::trailers(trailers));
+    }))
+}
+
+/// Parses a `grpc-timeout` header: at most eight digits and a unit.
+fn timeout(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1).filter(|digits| *digits <= 8)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(digits.parse().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_timeout_has_up_to_eight_digits_and_a_unit() {
+        assert_eq!(timeout("2H"), Some(Duration::from_secs(7200)));
+        assert_eq!(timeout("99999999u"), Some(Duration::from_micros(99_999_999)));
+        for invalid in ["", "S", "5", "5s", "123456789S", "-1S", "1é"] {
+            assert_eq!(timeout(invalid), None, "{invalid}");
+        }
+    }
+}
