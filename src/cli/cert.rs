@@ -36,10 +36,11 @@ pub(super) enum Cert {
     /// Issue a node certificate.
     #[command(after_help = "Examples:
   eraft cert node n1 --host db1,10.0.0.1 --out certs            writes certs/n1.crt and certs/n1.key
-  eraft cert node ctrler/n1 g100/n1 --host db1 --out certs      one certificate for two nodes on the same host")]
+  eraft cert node ctrler/n1 g100/n1 --host db1 --out certs      one certificate for two nodes on the same host
+  eraft cert node gateway --host kv.example.com --out certs     for `eraft gateway`")]
     Node {
         /// Nodes that may use the certificate: n1 in an unsharded cluster, ctrler/n1 for a controller, g100/n1 in
-        /// group 100.
+        /// group 100, or gateway.
         #[arg(value_name = "NODE", required = true, value_parser = node_name)]
         nodes: Vec<String>,
         /// Host names and IP addresses by which others connect to the node.
@@ -79,6 +80,9 @@ pub(super) struct Place {
 
 /// Checks the name of a node.
 fn node_name(text: &str) -> Result<String, String> {
+    if text == super::gateway::CERTIFICATE_NAME {
+        return Ok(text.to_owned());
+    }
     let (service, node) = match text.rsplit_once('/') {
         None => (Some(Service::Kv), text),
         Some(("ctrler", node)) => (Some(Service::Ctrler), node),
@@ -90,7 +94,7 @@ fn node_name(text: &str) -> Result<String, String> {
     let id = node.strip_prefix('n').and_then(|id| id.parse().ok()).filter(|id| *id != 0).map(NodeId);
     let name = service.zip(id).map(|(service, id)| service.node_name(id));
     name.filter(|name| name == text)
-        .ok_or_else(|| "expected a node name such as n1, ctrler/n1 or g100/n1".to_owned())
+        .ok_or_else(|| "expected a node name such as n1, ctrler/n1 or g100/n1, or gateway".to_owned())
 }
 
 /// Validates a host name or IP address. A name may start with the wildcard `*.`.

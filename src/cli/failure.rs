@@ -88,12 +88,18 @@ impl Failure {
         if let Some(variable) = variable(error) {
             return Self::usage(format!("{told}; the value comes from {variable}"));
         }
+        let told = match told.split_once("; ") {
+            Some((cause, _)) if overlooks_meant_command(error) => cause,
+            _ => told,
+        };
         let hint = match error.kind() {
             ErrorKind::UnknownArgument if !told.contains("; ") => {
                 let usage = text.lines().find(|line| line.starts_with("Usage:"));
                 commands_below().or_else(|| usage.map(|usage| usage.replacen('U', "u", 1)))
             }
-            ErrorKind::InvalidSubcommand if !told.contains("; ") => meant_command(error),
+            ErrorKind::InvalidSubcommand if !told.contains("; ") => {
+                meant_command(error).map(|name| format!("a similar subcommand exists: '{name}'"))
+            }
             ErrorKind::MissingRequiredArgument if told.ends_with(" --cluster <A,B,C>") => {
                 Some("--cluster selects the group; `eraft status` shows its addresses".to_owned())
             }
@@ -135,12 +141,19 @@ pub(super) fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) 
     best.filter(|(likeness, _)| *likeness > LIKENESS_MIN).map(|(_, name)| name)
 }
 
-/// Suggests a subcommand for a misspelled one, where clap has no suggestion.
+/// Returns the subcommand that is most similar to a misspelled one.
 fn meant_command(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let all = Cli::command();
-    let name = nearest(word, named_command(&all).get_subcommands().map(clap::Command::get_name))?;
-    Some(format!("a similar subcommand exists: '{name}'"))
+    nearest(word, named_command(&all).get_subcommands().map(clap::Command::get_name)).map(str::to_owned)
+}
+
+/// Whether clap suggests subcommands but not the most similar one. For `gte`, it suggests `gateway` and not `get`.
+fn overlooks_meant_command(error: &clap::Error) -> bool {
+    let Some(ContextValue::Strings(suggested)) = error.get(ContextKind::SuggestedSubcommand) else {
+        return false;
+    };
+    meant_command(error).is_some_and(|meant| !suggested.contains(&meant))
 }
 
 /// Lists the available subcommands if the command line omits a required one, as in `eraft serve --id 1`.

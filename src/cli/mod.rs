@@ -15,6 +15,7 @@ mod data;
 mod drain;
 mod export;
 mod failure;
+mod gateway;
 mod group;
 mod guards;
 mod import;
@@ -84,7 +85,7 @@ struct Cli {
     #[arg(short, long, global = true, value_enum, value_name = "FORMAT", help_heading = COMMON)]
     output: Option<Format>,
     /// Log level: error, warn, info, debug, trace or off. Components can have their own levels, as in info,raft=debug
-    /// [default: info, or error for commands other than serve].
+    /// [default: info, or error for commands other than serve and gateway].
     #[arg(long, global = true, value_name = "LEVEL", help_heading = COMMON)]
     log_level: Option<String>,
     /// Log line format.
@@ -100,6 +101,8 @@ enum Command {
     /// Run one node of a cluster.
     #[command(subcommand)]
     Serve(serve::Serve),
+    /// Serve the HTTP and gRPC APIs from a stateless process in front of a cluster.
+    Gateway(gateway::GatewayArgs),
     /// Start a local cluster; Ctrl-C shuts it down gracefully.
     #[command(after_help = "Examples:
   eraft up                               three controllers and two groups of three nodes
@@ -296,7 +299,7 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<(), Failure> {
     let Some(cli) = parse()? else { return Ok(()) };
-    let is_server = matches!(cli.command, Command::Serve(_));
+    let is_server = matches!(cli.command, Command::Serve(_) | Command::Gateway(_));
     let level = cli.log_level.as_deref().unwrap_or(if is_server { "info" } else { "error" });
     if let Some(meant) = config::meant_level(level) {
         return Err(Failure::usage(format!("--log-level {level}: did you mean {meant}?")));
@@ -333,6 +336,7 @@ async fn execute(command: Command, output: Output) -> Result<(), Failure> {
         Command::Serve(serve::Serve::Kv(serve)) => serve.run(output).await,
         Command::Serve(serve::Serve::Ctrler(serve)) => serve.run(output).await,
         Command::Serve(serve::Serve::Shard(serve)) => serve.run(output).await,
+        Command::Gateway(gateway) => gateway.run(output).await,
         Command::Up(up) => up.run(output).await,
         Command::Placement(placement) => placement.run(output).await,
         Command::Status(status) => status.run(output).await,

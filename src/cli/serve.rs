@@ -148,6 +148,8 @@ impl LimitArgs {
 pub(super) struct ServeCtrler {
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    limits: super::api::ForwardedLimits,
 }
 
 /// The flags that every node has.
@@ -255,7 +257,8 @@ impl ServeShard {
 }
 
 impl ServeCtrler {
-    pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, output: Output) -> Result<(), Failure> {
+        self.node.api.limits = self.limits;
         let machine = CtrlerMachine::new(CtrlerLimits::default(), planted(self.node.seat.id())?);
         self.node.run(Service::Ctrler, output, |parts| parts.serve(machine)).await
     }

@@ -123,6 +123,11 @@ impl NodeTls {
         NodeCredentials::load(self.clients.clone(), self.peers.clone(), self.is_insecure).map_err(unusable)
     }
 
+    /// Whether clients connect with TLS.
+    pub(super) fn has_client_tls(&self) -> bool {
+        self.clients.is_some()
+    }
+
     /// Whether certificates determine the callers' roles. If not, every caller is an operator.
     pub(super) fn has_roles(&self) -> bool {
         !self.is_insecure && self.clients.as_ref().is_some_and(|files| files.ca.is_some())

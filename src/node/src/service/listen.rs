@@ -38,7 +38,7 @@ pub(super) use routes::Routes;
 #[cfg(madsim)]
 pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
 #[cfg(not(madsim))]
-pub(super) use tcp::{for_clients, for_operators, for_peers, listen, serve_router};
+pub(super) use tcp::{Listener, for_clients, for_operators, for_peers, listen, serve_router};
 
 /// An HTTP/2 ping is sent to a client that has been silent for this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);

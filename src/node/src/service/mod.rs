@@ -8,6 +8,7 @@
 //! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | implementations of that trait for each state machine |
 //! | `writes.rs`, `changes.rs` | prepare conditional and idempotent writes; report changed keys to watchers |
 //! | `gateway/` | the HTTP and typed gRPC APIs, which forward requests to the right group and leader |
+//! | `api.rs`, `standalone.rs` | add those APIs to a server; run them without a node |
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
 //! | `health.rs` | liveness and readiness checks |
 //! | `access.rs`, `audit.rs`, `rate_limiter.rs` | authorization, the audit log, and per-client rate limits |
@@ -46,6 +47,9 @@ mod room;
 mod served;
 pub mod shardkv;
 mod stamps;
+#[cfg(not(madsim))]
+#[doc(hidden)] // shared with the command line
+pub mod standalone;
 mod streams;
 mod writes;
 

@@ -1,5 +1,6 @@
 //! Loads a node's certificates once for both its incoming and its outgoing connections.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -7,6 +8,7 @@ use eraft_env::link::Link;
 use eraft_tls::check::{Holder, Purpose};
 use eraft_tls::credentials::Credentials;
 use eraft_tls::files::Files;
+use eraft_tls::names;
 use eraft_tls::outgoing::link;
 
 /// The credentials of a node.
@@ -52,6 +54,13 @@ impl NodeCredentials {
     /// The link for connections to other nodes.
     pub fn link(&self) -> Link {
         self.peers.clone().map_or(Link, |peers| link(peers, self.is_optional))
+    }
+
+    /// Returns the path of the certificate for connections to nodes if that certificate does not grant the peer role.
+    pub fn certificate_without_peer_role(&self) -> Option<PathBuf> {
+        let peers = self.peers.as_ref()?;
+        let names = names::read(peers.current().own.as_ref()?.cert.first()?);
+        peers.files.own.as_ref().filter(|_| names.nodes().is_empty()).map(|own| own.certificate.clone())
     }
 
     fn distinct(&self) -> impl Iterator<Item = &Arc<Credentials>> {
