@@ -253,7 +253,9 @@ impl<M: Served> Kv for ClientService<M> {
         let payload = request.into_inner().payload;
         let call = pb::Call::decode(payload.clone())
             .map_err(|error| Status::invalid_argument(format!("cannot decode the request: {error}")))?;
-        let party = match self.check(&call.hello.unwrap_or_default()) {
+        let hello = call.hello.unwrap_or_default();
+        let caller = caller.forwarding(hello.forwards);
+        let party = match self.check(&hello) {
             Ok(party) => party,
             Err(reason) => return Err(Status::failed_precondition(reason)),
         };
