@@ -17,8 +17,10 @@ fn limited(limit: &str, command: &Command) -> Command {
     shell.args(["-c", &format!("{limit} && exec \"$0\" \"$@\"")]).arg(command.get_program());
     shell.args(command.get_args());
     for (name, value) in command.get_envs() {
-        assert_eq!(value, None, "the binary is started without some variables, and with no others");
-        shell.env_remove(name);
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
     }
     shell
 }
