@@ -6,7 +6,7 @@ FUZZ_SEEDS ?= 0..200
 # The simulator's command. `make test` has built it with its tests.
 SIM ?= cargo sim-release
 
-.PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
+.PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -94,6 +94,10 @@ bench-shards: setup ## compare two groups with one, and time a 100 MB shard migr
 
 bench-etcd: setup ## compare eraft with etcd under the same load
 	@scripts/bench-etcd
+
+bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the cost of 10,000 watches
+	@scripts/bench-api
+	@scripts/bench-api watches
 
 bench-operations: setup ## measure the overhead of metrics, logs and health checks, and a rolling restart under load
 	@scripts/bench-operations

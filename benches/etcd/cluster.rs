@@ -5,12 +5,14 @@ use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 /// The members of each cluster.
 const MEMBERS: usize = 3;
+/// A member that does not listen this long after its start has failed.
+const START_MAX: Duration = Duration::from_secs(20);
 
 pub struct Cluster {
     /// Where the members serve clients.
@@ -75,6 +77,31 @@ impl Cluster {
         let process = command.stdout(log.0).stderr(log.1).spawn();
         self.processes.push(process.map_err(|error| format!("starting {}: {error}", program.display()))?);
         Ok(())
+    }
+
+    /// Waits until all members accept connections.
+    pub async fn listening(&self) -> Result<(), String> {
+        let start = Instant::now();
+        for address in &self.addresses {
+            while let Err(error) = tokio::net::TcpStream::connect(address).await {
+                if start.elapsed() > START_MAX {
+                    return Err(format!("the member at {address} did not start: {error}"));
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// The total resident memory of all members.
+    pub fn resident_bytes(&self) -> Result<u64, String> {
+        let of = |process: &Child| {
+            let path = format!("/proc/{}/statm", process.id());
+            let statm = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+            let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
+            Ok(pages.ok_or(format!("{path}: unexpected format"))? * rustix::param::page_size() as u64)
+        };
+        self.processes.iter().map(of).sum()
     }
 
     /// The total CPU time that all members have used so far.

@@ -17,36 +17,36 @@ const ELECTION_MAX: Duration = Duration::from_secs(20);
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct PutRequest {
+pub struct PutRequest {
     #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
+    pub key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
-    value: Bytes,
+    pub value: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct PutResponse {
+pub struct PutResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
 }
 
 /// Without the field `serializable` the read is linearizable.
 #[derive(Clone, PartialEq, prost::Message)]
-struct RangeRequest {
+pub struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
+    pub key: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct RangeResponse {
+pub struct RangeResponse {
     #[prost(message, repeated, tag = "2")]
-    pairs: Vec<Pair>,
+    pub pairs: Vec<Pair>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Pair {
+pub struct Pair {
     #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
+    pub value: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -21,7 +21,7 @@ pub struct Data {
 }
 
 impl Data {
-    fn value(&self) -> Bytes {
+    pub fn value(&self) -> Bytes {
         vec![b'v'; self.value_bytes].into()
     }
 }
@@ -68,7 +68,7 @@ pub struct Sample {
     pub servers: Duration,
 }
 
-fn key(number: u64) -> Bytes {
+pub fn key(number: u64) -> Bytes {
     format!("key-{number:06}").into()
 }
 
@@ -138,15 +138,15 @@ async fn work<S: Store>(
     begin: Instant,
     end: Instant,
 ) -> Result<Vec<Duration>, String> {
-    let (mut latencies, mut random) = (Vec::new(), number);
+    let (mut latencies, mut random, value) = (Vec::new(), number, data.value());
     loop {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let key = key((random >> 33) % data.keys);
         let sent = Instant::now();
         match kind {
-            Kind::Put => store.put(key, data.value()).await?,
+            Kind::Put => store.put(key, value.clone()).await?,
             Kind::Get => match store.get(key).await? {
-                Some(value) if value.len() == data.value_bytes => {}
+                Some(found) if found == value => {}
                 other => return Err(format!("a read returned the unexpected value {other:?}")),
             },
         }

@@ -1,7 +1,10 @@
 //! This store beside etcd: the same clients, sizes and operations on three processes of each in turn, on one machine.
 //! `make bench-etcd` runs it. With several `--eraft NAME=PATH` it compares binaries of this store as well.
+//! The subcommands `api` and `watches` measure the HTTP and typed gRPC APIs: `make bench-api`.
 #![cfg_attr(madsim, allow(unused))]
 
+#[cfg(not(madsim))]
+mod api;
 #[cfg(not(madsim))]
 mod cluster;
 #[cfg(not(madsim))]

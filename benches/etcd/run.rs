@@ -6,7 +6,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Parser as _;
+use tokio::runtime::Builder;
 
+use super::api::{throughput, watches};
 use super::cluster::Cluster;
 use super::load::{Data, Kind, Load, Store, fill, measure};
 use super::report::{Results, print};
@@ -14,7 +16,10 @@ use super::{eraft_client, etcd_client};
 
 /// Measures this store beside etcd. The first system is what the others are compared with.
 #[derive(clap::Parser)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 struct Args {
+    #[command(subcommand)]
+    mode: Option<Mode>,
     /// A binary of this store, with a name for the table.
     #[arg(long = "eraft", value_name = "[NAME=]PATH", required = true)]
     binaries: Vec<Binary>,
@@ -46,8 +51,43 @@ struct Args {
     #[arg(long, default_value = ".")]
     data: PathBuf,
     /// Cargo gives this to every benchmark.
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, global = true)]
     bench: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Mode {
+    /// Compare eraft's HTTP and gRPC APIs with etcd's, with clients on all nodes.
+    Api(throughput::Args),
+    /// Measure the memory and idle CPU time of waiting watches.
+    Watches(watches::Args),
+}
+
+/// The options for starting the nodes of a subcommand.
+#[derive(clap::Args)]
+pub struct Nodes {
+    /// The eraft binary.
+    #[arg(long, value_name = "PATH", overrides_with = "eraft")]
+    eraft: PathBuf,
+    /// An additional argument for each eraft node.
+    #[arg(long, value_name = "ARGUMENT", allow_hyphen_values = true)]
+    serve: Vec<String>,
+    /// The directory for the data of all systems.
+    #[arg(long, default_value = ".")]
+    pub data: PathBuf,
+}
+
+impl Nodes {
+    /// Starts an eraft cluster.
+    pub fn start(&self) -> Result<Cluster, String> {
+        Cluster::eraft(&self.eraft, &self.serve, &self.data)
+    }
+}
+
+/// Parses a number of seconds.
+pub fn seconds(text: &str) -> Result<Duration, String> {
+    let time = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    time.filter(|time| !time.is_zero()).ok_or_else(|| "expected a positive number of seconds".to_owned())
 }
 
 #[derive(Clone)]
@@ -71,24 +111,26 @@ enum System {
 }
 
 pub fn main() -> ExitCode {
-    let args = Args::parse();
-    let runtime = match tokio::runtime::Runtime::new() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("bench-etcd: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    match runtime.block_on(rounds(&args)) {
-        Ok(results) => {
-            print(&results);
-            ExitCode::SUCCESS
-        }
+    match run(&Args::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             eprintln!("bench-etcd: {reason}");
             ExitCode::FAILURE
         }
     }
+}
+
+fn run(args: &Args) -> Result<(), String> {
+    // A single thread generates load with the least CPU time per request.
+    let mut runtime =
+        if args.mode.is_some() { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    runtime.enable_all().build().map_err(|error| error.to_string())?.block_on(async {
+        match &args.mode {
+            Some(Mode::Api(args)) => throughput::run(args).await,
+            Some(Mode::Watches(args)) => watches::run(args).await,
+            None => rounds(args).await.map(|results| print(&results)),
+        }
+    })
 }
 
 async fn rounds(args: &Args) -> Result<Results, String> {
