@@ -3,6 +3,7 @@
 
 mod admin;
 mod alerts;
+mod applications;
 mod backup;
 mod backup_origin;
 mod bench;
@@ -44,6 +45,7 @@ mod store;
 mod supervisor;
 mod support;
 mod tls;
+mod tools;
 mod tracing;
 mod unknown;
 mod untrusted;

@@ -1,0 +1,25 @@
+"""Adjusts the requests that Schemathesis generates in tests/cli/applications.rs."""
+
+import itertools
+import re
+
+import schemathesis
+
+requests = itertools.count()
+
+
+@schemathesis.hook
+def before_call(context, case, kwargs):
+    # A valid long poll would look like a hanging server.
+    if re.match(r"[\s+.]*[0-9]", str((case.query or {}).get("wait"))):
+        case.query["wait"] = "1ms"
+    # A random condition almost never holds, so every second valid request goes without one and can succeed.
+    if case.headers and case.meta.generation.mode.is_positive and next(requests) % 2:
+        for name in ("If-Match", "If-None-Match", "Idempotency-Key"):
+            case.headers.pop(name, None)
+
+
+@schemathesis.hook
+def after_call(context, case, response):
+    with open("statuses.txt", "a") as statuses:
+        print(case.method.upper(), response.status_code, file=statuses)
