@@ -3,6 +3,7 @@
 
 mod admin;
 mod alerts;
+mod app_page;
 mod applications;
 mod backup;
 mod backup_origin;
