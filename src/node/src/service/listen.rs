@@ -7,6 +7,8 @@ mod connection;
 #[cfg(not(madsim))]
 mod direct;
 #[cfg(not(madsim))]
+mod executor;
+#[cfg(not(madsim))]
 mod grpc;
 #[cfg(not(madsim))]
 mod guard;

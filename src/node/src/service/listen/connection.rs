@@ -8,15 +8,16 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::direct::{self, Streams};
-use super::http1;
+use super::executor::Executor;
 use super::limit::{Connection, ConnectionState};
 use super::rewind::Rewind;
 use super::routes::{HEAD_BYTES_MAX, Server};
 use super::shutdown::Signal;
+use super::{grpc, http1};
 use eraft_env::BoxFuture;
 use eraft_env::direct::PREFACE;
 use eraft_env::wire::Wire;
@@ -73,11 +74,22 @@ fn is_http1(first: &[u8; HTTP2.len()]) -> bool {
         && (first[0].is_ascii_alphabetic() || b"\r\n".contains(&first[0]))
 }
 
-async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Server>, mut shutdown: Signal) {
+async fn http2(
+    mut stream: Rewind,
+    connection: Arc<ConnectionState>,
+    server: Arc<Server>,
+    mut shutdown: Signal,
+) {
     let (interval, timeout) = server.routes.keepalive;
-    let service = service_fn(move |request| server.call(request, &connection).map(Ok::<_, Infallible>));
+    // With vectored I/O, h2 makes a separate system call for every message of 256 bytes or more.
+    stream.offers_vectored_writes = false;
+    let executor = Executor::default();
+    let service = service_fn(|request| {
+        executor.classify_next(grpc::is_single_key_call(&request));
+        server.call(request, &connection).map(Ok::<_, Infallible>)
+    });
     let mut http = pin!(
-        Builder::new(TokioExecutor::new())
+        Builder::new(executor.clone())
             .timer(TokioTimer::new())
             .keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
@@ -85,10 +97,13 @@ async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Ser
             .max_header_list_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
     );
-    if shutdown.or(http.as_mut()).await.is_none() {
-        http.as_mut().graceful_shutdown();
-        let _ = http.await;
-    }
+    let serving = async {
+        if shutdown.or(http.as_mut()).await.is_none() {
+            http.as_mut().graceful_shutdown();
+            let _ = http.await;
+        }
+    };
+    executor.drive(serving).await;
 }
 
 #[cfg(test)]

@@ -23,6 +23,11 @@ pub(super) type Calling = BoxFuture<Result<Response<Body>, Infallible>>;
 /// The start of the paths of the typed API.
 const TYPED: &str = "/eraft.api.v1.KeyValue/";
 
+/// Whether `request` is a unary call of the typed API that concerns one key.
+pub(super) fn is_single_key_call(request: &Request<Incoming>) -> bool {
+    matches!(request.uri().path().strip_prefix(TYPED), Some("Get" | "Put" | "Append" | "Delete"))
+}
+
 /// Calls `service`. As in tonic's server, the deadline applies until the response starts.
 pub(super) fn call(
     service: &dyn Fn(Request<Incoming>) -> Calling,
