@@ -143,7 +143,8 @@ impl KeyValue for KeyValueService {
 
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (admitted, watch) = self.admit("watch", request)?;
-        let responses = admitted.watch(watch.key)?.map(|value| {
+        // The decoded key shares the request's receive buffer, which must not stay allocated for as long as the watch.
+        let responses = admitted.watch(Bytes::copy_from_slice(&watch.key))?.map(|value| {
             let (found, value, etag) = state(value?);
             Ok(pb::WatchResponse { found, value, etag })
         });
