@@ -81,13 +81,14 @@ fn parse_one(text: &str) -> Result<(String, bool), &'static str> {
         "grpcs" => (true, None),
         _ => return Err("unsupported scheme; use HOST:PORT, http://HOST:PORT or https://HOST:PORT"),
     };
-    let authority = rest.strip_suffix('/').unwrap_or(rest);
+    let authority = rest.strip_suffix('/').unwrap_or(rest).trim();
     if authority.contains(['/', '?', '#', '@']) {
         return Err("an endpoint has no path, query or user name; use HOST:PORT");
     }
     let with_default_port = default_port.map(|port| format!("{authority}:{port}"));
     let mut candidates = std::iter::once(authority.to_owned()).chain(with_default_port);
-    let address = candidates.find(|address| address.parse::<Addresses>().is_ok());
+    let address =
+        candidates.find_map(|address| address.parse::<Addresses>().ok()?.as_slice().first().cloned());
     Ok((address.ok_or("expected HOST:PORT, such as db1:5001 or [::1]:5001")?, requires_tls))
 }
 
@@ -105,6 +106,7 @@ mod tests {
             ("a:1,http://a:1/,grpc://a:1", "a:1", false),
             ("HTTP://a,http://[::1]", "a:80 [::1]:80", false),
             ("https://a.example/,b:1", "a.example:443 b:1", true),
+            ("a:1 /,http:// a:1", "a:1", false),
             ("grpcs://a:1", "a:1", true),
         ] {
             let parsed: Endpoints = text.parse().unwrap();
