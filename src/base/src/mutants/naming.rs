@@ -70,7 +70,9 @@ mod tests {
             assert!(mutant.description.ends_with('.') && !mutant.seen_in.is_empty(), "{}", mutant.id);
             let kind = mutant.oracle.split_once('.').map(|(kind, _)| kind);
             assert!(
-                kind.is_some_and(|kind| ["raft", "kv", "ctrler", "shard", "fencing", "sim"].contains(&kind)),
+                kind.is_some_and(
+                    |kind| ["raft", "kv", "ctrler", "shard", "fencing", "gateway", "sim"].contains(&kind)
+                ),
                 "{}",
                 mutant.id
             );
