@@ -167,8 +167,16 @@ impl Shards {
         let clock = self.context.clock();
         let within = Duration::from_millis(self.context.options.attempt_ms);
         let within = within.min(deadline.since(clock.now()));
+        let ctrlers = self.configs.ctrlers().one_group().0;
+        let first = ctrlers.first();
         match clock.timeout(within, self.configs.newer_than(stale)).await {
             Some(Outcome::Ok(config)) => config,
+            // This timeout cancels the attempt before the attempt's own timeout can select another controller. A gateway
+            // would otherwise keep asking a silent one.
+            None if self.context.forwarding.is_some() => {
+                ctrlers.turn(first);
+                stale.clone()
+            }
             _ => stale.clone(),
         }
     }
