@@ -63,6 +63,22 @@ impl Group {
         node.wait();
     }
 
+    /// Waits until node `id` follows a leader and has caught up.
+    fn await_ready(&self, id: usize) {
+        use std::io::{Read as _, Write as _};
+        let (address, begun) = (self.cluster.split(',').nth(id - 1).unwrap(), Instant::now());
+        loop {
+            let (mut stream, mut response) = (std::net::TcpStream::connect(address).unwrap(), String::new());
+            stream.write_all(b"GET /v1/health HTTP/1.0\r\n\r\n").unwrap();
+            stream.read_to_string(&mut response).unwrap();
+            if response.split(' ').nth(1) == Some("200") {
+                return;
+            }
+            assert!(begun.elapsed() < PATIENCE, "{response}");
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    }
+
     /// Compares the replicas until all are the same.
     fn is_mended(&self) {
         let begun = Instant::now();
@@ -110,6 +126,8 @@ fn a_changed_value_of_a_follower_is_found_and_mended_with_a_snapshot() {
     group.change_a_value(3);
     data("verify", &group.data(3)).failed(5, &["n3: the state", "checksum mismatch"]);
     group.nodes[2] = group.node(3);
+    // The leader may compact the check's entry before a node has reconnected. That node then gets a snapshot instead.
+    group.await_ready(3);
     group.run(&["compare"]).failed(5, &["n3 of kv"]);
     group.is_mended();
     let status = group.run(&["status"]);
