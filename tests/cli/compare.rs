@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -9,7 +10,8 @@ use eraft::machine::view::Batch;
 use eraft::storage::Volume as _;
 use eraft::storage::leveldb::LevelDbVolume;
 
-use crate::support::{PATIENCE, Said, Server, addresses, eraft, free_ports, run, serve};
+use crate::common::wait_until;
+use crate::support::{PATIENCE, Said, Server, addresses, eraft, free_ports, http, run, serve};
 
 struct Group {
     db: tempfile::TempDir,
@@ -65,18 +67,11 @@ impl Group {
 
     /// Waits until node `id` follows a leader and has caught up.
     fn await_ready(&self, id: usize) {
-        use std::io::{Read as _, Write as _};
-        let (address, begun) = (self.cluster.split(',').nth(id - 1).unwrap(), Instant::now());
-        loop {
-            let (mut stream, mut response) = (std::net::TcpStream::connect(address).unwrap(), String::new());
-            stream.write_all(b"GET /v1/health HTTP/1.0\r\n\r\n").unwrap();
-            stream.read_to_string(&mut response).unwrap();
-            if response.split(' ').nth(1) == Some("200") {
-                return;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{response}");
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
+        let address: SocketAddr = self.cluster.split(',').nth(id - 1).unwrap().parse().unwrap();
+        wait_until(|| match http(address.port(), "GET /v1/health", &[], "") {
+            (200, _) => Ok(()),
+            other => Err(other),
+        });
     }
 
     /// Compares the replicas until all are the same.
