@@ -7,6 +7,7 @@ FUZZ_SEEDS ?= 0..200
 SIM ?= cargo sim-release
 
 .PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
+.PHONY: coverage mutations
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 16
@@ -122,3 +123,11 @@ deploy-check: ## validate the files in deploy/
 
 mutants: setup ## measure how quickly each layer detects each mutant
 	cargo sim-release mutants
+
+coverage: setup ## list the product lines that no simulation executes: COVERAGE="--scale 5" make coverage
+	@scripts/blind-spots test
+	@scripts/blind-spots coverage $(COVERAGE)
+
+mutations: setup ## measure how many mechanical mutations `make fuzz` detects: MUTATIONS="--half held-out" make mutations
+	@scripts/blind-spots test
+	@scripts/blind-spots mutations $(MUTATIONS)
