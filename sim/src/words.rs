@@ -2,9 +2,9 @@
 
 use crate::outcome::{Hit, Violation};
 use crate::plural::{count, count_of};
-use crate::scenario::fault::seconds;
+use crate::scenario::fault::{Decision, seconds};
 use crate::scenario::places::{self, OPERATORS};
-use crate::scenario::{Command, Network, Target, Trigger};
+use crate::scenario::{Command, FaultKind, Network, Target, Trigger};
 use crate::schedule::{FaultEvent, Operation, Plan};
 
 /// The maximum number of operations listed per client. Longer lists are shown as a count.
@@ -19,12 +19,17 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
         _ => format!("{}.", places::described(cluster).replacen('a', "A", 1)),
     }];
     sentences.extend(of_all("", &plan.operations, &plan.commands));
+    let nodes = plan.configuration.names().0.len();
     let mut faults: Vec<(u64, String)> = plan
         .faults
         .iter()
         .map(|fault| {
             let hit = hits.iter().find(|hit| hit.fault == fault.id);
-            (hit.map_or(fault.at_ms, |hit| hit.at_ms), of_fault(fault, hit))
+            let mut sentence = of_fault(fault, hit);
+            if nodes == 1 && fault.kind() == FaultKind::NetPartition {
+                sentence = sentence.replace("the other nodes and the clients", "the clients");
+            }
+            (hit.map_or(fault.at_ms, |hit| hit.at_ms), sentence)
         })
         .collect();
     faults.sort();
@@ -32,9 +37,16 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
         sentences.push(format!("A script of {}.", count(plan.steps.len() as u64, "step")));
     }
     let before_faults = sentences.len();
-    sentences.extend(of_network(&plan.configuration.network));
+    sentences.extend(of_network(
+        &plan.configuration.network,
+        nodes,
+        !plan.configuration.clients().is_empty(),
+    ));
     for (point, chance) in &plan.configuration.buggify {
-        sentences.push(format!("Buggify point {point} fires with probability {}%.", chance * 100.0));
+        sentences.push(match *chance < 1.0 {
+            true => format!("Buggify point {point} fires with probability {}%.", chance * 100.0),
+            false => format!("Buggify point {point} always fires."),
+        });
     }
     sentences.extend(faults.into_iter().map(|(_, sentence)| sentence));
     sentences.extend(hits.iter().filter_map(of_rest));
@@ -54,11 +66,18 @@ pub fn of_plan(plan: &Plan, hits: &[Hit], violation: Option<(&Violation, f64)>) 
 }
 
 /// Describes the background rates of message loss, duplication and reordering.
-fn of_network(network: &Network) -> Option<String> {
-    let fates = [(network.loss, "lost"), (network.duplicate, "duplicated"), (network.reorder, "reordered")];
+fn of_network(network: &Network, nodes: usize, has_clients: bool) -> Option<String> {
+    let (messages, duplicate) = match (nodes > 1, has_clients) {
+        (true, true) => ("Messages on all links", network.duplicate),
+        (true, false) => ("Messages between nodes", network.duplicate),
+        // The messages of clients are never duplicated.
+        (false, true) => ("Messages between the clients and the node", 0.0),
+        (false, false) => return None,
+    };
+    let fates = [(network.loss, "lost"), (duplicate, "duplicated"), (network.reorder, "reordered")];
     let fates = fates.into_iter().filter(|(rate, _)| *rate > 0.0);
     let fates: Vec<String> = fates.map(|(rate, fate)| format!("{:.1}% {fate}", rate * 100.0)).collect();
-    (!fates.is_empty()).then(|| format!("Messages between nodes, throughout the run: {}.", fates.join(", ")))
+    (!fates.is_empty()).then(|| format!("{messages}, throughout the run: {}.", fates.join(", ")))
 }
 
 /// Describes a node that is not healed after the fault phase.
@@ -119,6 +138,8 @@ pub fn of_fault(fault: &FaultEvent, hit: Option<&Hit>) -> String {
         sentence += &format!(", for {}", seconds(duration_ms));
     } else if fault.kind().may_last() {
         sentence += ", with no scheduled recovery";
+    } else if Decision::of(&fault.action).is_some() && fault.after.is_none() && fault.at_ms > 0 {
+        sentence += &format!(", counting from {}", seconds(fault.at_ms));
     }
     sentence + "."
 }
@@ -176,6 +197,30 @@ mod tests {
         plan.configuration.network.loss = 0.0;
         plan.configuration.buggify = [("log.short_write".to_owned(), 0.25)].into();
         assert_eq!(faults(&plan, &[]), ["Buggify point log.short_write fires with probability 25%."]);
+    }
+
+    #[test]
+    fn summary_of_a_single_node_mentions_no_other_nodes() {
+        let text = "cluster.nodes = 1\n[network]\nloss = 0.01\nduplicate = 0.02\n[[faults]]\nat_ms = 5\n\
+                    action = \"net.partition\"\ntarget = \"n1\"\nclients = true\nduration_ms = 40\n";
+        let plan = Plan::new(&Scenario::parse("s.toml", text).unwrap(), 1);
+        let summary = of_plan(&plan, &[], None).join("\n");
+        let loss = "Messages between the clients and the node, throughout the run: 1.0% lost.";
+        assert!(
+            summary.contains(loss) && summary.contains("n1 is partitioned from the clients"),
+            "{summary}"
+        );
+        assert!(!summary.contains("nodes"), "{summary}");
+    }
+
+    #[test]
+    fn decision_names_its_message_and_the_start_of_the_count() {
+        let text = "[[faults]]\nat_ms = 150\naction = \"net.lose_one\"\ntarget = \"n2\"\ndirection = \"to\"\n\
+                    message = \"append\"\nnumber = 2\n";
+        let fault = Plan::new(&Scenario::parse("s.toml", text).unwrap(), 1).faults.remove(0);
+        let hit = Hit { fault: fault.id.clone(), at_ms: 201, parties: vec!["n2".to_owned()] };
+        let sentence = "At 0.201 s, replication message 2 to n2 is lost, counting from 0.150 s.";
+        assert_eq!(of_fault(&fault, Some(&hit)), sentence);
     }
 
     #[test]

@@ -32,6 +32,7 @@
 //! [`Channel::Snapshot`]: eraft::env::link::Channel::Snapshot
 
 mod config;
+mod decisions;
 mod ends;
 mod event;
 mod state;
@@ -48,13 +49,16 @@ use eraft::env::link::{Frames, Hook, Link, Party, Route};
 use eraft::storage::BoxFuture;
 use eraft::types::NodeId;
 use madsim::time::{TimeHandle, sleep};
+use tokio::sync::oneshot;
 
 pub use crate::partition::{Parties, Partition};
 pub use config::{LinkConfig, NetConfig, NoticeConfig, madsim_config};
 pub use event::{MessageEvent, NetCounters, Outcome, Sink};
 pub use wire::IN_FLIGHT_FRAMES_MAX;
 
-use crate::scenario::places;
+use crate::scenario::fault::Decision;
+use crate::scenario::{Direction, places};
+use crate::scene::Stage;
 use ends::{Inbound, Outbound};
 use event::name;
 use state::{Death, State};
@@ -172,6 +176,22 @@ impl SimNet {
     /// Reports the outcome of every message to `sink`.
     pub fn set_sink(&self, sink: Option<Sink>) {
         self.shared.lock().ledger.sink = sink;
+    }
+
+    /// Applies `decision` to a future message of `parties`. The receiver resolves when that message is sent, and
+    /// dropping the receiver cancels the decision.
+    pub(crate) fn decide(
+        &self,
+        decision: Decision,
+        parties: Vec<Party>,
+        direction: Direction,
+    ) -> oneshot::Receiver<()> {
+        self.shared.lock().decisions.add(decision, parties, direction)
+    }
+
+    /// Logs every sent message in `stage`, if its scene asks for that log.
+    pub(crate) fn log_to(&self, stage: Option<&Stage>) {
+        self.shared.lock().decisions.log_to(stage);
     }
 
     async fn connect_to(self, route: Route) -> Result<(), String> {

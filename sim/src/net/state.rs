@@ -15,6 +15,7 @@ use madsim::time::TimeHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::config::{LinkConfig, NetConfig};
+use super::decisions::Decisions;
 use super::event::{MessageEvent, NetCounters, Outcome, Sink, name};
 use super::wire::{Break, BreakKind, SpeedChange, Wire};
 use super::wires::{WireId, Wires};
@@ -123,6 +124,7 @@ pub(super) struct State {
     pub(super) draws: Draws,
     pub(super) config: NetConfig,
     pub(super) ledger: Ledger,
+    pub(super) decisions: Decisions,
     pub(super) links: Vec<Link>,
     pub(super) wires: Wires,
     /// The time at which each throttled link finishes transmitting its backlog.
@@ -140,6 +142,7 @@ impl State {
             draws: Draws::new(seed, "net"),
             config,
             ledger: Ledger::default(),
+            decisions: Decisions::default(),
             links: Vec::new(),
             wires: Wires::default(),
             busy_until: BTreeMap::new(),

@@ -17,6 +17,7 @@ use super::event::{Outcome, name};
 use super::state::{Death, State, drop_all};
 use super::wire::{Break, BreakKind, Flying, Wire};
 use super::wires::WireId;
+use crate::scenario::fault::Effect;
 
 /// What the sender's side of a stream has to do.
 pub(super) enum Turn {
@@ -75,6 +76,19 @@ impl Fate {
             fate.copy_extra = config.extra.sample(&mut draw);
         }
         fate
+    }
+
+    /// Overrides a random choice with the effect of a decision.
+    fn impose(&mut self, effect: Effect) {
+        match effect {
+            Effect::Lose => self.lost = true,
+            Effect::Duplicate { delay_ms } => {
+                (self.twice, self.copy_extra) = (true, Duration::from_millis(delay_ms))
+            }
+            Effect::Reorder { delay_ms } => {
+                (self.overtaken, self.extra) = (true, Duration::from_millis(delay_ms))
+            }
+        }
     }
 }
 
@@ -137,12 +151,20 @@ impl State {
             }
             return;
         }
-        let fate = Fate::draw(&link.config, self.draws.draw(link.site(), link.number, ordinal));
-        // A first message is never lost or reordered here. Losing it amounts to a failed connection, which is
+        let mut fate = Fate::draw(&link.config, self.draws.draw(link.site(), link.number, ordinal));
+        let decided = self.decisions.apply(now, route, first, &frame);
+        decided.iter().for_each(|effect| fate.impose(*effect));
+        if first && decided.contains(&Effect::Lose) {
+            self.ledger.record(now, route, (now, ordinal), &frame, Outcome::Lost);
+            self.break_handshake(id, now);
+            return;
+        }
+        // A first message is never lost or reordered at random. Losing it amounts to a failed connection, which is
         // decided when the stream is opened.
         let exempt = first || sequence;
         wire.spared = fate.lost && first && route.channel == Channel::Client;
         if fate.lost && !exempt {
+            self.decisions.log_effect(route, Effect::Lose);
             self.ledger.record(now, route, (now, ordinal), &frame, Outcome::Lost);
             return;
         }
@@ -164,6 +186,7 @@ impl State {
         // along the stream.
         let mut due = wire.order_due.max(arrives);
         if fate.overtaken && !exempt {
+            self.decisions.log_effect(route, Effect::Reorder { delay_ms: whole_ms(fate.extra) });
             due += fate.extra;
         } else {
             wire.order_due = due;
@@ -172,6 +195,7 @@ impl State {
         // second copy is executed. No client's connection duplicates requests.
         if fate.twice && !exempt && route.channel != Channel::Client {
             self.ledger.record(now, route, (now, ordinal), &frame, Outcome::Duplicated);
+            self.decisions.log_effect(route, Effect::Duplicate { delay_ms: whole_ms(fate.copy_extra) });
             let (bytes, due) = (frame.clone(), due + fate.copy_extra);
             wire.launch(Flying { due, departs, sent_at: now, ordinal, copy: true, first, bytes });
         }
@@ -335,6 +359,7 @@ impl State {
     fn lose_call(&mut self, id: WireId, now: Duration) {
         if let Some(wire) = self.wires.get_mut(id) {
             for message in wire.drop_after(now) {
+                self.decisions.log_effect(wire.route, Effect::Lose);
                 self.ledger.record(now, wire.route, message.name(), &message.bytes, Outcome::Lost);
             }
             self.break_handshake(id, now);
@@ -351,6 +376,11 @@ impl State {
         let touches = |wire: &&Wire| wire.route.from == party || wire.route.to == party;
         self.wires.values().filter(touches).count()
     }
+}
+
+/// Rounds to the nearest millisecond.
+fn whole_ms(duration: Duration) -> u64 {
+    u64::try_from((duration.as_micros() + 500) / 1_000).unwrap_or(u64::MAX)
 }
 
 fn arm_both(time: &madsim::time::TimeHandle, wire: &mut Wire, due: Duration) {

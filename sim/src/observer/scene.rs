@@ -248,7 +248,10 @@ pub(super) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &st
         (client, "client.invoke") if is_operator(client) => {
             scene.begin(at, &[client], "operation", &format!("{client} {text}"), text);
         }
-        (_, "client.invoke") => {}
+        (client, "client.invoke") => {
+            let lane = scene.lanes.iter().position(|lane| lane == client);
+            scene.invocations.extend(lane.map(|lane| (lane, at)));
+        }
         (client, "client.return") => {
             // `put k3 ok`: the operation is all but the last word.
             let (operation, result) = text.rsplit_once(' ').unwrap_or((text, ""));

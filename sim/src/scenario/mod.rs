@@ -34,6 +34,7 @@ mod who;
 
 pub use buggify::Buggify;
 pub use call::Call;
+pub use fault::MessageKind;
 pub use fault::{Action, Direction, FaultKind, Numbers, Profile, RotStore, Shape, Stores, Trigger};
 /// An older name for [`TimedFault`].
 pub use faults::TimedFault as ScriptedFault;

@@ -29,6 +29,9 @@ pub(super) struct Choice<T: 'static> {
     pub(super) default: Option<T>,
 }
 
+/// A [`Choice`] that is sampled as the position of its name, so that an integer field of `Numbers` can carry it.
+pub(super) struct Indexed<T: 'static>(pub(super) Choice<T>);
+
 /// A boolean key. The default is false in `[[faults]]` and random in `[random_faults]`.
 pub(super) struct Flag {
     pub(super) key: &'static str,
@@ -89,6 +92,29 @@ impl<T: Copy> FaultParameter<T> for Choice<T> {
             Some(default) if !is_random => vec![default],
             _ => self.words.iter().map(|(_, value)| *value).collect(),
         }
+    }
+}
+
+impl<T: Copy + PartialEq> Indexed<T> {
+    fn positions(&self, values: Vec<T>) -> Setting<u64> {
+        let position = |value: T| self.0.words.iter().position(|(_, known)| *known == value);
+        Setting::Choices(values.into_iter().filter_map(position).map(|at| at as u64).collect())
+    }
+}
+
+impl<T: Copy + PartialEq> FaultParameter<T> for Indexed<T> {
+    type Values = Setting<u64>;
+
+    fn key(&self) -> &'static str {
+        self.0.key
+    }
+
+    fn values(&self, section: &Section<'_>) -> Result<Option<Setting<u64>>, ScenarioError> {
+        Ok(self.0.values(section)?.map(|values| self.positions(values)))
+    }
+
+    fn default_values(&self, is_random: bool) -> Setting<u64> {
+        self.positions(self.0.default_values(is_random))
     }
 }
 

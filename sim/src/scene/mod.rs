@@ -6,6 +6,7 @@
 pub mod command;
 pub mod label;
 pub mod lexicon;
+pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -117,6 +118,12 @@ pub struct Scene {
     /// For each process of the history, the number of its client.
     #[serde(skip)]
     pub clients: Vec<u64>,
+    /// The log of sent messages. It is kept only if this is `Some` when the run starts.
+    #[serde(skip)]
+    pub(crate) sent: Option<Vec<traffic::Sent>>,
+    /// The lane and the start time of each planned client operation, in the order of time.
+    #[serde(skip)]
+    pub(crate) invocations: Vec<(usize, u64)>,
     /// Whether the run is over. Later messages come from the end of its tasks.
     #[serde(skip)]
     is_over: bool,

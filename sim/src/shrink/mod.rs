@@ -1,14 +1,17 @@
 //! Shrinks a failing plan to the smallest one that produces the same violation.
 //!
 //! A plan is plain data and all randomness is counter-based, so removing one part leaves the rest unchanged.
+//! Random message loss is an exception, because it counts messages, so it is replaced by explicit decisions.
 //! Faults, operations, clients, nodes, groups, settings and time are removed or simplified as long as the run
 //! still fails with the same fingerprint. Candidates run in parallel, but the first failing one in a fixed
 //! order is chosen. The result therefore depends only on the artifact and the run budget, not on the thread
 //! count or the machine, unless the user or the time limit stops the search early.
 
 mod cluster;
+mod decisions;
 mod passes;
 mod simpler;
+mod timed;
 mod work;
 
 use std::ops::{ControlFlow, Range};
@@ -20,6 +23,7 @@ use crate::outcome::{Outcome, Verdict};
 use crate::parallel;
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::places;
+use crate::scene::{Scene, Stage};
 use crate::schedule::Plan;
 
 pub use work::operations_of;
@@ -28,7 +32,7 @@ pub use work::operations_of;
 const LATER_FACTOR: u64 = 2;
 const LATER_MS: u64 = 2_000;
 /// Rounds of all passes at most; they are repeated while they find something.
-const ROUNDS_MAX: usize = 4;
+const ROUNDS_MAX: usize = 6;
 /// While more faults than this are left, other seeds are tried too, which have other latencies.
 const FAULTS_ENOUGH: usize = 3;
 /// The number of other seeds that each of those candidates is run with.
@@ -194,7 +198,12 @@ impl Shrinker<'_> {
                 self.faults(OTHER_SEEDS)?;
             }
             self.quiet_settings()?;
+            self.certain_points()?;
+            self.explicit_decisions()?;
+            self.lost_reply()?;
             self.single_operations()?;
+            self.operations_in_place()?;
+            self.lowest_keys()?;
             self.simpler_faults()?;
             self.time()?;
             let is_same = before == (self.best.seed, self.best.plan.clone());
@@ -216,6 +225,20 @@ impl Shrinker<'_> {
 
     fn failed_at_ms(&self) -> u64 {
         (self.outcome.sim_seconds * 1_000.0) as u64
+    }
+
+    /// Runs the best plan again, and returns its scene with the log of messages.
+    fn record(&self) -> Result<Scene, RunError> {
+        let (nodes, clients) = self.best.plan.configuration.names();
+        let stage = Stage::new(Scene::new(nodes.into_iter().chain(clients)));
+        stage.lock().sent = Some(Vec::new());
+        let options = RunOptions {
+            stage: Some(stage.clone()),
+            check_steps_max: self.check_steps_max,
+            ..RunOptions::default()
+        };
+        runner::run(self.simulate, &self.best, &options)?;
+        Ok(std::mem::take(&mut *stage.lock()))
     }
 
     /// Tries `candidates` in order, and keeps the first one that fails in the same way. Returns its place.

@@ -1,5 +1,7 @@
 //! The shrinking passes that remove time, operations, faults, clients, operators and non-default settings.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use super::Shrinker;
@@ -180,6 +182,33 @@ impl Shrinker<'_> {
                 plan
             },
         )
+    }
+
+    /// Makes buggify points fire every time. Such a point no longer depends on how often it was reached before.
+    pub(super) fn certain_points(&mut self) -> Result<(), RunError> {
+        self.each(|plan, _| {
+            let certain = |(point, _): (&String, &f64)| {
+                let mut plan = plan.clone();
+                plan.configuration.buggify.insert(point.clone(), 1.0);
+                plan
+            };
+            plan.configuration.buggify.iter().filter(|(_, chance)| **chance < 1.0).map(certain).collect()
+        })
+    }
+
+    /// Renames the keys to `k0`, `k1` and so on, so that fewer keys have to be read at the end.
+    pub(super) fn lowest_keys(&mut self) -> Result<(), RunError> {
+        self.each(|plan, _| {
+            let mut renamed = plan.clone();
+            let mut names = BTreeMap::new();
+            for operation in renamed.operations.iter_mut().chain(&mut renamed.liveness_operations).flatten() {
+                let next = names.len() as u64;
+                operation.key = *names.entry(operation.key).or_insert(next);
+            }
+            let keys = &mut renamed.configuration.workload.keys;
+            *keys = (*keys).min(names.len() as u64);
+            if renamed == *plan { Vec::new() } else { vec![renamed] }
+        })
     }
 
     /// Resets randomized settings to their defaults: first all together, then by section, then individually.

@@ -5,6 +5,7 @@ use super::passes::hit_of;
 use super::work::without_pauses;
 use crate::outcome::Outcome;
 use crate::runner::RunError;
+use crate::scenario::fault::Decision;
 use crate::scenario::{Direction, Target};
 use crate::schedule::{FaultEvent, Plan};
 
@@ -72,7 +73,10 @@ fn simpler(fault: &FaultEvent, outcome: &Outcome) -> Vec<FaultEvent> {
     for action in fault.action.simpler() {
         add(&|form| form.action = action.clone());
     }
-    add(&|form| form.direction = Direction::Both);
+    // The direction of a decision is part of its message's name.
+    if Decision::of(&fault.action).is_none() {
+        add(&|form| form.direction = Direction::Both);
+    }
     if let Some(duration_ms) = fault.duration_ms {
         for eighths in EIGHTHS {
             let shorter = duration_ms * eighths / 8;

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use super::decisions::renumber;
 use crate::scenario::Command;
 use crate::schedule::{Operation, Plan};
 
@@ -63,7 +64,10 @@ impl Work {
     /// Removes steps from one list. The next step then waits for their pauses too, so that it keeps its time.
     pub(super) fn remove(self, plan: &mut Plan, who: usize, steps: Range<usize>) {
         match self {
-            Work::Operations => remove(&mut plan.operations, who, steps),
+            Work::Operations => {
+                renumber(plan, who, &steps);
+                remove(&mut plan.operations, who, steps);
+            }
             Work::LivenessOperations => remove(&mut plan.liveness_operations, who, steps),
             Work::Commands => remove(&mut plan.commands, who, steps),
             Work::LivenessCommands => remove(&mut plan.liveness_commands, who, steps),

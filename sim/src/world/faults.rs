@@ -15,6 +15,7 @@ use super::injection::{self, Condition, Counter, Fired, Injection};
 use super::{World, lock};
 use crate::outcome::Hit;
 use crate::scenario::FaultKind;
+use crate::scenario::fault::Decision;
 use crate::scenario::places::{self, Place};
 use crate::schedule::FaultEvent;
 
@@ -48,6 +49,9 @@ impl World {
         }
         if fault.kind().is_operation() {
             return self.operate_as_planned(&fault).await;
+        }
+        if let Some(decision) = Decision::of(&fault.action) {
+            return self.decide(&fault, decision, there).await;
         }
         let hit = self.begin(&fault, there);
         let follow_up = injection::of(&fault.action).follow_up;

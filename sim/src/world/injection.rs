@@ -70,6 +70,10 @@ pub(super) fn of(action: &Action) -> Injection {
                 }
             })
         }
+        // `World::fault` hands these to the network, which waits for the message.
+        Action::NetLoseOne { .. } | Action::NetDuplicateOne { .. } | Action::NetReorderOne { .. } => {
+            Injection::new()
+        }
         Action::NodeKill => Injection::once(|world, fired| world.stop_nodes(fired, End::Process)),
         Action::NodeCrash | Action::NodeCrashAll => {
             Injection::once(|world, fired| world.stop_nodes(fired, End::Power))

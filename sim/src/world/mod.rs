@@ -4,6 +4,7 @@
 //! 10.0.1.1. The phases run on madsim's main node. The scenario's other tasks run on a separate node and stop with it.
 
 mod clients;
+mod decisions;
 mod faults;
 mod gateway;
 mod hints;
@@ -201,6 +202,7 @@ impl World {
         let net = NetConfig { link: link_config(&configuration.network), notice };
         let net = SimNet::new(request.seed, net);
         net.set_sink(options.stage.clone().map(explained));
+        net.log_to(options.stage.as_ref());
         Arc::new(Self {
             seed: request.seed,
             mutants,

@@ -23,6 +23,9 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::NetReorder { .. } | Action::NetDuplicate { .. } => {
             Injection::Unsupported("TCP delivers every byte once and in order")
         }
+        Action::NetLoseOne { .. } | Action::NetDuplicateOne { .. } | Action::NetReorderOne { .. } => {
+            Injection::Unsupported("the proxy sees a TCP stream, not individual messages")
+        }
         Action::NetPartition { shape, clients } => Injection::Partition { shape, clients },
         Action::NetReset => Injection::ResetConnections,
         Action::NetForgotten => Injection::BlackholeConnections,

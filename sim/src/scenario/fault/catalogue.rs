@@ -14,7 +14,9 @@
 //! - `simpler` (optional) lists the actions that the shrinker tries instead. Each must be strictly simpler than the
 //!   original or equal to it, so that shrinking terminates. The parameters are in scope.
 
+use super::decision::MessageKind;
 use super::entry::Duration::{Optional, Required};
+use super::entry::FromSlot;
 use super::entry::Requirement::{FixedMembership, ShardGroups, SpareNodes, StandaloneGroup};
 use super::entry::{Ends, Hits, Rules, catalogue, percent, profile_field, seconds};
 use super::profile::{Numbers, Profile};
@@ -24,6 +26,7 @@ use crate::scenario::oracles::{
     FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED, GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY,
     GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
 };
+use crate::scenario::parameters::Indexed;
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
 use crate::scenario::reader::{ScenarioError, Section};
 use crate::scenario::{CommandKind, Setting, places};
@@ -44,6 +47,7 @@ const CLIENTS: Rules = Rules { hits: Hits::Clients, random_targets: &[Client], .
 const CONNECTIONS: Rules = Rules { hits: Hits::Parties, random_targets: &[Leader, Random, Client], ..NODES };
 const MESSAGES: Rules =
     Rules { has_direction: true, random_targets: &[All, Leader, Random, Client], ..CONNECTIONS };
+const ONE_MESSAGE: Rules = Rules { is_opt_in: true, ..MESSAGES };
 const PLACEMENT: Rules =
     Rules { default_target: |_| Some(Random), random_targets: &[Random], requires: &[ShardGroups], ..NODES };
 
@@ -66,6 +70,18 @@ const DELAY_MS: Parameter<u64> = Parameter {
     about: "The approximate extra delay of a message, in milliseconds.",
     bounds: 0..=TIME_MS_MAX,
     default: Setting::Range(5, 200),
+};
+const MESSAGE: Indexed<MessageKind> = Indexed(Choice {
+    key: "message",
+    about: "The kind of message that is counted and affected.",
+    words: &MessageKind::WORDS,
+    default: Some(MessageKind::Any),
+});
+const NUMBER: Parameter<u64> = Parameter {
+    key: "number",
+    about: "Which message of that kind is affected, counted from 1 when the fault fires.",
+    bounds: 1..=1 << 32,
+    default: Setting::Fixed(1),
 };
 const STORES: Choice<Stores> = Choice {
     key: "store",
@@ -182,6 +198,54 @@ catalogue! {
         ends: Ends::Immediately,
         rules: CONNECTIONS,
         describe: |target| format!("a firewall silently drops the open connections of {target}"),
+    }
+    60: "net.lose_one" NetLoseOne {
+        about: "drop one particular message",
+        parameters: {
+            message: MessageKind in bytes_per_second = MESSAGE;
+            number: u64 in factor = NUMBER;
+        },
+        ends: Ends::Immediately,
+        rules: ONE_MESSAGE,
+        describe: |target, direction| format!("{} is lost", message.describe(number, direction, target)),
+        simpler: [
+            Action::NetLoseOne { message, number: 1 },
+            Action::NetLoseOne { message, number: number.div_ceil(2) },
+        ],
+    }
+    61: "net.duplicate_one" NetDuplicateOne {
+        about: "duplicate one particular message between nodes",
+        parameters: {
+            message: MessageKind in bytes_per_second = MESSAGE;
+            number: u64 in factor = NUMBER;
+            delay_ms: u64 in delay_ms = DELAY_MS;
+        },
+        ends: Ends::Immediately,
+        rules: Rules { hits: Hits::Nodes, random_targets: &[All, Leader, Random], ..ONE_MESSAGE },
+        describe: |target, direction| {
+            format!("{} is duplicated with a delay of {delay_ms} ms", message.describe(number, direction, target))
+        },
+        simpler: [
+            Action::NetDuplicateOne { message, number: 1, delay_ms },
+            Action::NetDuplicateOne { message, number: number.div_ceil(2), delay_ms },
+        ],
+    }
+    62: "net.reorder_one" NetReorderOne {
+        about: "delay one particular message, so that later ones overtake it",
+        parameters: {
+            message: MessageKind in bytes_per_second = MESSAGE;
+            number: u64 in factor = NUMBER;
+            delay_ms: u64 in delay_ms = DELAY_MS;
+        },
+        ends: Ends::Immediately,
+        rules: ONE_MESSAGE,
+        describe: |target, direction| {
+            format!("{} is held back for {delay_ms} ms", message.describe(number, direction, target))
+        },
+        simpler: [
+            Action::NetReorderOne { message, number: 1, delay_ms },
+            Action::NetReorderOne { message, number: number.div_ceil(2), delay_ms },
+        ],
     }
     7: "node.kill" NodeKill {
         about: "kill the process; completed writes survive",

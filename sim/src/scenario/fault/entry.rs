@@ -87,6 +87,17 @@ pub(super) struct Rules {
     pub(super) command: Option<fn(&mut Chooser<'_>) -> Option<CommandKind>>,
 }
 
+/// Converts the value in a field of `Numbers` to the type of a parameter.
+pub(super) trait FromSlot<S> {
+    fn from_slot(slot: S) -> Self;
+}
+
+impl<T> FromSlot<T> for T {
+    fn from_slot(slot: T) -> Self {
+        slot
+    }
+}
+
 /// Names the field of [`Profile`] that corresponds to a field of `Numbers`.
 macro_rules! profile_field {
     ($profile:ident.shape) => {
@@ -182,7 +193,7 @@ macro_rules! catalogue {
 
             /// Builds the action from the sampled values that this kind uses.
             pub(super) fn action(self, numbers: Numbers) -> Action {
-                match self { $( FaultKind::$fault => Action::$fault $({ $( $field: numbers.$slot ),+ })?, )* }
+                match self { $( FaultKind::$fault => Action::$fault $({ $( $field: FromSlot::from_slot(numbers.$slot) ),+ })?, )* }
             }
         }
 

@@ -4,12 +4,15 @@
 //! the timeline all read that entry. Fault IDs are stable, because scenarios, reports and artifacts contain them.
 
 mod catalogue;
+mod decision;
 mod entry;
 mod placement;
 mod profile;
 mod values;
 
 pub use catalogue::{Action, FaultKind};
+pub use decision::MessageKind;
+pub(crate) use decision::{Decision, Effect};
 pub(super) use entry::Hits;
 pub(crate) use entry::seconds;
 pub use placement::Placed;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::transforms::{bounded, described};
 use crate::scenario::oracles::ORACLES;
-use crate::scenario::parameters::{Choice, Flag, Parameter};
+use crate::scenario::parameters::{Choice, Flag, Indexed, Parameter};
 use crate::scenario::step::WORDS;
 use crate::scenario::{FaultKind, Number, Setting, Target};
 
@@ -141,6 +141,12 @@ impl<T: Number + Into<Value>> ParameterSchema<T> for Parameter<T> {
 impl<T: JsonSchema> ParameterSchema<T> for Choice<T> {
     fn property(&self, generator: &mut SchemaGenerator) -> (&'static str, Schema) {
         (self.key, described(self.about, generator.subschema_for::<OneOrMany<T>>()))
+    }
+}
+
+impl<T: JsonSchema> ParameterSchema<T> for Indexed<T> {
+    fn property(&self, generator: &mut SchemaGenerator) -> (&'static str, Schema) {
+        self.0.property(generator)
     }
 }
 
