@@ -110,7 +110,7 @@ const PURE_SIM_LAYERS: Layers =
 const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
     &["plural", "parallel", "failure"],
-    &["scenario", "schedule", "words", "recorded"],
+    &["scenario", "schedule", "words", "recorded", "failed_write"],
     &["scene", "artifact", "runner"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison"],

@@ -13,6 +13,7 @@ pub mod corpus;
 #[cfg(madsim)]
 pub mod disk;
 pub mod explain;
+mod failed_write;
 pub mod failure;
 pub mod forever;
 pub mod fuzz;

@@ -174,6 +174,18 @@ fn of_a_history_that_is_not_linearizable_the_operations_that_do_not_fit_are_show
 }
 
 #[test]
+fn message_and_timeline_name_the_failed_write_whose_value_was_read() {
+    let Some(browser) = browser() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let page =
+        page_of(directory.path(), "sim/tests/data/failed_write.toml", "gateway.unknown_as_not_executed");
+    let opened = document(&browser, &page, "");
+    assert!(opened.contains("only a failed write had this value: c"), "the message names no failed write");
+    let conflicts = opened.split("id=\"conflict\"").nth(1).unwrap().split("</ol>").next().unwrap();
+    assert!(conflicts.contains("(failed, but its value was read)"), "{conflicts}");
+}
+
+#[test]
 fn of_a_shard_that_is_served_too_early_the_config_that_moved_it_is_evidence() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();

@@ -9,6 +9,7 @@ use super::Remains;
 use super::hints::resolve;
 use crate::artifact::RunRequest;
 use crate::digest::Digest;
+use crate::failed_write::FailedWrite;
 use crate::outcome::{Outcome, Verdict, Violation};
 use crate::recorded::Line;
 use crate::runner::{RunError, RunOptions, thread_core_seconds};
@@ -178,7 +179,8 @@ fn linearizable(
         Linearizable::Violation => {
             let evidence: Vec<String> =
                 report.core.iter().take(EVIDENCE_MAX).map(|evidence| named(evidence, clients)).collect();
-            let message = format!("{partition}: {}", evidence.join("; "));
+            let mut message = format!("{partition}: {}", evidence.join("; "));
+            message.extend(FailedWrite::find(history, &report).map(|write| write.clause(clients)));
             let fingerprint = "kv.linearizable: violation".to_owned();
             Some((Verdict::Fail, Violation { oracle: "kv.linearizable".to_owned(), fingerprint, message }))
         }
