@@ -186,6 +186,26 @@ fn message_and_timeline_name_the_failed_write_whose_value_was_read() {
 }
 
 #[test]
+fn timeline_of_a_liveness_violation_opens_where_progress_stopped() {
+    let Some(browser) = browser() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let (page, artifact) =
+        page_and_artifact_of(directory.path(), "scenarios/swarm/kv.toml", "async.deadline_without_timer");
+    let artifact: Value = serde_json::from_reader(File::open(artifact).unwrap()).unwrap();
+    let reported = (artifact["sim_seconds"].as_f64().unwrap() * 1e6) as i64;
+    let opened = document(&browser, &page, "");
+    let selected = opened.split("id=\"selected\"").nth(1).unwrap().split("</div>").next().unwrap();
+    assert!(
+        selected.contains("progress stops: ") && selected.contains("is never acknowledged"),
+        "{selected}"
+    );
+    let chosen: i64 = says(&opened, "chosen").split_once(' ').unwrap().1.parse().unwrap();
+    let (left, right) = view(&opened);
+    assert!((left..right).contains(&chosen), "{chosen} is not in {left}..{right}");
+    assert!(chosen < reported - 10_000_000, "{chosen} is close to the report at {reported}");
+}
+
+#[test]
 fn of_a_shard_that_is_served_too_early_the_config_that_moved_it_is_evidence() {
     let Some(browser) = browser() else { return };
     let directory = tempfile::tempdir().unwrap();

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use eraft_checker::Role;
 
 use super::operations::Asked;
+use super::stall;
 use crate::outcome::Violation;
 use crate::scenario::places::{self, Place};
 use crate::scene::{Happening, Scene};
@@ -18,12 +19,12 @@ const EVIDENCE_MAX: usize = 40;
 
 /// What the message of a violation names.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Named {
-    lanes: Vec<String>,
+pub(super) struct Named {
+    pub(super) lanes: Vec<String>,
     places: BTreeSet<Place>,
     terms: Vec<u64>,
     indexes: Vec<u64>,
-    shards: Vec<u64>,
+    pub(super) shards: Vec<u64>,
     configs: Vec<u64>,
     /// Whether only events on the named nodes are evidence, because the violation is about one disk.
     is_own: bool,
@@ -32,7 +33,7 @@ struct Named {
 }
 
 impl Named {
-    fn of(message: &str) -> Self {
+    pub(super) fn of(message: &str) -> Self {
         let mut named = Self::default();
         let trimmed = |word: &str| word.trim_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned();
         let words: Vec<String> = message.split([' ', '@', '(']).map(trimmed).collect();
@@ -63,7 +64,7 @@ impl Named {
         let is_named = self.lanes.is_empty() || self.lanes.iter().any(|named| named == lane);
         let (low, high) = happening.indexes;
         match kind {
-            "violation" => true,
+            "violation" | stall::KIND => true,
             "down" | "up" | "opened" => is_named && self.is_there(lane),
             "applied" if self.is_of_shards(happening) || self.is_of_key(scene, happening) => true,
             _ if !self.is_there(lane) || (self.is_own && !is_named) => false,
@@ -76,7 +77,7 @@ impl Named {
     }
 
     /// Whether `lane` is in a group that is named, or no group is named.
-    fn is_there(&self, lane: &str) -> bool {
+    pub(super) fn is_there(&self, lane: &str) -> bool {
         let place = places::node_of(lane).map(Place::of);
         self.places.is_empty() || place.is_none_or(|place| self.places.contains(&place))
     }
@@ -135,13 +136,21 @@ pub(super) fn of(scene: &Scene, violation: &Violation, operations: &[Asked]) -> 
         .collect();
     // Starts and ends of processes only matter from the first event on that is about something else.
     let is_about_processes = |place: &usize| {
-        matches!(scene.kinds.word(scene.happenings[*place].kind), "down" | "up" | "opened" | "violation")
+        matches!(
+            scene.kinds.word(scene.happenings[*place].kind),
+            "down" | "up" | "opened" | "violation" | stall::KIND
+        )
     };
+    let stall =
+        found.iter().copied().find(|place| scene.kinds.word(scene.happenings[*place].kind) == stall::KIND);
     if let Some(first) = found.iter().position(|place| !is_about_processes(place)) {
         found.drain(..first);
     }
     // The last ones are nearest to what went wrong.
     found.drain(..found.len().saturating_sub(EVIDENCE_MAX));
+    if let Some(stall) = stall.filter(|stall| !found.contains(stall)) {
+        found.insert(0, stall);
+    }
     found
 }
 

@@ -6,6 +6,7 @@
 mod evidence;
 pub mod operations;
 mod page;
+mod stall;
 
 pub use crate::scene::{self, Scene, Stage, command, label, lexicon};
 pub use page::page;
@@ -47,7 +48,13 @@ pub fn draw(
     // only after the run, so for that kind of violation the timeline keeps the part around the
     // non-linearizable operation.
     let unplaceable = operations.iter().find(|operation| operation.role == Some(Role::Unplaceable));
-    scene.trim(unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin));
+    let phases = &request.plan.configuration.phases;
+    let stall =
+        outcome.violation.as_ref().and_then(|it| stall::Stall::find(&scene, it, phases, &outcome.history));
+    match stall {
+        Some(stall) => stall.focus(&mut scene),
+        None => scene.trim(unplaceable.filter(|_| outcome.is_complete).map(|operation| operation.begin)),
+    }
     Ok(Drawing {
         page: page(&shown, label, &scene, &operations),
         messages: scene.flights.len(),

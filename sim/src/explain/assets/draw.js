@@ -77,7 +77,7 @@ function makePainter(data, canvas) {
     const marks = new Map();
     const numbers = new Map(evidence.map((number, place) => [number, place + 1]));
     for (const thing of shown) if (thing.form === 'event' && numbers.has(thing.number)) drawNumber(thing, numbers.get(thing.number), view, x, marks);
-    for (const thing of things) if (thing.kind === 'violation' && inView(thing)) drawEnd(thing, height, x);
+    for (const thing of things) if ((thing.kind === 'violation' || thing.kind === 'stall') && inView(thing)) drawEnd(thing, height, x);
     drawSelected(view, x);
     drawAxis(width, height, view, x);
     drawNames(height, view);

@@ -103,8 +103,17 @@ async function start() {
   }
 
   // A violation found during the run is its last event. The history is checked after the run, so for that
-  // kind this is the non-linearizable operation, with any nearby operations that contradict it.
+  // kind this is the non-linearizable operation, with any nearby operations that contradict it. A liveness
+  // violation is reported long after progress stopped, so the view shows that earlier moment.
   function violation() {
+    const stall = things.find((thing) => thing.kind === 'stall');
+    if (stall) {
+      const half = readable(stall.begin, FIRST_SPAN / 2);
+      const left = Math.max(-0.1 * half, stall.begin - 0.7 * half);
+      show(left, left + 2 * half);
+      select(stall, true);
+      return;
+    }
     const last = things.find((thing) => thing.kind === 'violation');
     const guilty = last ?? things.find((thing) => thing.role === 'unplaceable');
     const span = scene.end > 2 * FIRST_SPAN ? FIRST_SPAN : scene.end;
