@@ -112,18 +112,22 @@ pub fn summary(rows: &[Shrinking]) -> String {
         .iter()
         .fold((0, 0), |(before, after), row| (before + row.before.faults, after + row.after.faults));
     let left = sorted(|row| row.after.faults as f64);
+    let operations = sorted(|row| row.after.operations as f64);
     let shrunk = sorted(|row| row.shrunk_seconds);
     let all = sorted(|row| row.found_seconds + row.shrunk_seconds + row.drawn_seconds);
     let median = |values: &[f64]| percentile(values, 50).unwrap_or(0.0);
     let most = |values: &[f64]| values.last().copied().unwrap_or(0.0);
     format!(
         "Of {} mutants, {before} fault events became {after}: {:.0}% fewer, with a median of {} left and at most {}. \
+         The median shrunk run has {} operations, and the largest {}. \
          Shrinking took {:.1} s in the median and at most {:.1} s; search, shrinking and drawing together {:.1} s and at \
          most {:.1} s.",
         rows.len(),
         100.0 * (1.0 - after as f64 / before.max(1) as f64),
         median(&left),
         most(&left),
+        median(&operations),
+        most(&operations),
         median(&shrunk),
         most(&shrunk),
         median(&all),
