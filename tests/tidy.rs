@@ -101,9 +101,14 @@ type Layers = &'static [&'static [&'static str]];
 /// The layers of `src/node/src/`.
 const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 
-/// The layers of `sim/pure/src/`: the records of a run, the invariants, and the schedulers and models.
-const PURE_SIM_LAYERS: Layers =
-    &[&["cpu", "digest", "trace", "coverage", "outcome"], &["invariants"], &["core", "shards", "model"]];
+/// The layers of `sim/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
+/// counterexamples.
+const PURE_SIM_LAYERS: Layers = &[
+    &["cpu", "digest", "trace", "coverage", "outcome"],
+    &["invariants"],
+    &["core", "shards", "model"],
+    &["counterexample"],
+];
 
 /// The layers of `sim/src/`: the re-exports of `sim/pure`, utilities, the description of a run, its execution and storage,
 /// the simulated cluster, the tools that work with many runs, and the commands.

@@ -2,6 +2,9 @@
 //!
 //! It contains the full plan as well as the seed, because the plan that a seed generates can change between commits.
 
+#[cfg(madsim)]
+pub(crate) mod finding;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,6 +12,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use eraft::untrusted::{self, excerpt};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -277,71 +281,105 @@ impl Artifact {
     /// Writes the artifact into `directory` under [`Self::file_name`].
     pub fn write_into(&self, directory: &Path) -> Result<PathBuf, ArtifactError> {
         let path = directory.join(self.file_name());
-        std::fs::create_dir_all(directory)
-            .map_err(|error| ArtifactError::Io(format!("{}: {error}", directory.display())))?;
+        create_directory(directory)?;
         self.write(&path)?;
         Ok(path)
     }
 
     /// Writes the artifact to `path`.
     pub fn write(&self, path: &Path) -> Result<(), ArtifactError> {
-        let text = self.text()?;
-        let failed = |error: std::io::Error| ArtifactError::Io(format!("{}: {error}", path.display()));
-        let mut file = File::create(path).map_err(failed)?;
-        file.write_all(text.as_bytes()).map_err(|error| {
-            // A partial artifact is useless, and the disk may be full.
-            if path.is_file() {
-                let _ = std::fs::remove_file(path);
-            }
-            failed(error)
-        })
+        write_text(path, &self.text()?)
     }
 
     /// Serializes the artifact as JSON.
     pub fn text(&self) -> Result<String, ArtifactError> {
-        let text = serde_json::to_string_pretty(self);
-        text.map(|text| text + "\n").map_err(|error| ArtifactError::Malformed(error.to_string()))
+        json_text(self)
     }
 
     /// Reads an artifact.
     pub fn read(path: &Path) -> Result<Self, ArtifactError> {
-        let file = path.display();
-        let text = read_text(path).map_err(|error| {
-            let place = scenario::elsewhere(path).filter(|_| !path.exists());
-            let place =
-                place.map_or_else(String::new, |place| format!("; did you mean {}?", place.display()));
-            ArtifactError::Io(format!("{file}: {error}{place}"))
-        })?;
-        Self::parse(&text).map_err(|reason| {
-            let is_scenario = path.extension().is_some_and(|extension| extension == "toml");
-            let note = if is_scenario { "; to run a scenario, use `cargo sim run`" } else { "" };
-            ArtifactError::Malformed(format!("{file}{reason}{note}"))
-        })
+        read_with(path, Self::parse)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        struct Head {
-            format: u32,
+        if Head::parse(text)?.counterexample.is_some() {
+            return Err(
+                ": this artifact comes from `cargo sim core` or `cargo sim model`, not from a simulated \
+                        cluster; only `replay`, `shrink` and `explain` accept it"
+                    .to_owned(),
+            );
         }
-        let at = |error: serde_json::Error| {
-            format!(":{}:{}: not an artifact: {error}", error.line(), error.column())
-        };
-        let head: Head = serde_json::from_str(text).map_err(at)?;
+        let mut artifact: Self = serde_json::from_str(text).map_err(malformed_at)?;
+        artifact.plan.configuration.check().map_err(|why| format!(": {why}"))?;
+        scenario::check_repeats(&artifact.plan.steps).map_err(|why| format!(": steps: {why}"))?;
+        let written: Value = serde_json::from_str(text).map_err(malformed_at)?;
+        let understood = serde_json::to_value(&artifact.plan).map_err(malformed_at)?;
+        ignored(&written["plan"], &understood, "", &mut artifact.unknown);
+        Ok(artifact)
+    }
+}
+
+/// The keys that determine how the rest of an artifact is read.
+#[derive(Deserialize)]
+struct Head {
+    format: u32,
+    /// Present in the artifacts of the pure schedulers and the model checker.
+    counterexample: Option<IgnoredAny>,
+}
+
+impl Head {
+    fn parse(text: &str) -> Result<Self, String> {
+        let head: Self = serde_json::from_str(text).map_err(malformed_at)?;
         if head.format != ARTIFACT_FORMAT {
             let found = head.format;
             return Err(format!(
                 ": format {found}, but this eraft-sim reads {ARTIFACT_FORMAT}; use the version that wrote it"
             ));
         }
-        let mut artifact: Self = serde_json::from_str(text).map_err(at)?;
-        artifact.plan.configuration.check().map_err(|why| format!(": {why}"))?;
-        scenario::check_repeats(&artifact.plan.steps).map_err(|why| format!(": steps: {why}"))?;
-        let written: Value = serde_json::from_str(text).map_err(at)?;
-        let understood = serde_json::to_value(&artifact.plan).map_err(at)?;
-        ignored(&written["plan"], &understood, "", &mut artifact.unknown);
-        Ok(artifact)
+        Ok(head)
     }
+}
+
+/// Formats a JSON error so that it can follow the file's name.
+fn malformed_at(error: serde_json::Error) -> String {
+    format!(":{}:{}: not an artifact: {error}", error.line(), error.column())
+}
+
+fn json_text(artifact: &impl Serialize) -> Result<String, ArtifactError> {
+    let text = serde_json::to_string_pretty(artifact);
+    text.map(|text| text + "\n").map_err(|error| ArtifactError::Malformed(error.to_string()))
+}
+
+fn create_directory(directory: &Path) -> Result<(), ArtifactError> {
+    std::fs::create_dir_all(directory)
+        .map_err(|error| ArtifactError::Io(format!("{}: {error}", directory.display())))
+}
+
+fn write_text(path: &Path, text: &str) -> Result<(), ArtifactError> {
+    let failed = |error: std::io::Error| ArtifactError::Io(format!("{}: {error}", path.display()));
+    let mut file = File::create(path).map_err(failed)?;
+    file.write_all(text.as_bytes()).map_err(|error| {
+        // A partial artifact is useless, and the disk may be full.
+        if path.is_file() {
+            let _ = std::fs::remove_file(path);
+        }
+        failed(error)
+    })
+}
+
+/// Reads the file at `path` and parses it. An error from `parse` is appended to the file's name.
+fn read_with<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, ArtifactError> {
+    let file = path.display();
+    let text = read_text(path).map_err(|error| {
+        let place = scenario::elsewhere(path).filter(|_| !path.exists());
+        let place = place.map_or_else(String::new, |place| format!("; did you mean {}?", place.display()));
+        ArtifactError::Io(format!("{file}: {error}{place}"))
+    })?;
+    parse(&text).map_err(|reason| {
+        let is_scenario = path.extension().is_some_and(|extension| extension == "toml");
+        let note = if is_scenario { "; to run a scenario, use `cargo sim run`" } else { "" };
+        ArtifactError::Malformed(format!("{file}{reason}{note}"))
+    })
 }
 
 /// Reads an artifact file. An oversized regular file is rejected without being read.

@@ -2,6 +2,8 @@
 //! state machines, and models for the model checker. The `eraft-sim` crate re-exports these modules.
 
 pub mod core;
+#[doc(hidden)]
+pub mod counterexample;
 pub mod coverage;
 pub mod cpu;
 pub mod digest;

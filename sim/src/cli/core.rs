@@ -2,12 +2,15 @@
 //! store.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use eraft::mutants::{Layer, Mutant, Mutants};
+use eraft_sim_pure::counterexample::Counterexample;
 
 use super::Failure;
+use super::finding::{Saved, WithArtifact};
 use super::output::{self, Output};
 use crate::core::{self, CoreViolation, Options, Verdict};
 use crate::mutants::SHARDED_GROUPS;
@@ -37,6 +40,9 @@ pub(super) struct Arguments {
     /// Enable a mutant (a deliberately injected bug).
     #[arg(long, value_name = "ID", env = "ERAFT_MUTANT")]
     mutant: Option<String>,
+    /// Directory for the artifact if a violation is found.
+    #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
+    out: PathBuf,
     /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
@@ -83,11 +89,17 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     };
     let is_json = Output::or_default(arguments.output) == Output::Json;
     let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} per second)");
-    let (mut facts, violation, verdict) = match arguments.machine {
+    let save = |found: Option<&CoreViolation>, record: fn(u64, Mutants) -> Option<Counterexample>| {
+        found.map_or_else(Saved::default, |&CoreViolation { seed, .. }| {
+            Saved::new(record(seed, mutants), Some(seed), arguments.mutant.clone(), mutants, &arguments.out)
+        })
+    };
+    let (mut facts, violation, verdict, saved) = match arguments.machine {
         Machine::Raft => {
             let report = core::run(&options);
+            let saved = save(report.violation.as_ref(), Counterexample::of_raft_seed);
             if is_json {
-                output::json(out, &report)?;
+                output::json(out, &WithArtifact { report: &report, saved: &saved })?;
             }
             let facts = vec![
                 ("seeds", report.seeds.to_string()),
@@ -100,24 +112,26 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
                 ("changes", report.changes.to_string()),
                 ("changes rejected", report.changes_refused.to_string()),
             ];
-            (facts, report.violation, report.verdict)
+            (facts, report.violation, report.verdict, saved)
         }
         Machine::Shard => {
             let report = shards::run(&options);
+            let saved = save(report.violation.as_ref(), Counterexample::of_shard_seed);
             if is_json {
-                output::json(out, &report)?;
+                output::json(out, &WithArtifact { report: &report, saved: &saved })?;
             }
             let mut facts = vec![
                 ("seeds", report.seeds.to_string()),
                 ("steps", rate(report.steps, report.steps_per_second)),
             ];
             facts.extend(report.counts.iter().map(|(name, count)| (*name, count.to_string())));
-            (facts, report.violation, report.verdict)
+            (facts, report.violation, report.verdict, saved)
         }
     };
     if !is_json {
         facts.push(("verdict", verdict.word().to_owned()));
         facts.extend(violation.iter().flat_map(told));
+        facts.extend(saved.facts());
         output::facts(out, &facts)?;
     }
     Ok(u8::from(verdict != Verdict::Pass))

@@ -9,7 +9,8 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::records::check_writable;
-use crate::explain;
+use crate::artifact::finding::{AnyArtifact, Finding};
+use crate::explain::{self, Drawing};
 use crate::runner::Simulate;
 
 #[derive(Debug, Args)]
@@ -38,6 +39,9 @@ struct Report<'a> {
     bytes: usize,
     /// Whether the run's digest matches the artifact's.
     digest_same: bool,
+    /// The steps of a scheduler's or model's counterexample.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    schedule: &'a [String],
 }
 
 pub(super) fn execute(
@@ -45,9 +49,33 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
-    let (artifact, request) = super::read_artifact(&arguments.artifact)?;
+    let artifact = match AnyArtifact::read(&arguments.artifact)? {
+        AnyArtifact::Cluster(artifact) => artifact,
+        AnyArtifact::Finding(finding) => return explain_finding(arguments, &finding, out),
+    };
+    let request = super::request_of(&arguments.artifact, &artifact)?;
     check_writable(&arguments.html)?;
     let drawing = explain::draw(simulate, &artifact, &request, &arguments.artifact.display().to_string())?;
+    write(arguments, &drawing, &[], out)
+}
+
+fn explain_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
+    let mutants = super::finding::mutants_of(&arguments.artifact, finding)?;
+    check_writable(&arguments.html)?;
+    let replay = finding.counterexample.replay(mutants);
+    let (page, messages) = explain::finding::timeline(finding, &replay, &arguments.artifact);
+    let drawing =
+        Drawing { page, messages, operations: 0, is_same: super::finding::is_same(finding, &replay) };
+    write(arguments, &drawing, &explain::finding::listing(&replay), out)
+}
+
+/// Writes the page, and prints `schedule` and a summary.
+fn write(
+    arguments: &Arguments,
+    drawing: &Drawing,
+    schedule: &[String],
+    out: &mut impl Write,
+) -> Result<u8, Failure> {
     let html = arguments.html.display();
     std::fs::write(&arguments.html, &drawing.page)
         .map_err(|error| Failure::usage(format!("{html}: {error}")))?;
@@ -58,10 +86,12 @@ pub(super) fn execute(
             operations: drawing.operations,
             bytes: drawing.page.len(),
             digest_same: drawing.is_same,
+            schedule,
         };
         output::json(out, &report)?;
         return Ok(0);
     }
+    schedule.iter().try_for_each(|line| output::line(out, line))?;
     writeln!(
         out,
         "{}: {} messages, {} operations, {} bytes",

@@ -6,6 +6,7 @@ mod core;
 mod corpus;
 mod diff;
 mod explain;
+mod finding;
 mod forever;
 mod fuzz;
 mod list;
@@ -244,12 +245,11 @@ fn check_mutant_of(artifact: &Path, id: Option<&str>) -> Result<(), Failure> {
     })
 }
 
-/// Reads an artifact and the request that reproduces its run.
-fn read_artifact(path: &Path) -> Result<(Artifact, RunRequest), Failure> {
-    let artifact = Artifact::read(path)?;
+/// Returns the request that reproduces the run of the artifact at `path`.
+fn request_of(path: &Path, artifact: &Artifact) -> Result<RunRequest, Failure> {
     let request = artifact.request()?;
     check_mutant_of(path, request.mutant.as_deref())?;
-    Ok((artifact, request))
+    Ok(request)
 }
 
 /// Rejects a mutant that has no effect at `layer`, and names the commands that can find it.

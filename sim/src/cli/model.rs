@@ -1,12 +1,15 @@
 //! The `model` command, which runs the model checker on the Raft core and the state machines.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use eraft::mutants::{Layer, Mutants};
+use eraft_sim_pure::counterexample::Counterexample;
 
 use super::Failure;
+use super::finding::{Saved, WithArtifact};
 use super::output::{self, Output};
 use crate::model::bounds::Bounds;
 use crate::model::{ModelReport, Options, run, specs};
@@ -36,6 +39,9 @@ pub(super) struct Arguments {
     /// Number of models to check in parallel [default: the number of CPUs].
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024), env = "ERAFT_JOBS")]
     jobs: Option<u16>,
+    /// Directory for the artifact if a violation is found.
+    #[arg(long, value_name = "DIR", default_value = "artifacts", env = "ERAFT_OUT")]
+    out: PathBuf,
     /// Output format.
     #[arg(short, long, value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
@@ -54,15 +60,20 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     }
     let mutants = mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get);
-    let report = run(&Options {
+    let options = Options {
         only: arguments.only.clone(),
         jobs: arguments.jobs.map_or(processors, usize::from),
         time_max: arguments.seconds.map(Duration::from_secs),
         bounds: arguments.bound.clone(),
         mutants,
+    };
+    let report = run(&options);
+    let found = report.models.iter().find_map(|model| Counterexample::of_model(model, &options));
+    let saved = found.map_or_else(Saved::default, |found| {
+        Saved::new(Some(found), None, arguments.mutant.clone(), mutants, &arguments.out)
     });
     match Output::or_default(arguments.output) {
-        Output::Json => output::json(out, &report)?,
+        Output::Json => output::json(out, &WithArtifact { report: &report, saved: &saved })?,
         output @ (Output::Table | Output::Plain) => {
             let rows: Vec<_> = report.models.iter().map(row).collect();
             output::rows(
@@ -83,6 +94,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
                     }
                 }
             }
+            output::facts(out, &saved.facts())?;
             let verdict = report.verdict.word();
             writeln!(out, "{} distinct states in {:.1} s: {verdict}", report.distinct, report.seconds)?;
         }

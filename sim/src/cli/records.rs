@@ -30,6 +30,11 @@ pub(super) struct Records {
 }
 
 impl Records {
+    /// Whether any output file was requested.
+    pub(super) fn is_requested(&self) -> bool {
+        self.trace.is_some() || self.history.is_some()
+    }
+
     /// Checks that the output files are writable before the run starts.
     pub(super) fn check(&self) -> Result<(), Failure> {
         [&self.trace, &self.history].into_iter().flatten().try_for_each(|path| check_writable(path))

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::records::Records;
+use crate::artifact::finding::AnyArtifact;
 use crate::artifact::{Artifact, RunRequest, Versions};
 use crate::comparison::{Difference, Told};
 use crate::fuzz::{Line, replay_command};
@@ -77,7 +78,25 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
-    let (artifact, request) = super::read_artifact(&arguments.artifact)?;
+    let artifact = match AnyArtifact::read(&arguments.artifact)? {
+        AnyArtifact::Cluster(artifact) => artifact,
+        AnyArtifact::Finding(_) if arguments.until.is_some() || arguments.records.is_requested() => {
+            return Err(Failure::usage(format!(
+                "{}: --until, --trace and --history apply only to simulated clusters; `cargo sim explain` lists the \
+                 steps of this artifact",
+                arguments.artifact.display()
+            )));
+        }
+        AnyArtifact::Finding(finding) => {
+            return super::finding::replay(
+                &arguments.artifact,
+                &finding,
+                Output::or_default(arguments.output),
+                out,
+            );
+        }
+    };
+    let request = super::request_of(&arguments.artifact, &artifact)?;
     arguments.records.check()?;
     let trace = arguments.records.trace.clone();
     let options = RunOptions { trace, until_ms: arguments.until, ..RunOptions::default() };

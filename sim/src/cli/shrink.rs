@@ -14,13 +14,17 @@ use serde::Serialize;
 use super::Failure;
 use super::output::{self, Output};
 use super::records::check_writable;
+use crate::artifact::finding::{AnyArtifact, Finding};
 use crate::artifact::{Artifact, shell_word};
+use crate::explain;
 use crate::fuzz::replay_command;
-use crate::outcome::Verdict;
+use crate::outcome::{Verdict, Violation};
 use crate::runner::Simulate;
 use crate::shrink::{Effort, RUNS_MAX, SECONDS_MAX, ShrinkError, Size, operations_of, shrink};
 use crate::words;
 
+/// The default of `--runs-max` for a scheduler's or model's counterexample, whose runs take about a millisecond.
+const FINDING_RUNS_MAX: u64 = 200_000;
 /// The refresh interval of the progress spinner.
 const TICK: Duration = Duration::from_millis(200);
 
@@ -44,9 +48,9 @@ pub(super) struct Arguments {
     /// Time limit in seconds. A search that finishes within the limit gives the same result on every machine.
     #[arg(long, value_name = "S", default_value_t = SECONDS_MAX, env = "ERAFT_SECONDS")]
     seconds: u64,
-    /// Maximum number of candidate plans to try.
-    #[arg(long, value_name = "N", default_value_t = RUNS_MAX, env = "ERAFT_RUNS_MAX")]
-    runs_max: u64,
+    /// Maximum number of candidate plans to try [default: 2000, or 200000 for an artifact of `core` or `model`].
+    #[arg(long, value_name = "N", env = "ERAFT_RUNS_MAX")]
+    runs_max: Option<u64>,
     /// Output format.
     #[arg(long = "format", value_enum, env = "ERAFT_OUTPUT")]
     output: Option<Output>,
@@ -73,13 +77,34 @@ struct Report {
     schedule: Vec<String>,
 }
 
+/// The result of shrinking a scheduler's or model's counterexample.
+#[derive(Debug, Serialize)]
+struct FindingReport {
+    artifact: PathBuf,
+    #[serde(flatten)]
+    violation: Violation,
+    seed: Option<u64>,
+    before: Steps,
+    after: Steps,
+    runs: u64,
+    out_of_runs: bool,
+    ended_early: bool,
+    wall_seconds: f64,
+    schedule: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Steps {
+    steps: usize,
+}
+
 /// `x.json` becomes `x.min.json`.
 fn beside(path: &Path) -> PathBuf {
     path.with_extension("min.json")
 }
 
 /// Returns the shell command that renders an artifact's timeline.
-fn draw_command(artifact: &Path) -> String {
+pub(super) fn draw_command(artifact: &Path) -> String {
     let word = |path: &Path| shell_word(&path.to_string_lossy()).into_owned();
     format!("cargo sim explain {} --html {}", word(artifact), word(&artifact.with_extension("html")))
 }
@@ -89,7 +114,11 @@ pub(super) fn execute(
     simulate: Simulate,
     out: &mut impl Write,
 ) -> Result<u8, Failure> {
-    let (artifact, request) = super::read_artifact(&arguments.artifact)?;
+    let artifact = match AnyArtifact::read(&arguments.artifact)? {
+        AnyArtifact::Cluster(artifact) => artifact,
+        AnyArtifact::Finding(finding) => return shrink_finding(arguments, &finding, out),
+    };
+    let request = super::request_of(&arguments.artifact, &artifact)?;
     let file = arguments.artifact.display();
     let Some(violation) = &artifact.violation else {
         return Err(Failure::usage(format!("{file}: its run passed, so there is nothing to shrink")));
@@ -106,7 +135,8 @@ pub(super) fn execute(
     let path = arguments.out.clone().unwrap_or_else(|| beside(&arguments.artifact));
     check_writable(&path)?;
     let begun = Instant::now();
-    let effort = Effort { jobs: super::jobs(arguments.jobs), runs_max: arguments.runs_max };
+    let effort =
+        Effort { jobs: super::jobs(arguments.jobs), runs_max: arguments.runs_max.unwrap_or(RUNS_MAX) };
     let stop = Arc::<AtomicBool>::default();
     super::end_on_interrupt(&stop)?;
     let bar = progress();
@@ -150,6 +180,76 @@ pub(super) fn execute(
     Ok(0)
 }
 
+fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write) -> Result<u8, Failure> {
+    let mutants = super::finding::mutants_of(&arguments.artifact, finding)?;
+    let path = arguments.out.clone().unwrap_or_else(|| beside(&arguments.artifact));
+    check_writable(&path)?;
+    let (begun, runs_max) = (Instant::now(), arguments.runs_max.unwrap_or(FINDING_RUNS_MAX));
+    let stop = Arc::<AtomicBool>::default();
+    super::end_on_interrupt(&stop)?;
+    let bar = progress();
+    let shrunk = finding.counterexample.shrink(mutants, &finding.violation.fingerprint, &|runs, steps| {
+        bar.set_message(format!("{runs} runs, {steps} steps"));
+        let is_late = stop.load(Ordering::Relaxed) || begun.elapsed().as_secs() >= arguments.seconds;
+        if is_late || runs >= runs_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    bar.finish_and_clear();
+    let file = arguments.artifact.display();
+    let shrunk = shrunk.ok_or_else(|| {
+        let (oracle, replay) = (&finding.violation.oracle, replay_command(&arguments.artifact));
+        let message = format!(
+            "{file}: its run no longer fails with {oracle} as recorded; `{replay}` shows the new result"
+        );
+        Failure { code: 1, message }
+    })?;
+    let (mut smaller, replay) =
+        Finding::new(shrunk.counterexample, finding.seed, finding.mutant.clone(), mutants).ok_or_else(
+            || Failure::internal(format!("{file}: the shrunk steps do not reproduce the violation")),
+        )?;
+    let (before, after) = (finding.counterexample.steps(), smaller.counterexample.steps());
+    smaller.shrunk_from = finding.shrunk_from.or(Some(before));
+    smaller.write(&path)?;
+    let out_of_runs = !shrunk.is_complete && shrunk.runs >= runs_max;
+    let report = FindingReport {
+        artifact: path,
+        violation: smaller.violation,
+        seed: finding.seed,
+        before: Steps { steps: before },
+        after: Steps { steps: after },
+        runs: shrunk.runs,
+        out_of_runs,
+        ended_early: !shrunk.is_complete && !out_of_runs,
+        wall_seconds: begun.elapsed().as_secs_f64(),
+        schedule: explain::finding::listing(&replay),
+    };
+    if Output::or_default(arguments.output) == Output::Json {
+        return output::json(out, &report).map(|()| 0);
+    }
+    let budget = stop_reason(report.ended_early, report.out_of_runs);
+    let facts = [
+        ("violation", format!("{}: {}", report.violation.oracle, report.violation.message)),
+        ("found by", finding.title()),
+        ("steps", format!("{before} -> {after}")),
+        ("tried", format!("{} plans in {:.1} s{budget}", report.runs, report.wall_seconds)),
+        ("artifact", report.artifact.display().to_string()),
+        ("reproduce", replay_command(&report.artifact)),
+        ("timeline", draw_command(&report.artifact)),
+    ];
+    output::facts(out, &facts)?;
+    writeln!(out)?;
+    report.schedule.iter().try_for_each(|line| output::line(out, line))?;
+    Ok(0)
+}
+
+/// The suffix that says why a search did not finish.
+fn stop_reason(ended_early: bool, out_of_runs: bool) -> &'static str {
+    match (ended_early, out_of_runs) {
+        (true, _) => "; stopped early; shrink the result again to continue",
+        (false, true) => "; stopped at --runs-max",
+        (false, false) => "",
+    }
+}
+
 fn progress() -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
@@ -172,11 +272,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             report.seed
         ),
     };
-    let budget = match (report.ended_early, report.out_of_runs) {
-        (true, _) => "; stopped early; shrink the result again to continue",
-        (false, true) => "; stopped at --runs-max",
-        (false, false) => "",
-    };
+    let budget = stop_reason(report.ended_early, report.out_of_runs);
     output::facts(
         out,
         &[
@@ -221,7 +317,7 @@ mod tests {
 
     fn arguments(artifact: PathBuf, out: Option<PathBuf>) -> Arguments {
         let output = Some(Output::Plain);
-        Arguments { artifact, out, jobs: Some(1), seconds: SECONDS_MAX, runs_max: RUNS_MAX, output }
+        Arguments { artifact, out, jobs: Some(1), seconds: SECONDS_MAX, runs_max: None, output }
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! digest. Recording adds no events, so the digest is unchanged.
 
 mod evidence;
+#[cfg(madsim)]
+pub(crate) mod finding;
 pub mod operations;
 mod page;
 mod stall;

@@ -10,6 +10,7 @@ use super::evidence;
 use super::operations::Asked;
 use crate::artifact::Artifact;
 use crate::fuzz::{replay_command, shrink_command};
+use crate::outcome::Violation;
 use crate::scenario::places;
 use crate::scene::Scene;
 use crate::words;
@@ -31,34 +32,59 @@ const SCRIPT: [&str; 7] = [
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
 /// name.
 pub fn page(artifact: &Artifact, file: &str, scene: &Scene, operations: &[Asked]) -> String {
-    let (style, script) = ([html::STYLE, STYLE].concat(), html::script(&SCRIPT));
     let violation = artifact.violation.as_ref();
-    let oracle = violation.map_or("the run passes", |violation| &violation.oracle);
     let found = violation.map(|violation| (violation, artifact.sim_seconds));
-    let (nodes, _) = artifact.plan.configuration.names();
-    let data = json!({
-        "story": words::of_plan(&artifact.plan, &artifact.hits, found),
-        "again": again(artifact, file),
-        "evidence": violation.map(|violation| evidence::of(scene, violation, operations)).unwrap_or_default(),
-        "operations": operations,
-        // Which lanes are nodes, and what a node's number in another's state is called.
-        "isNode": scene.lanes.iter().map(|lane| nodes.iter().any(|node| node == lane)).collect::<Vec<_>>(),
-        "names": names(&nodes),
-        "stateNames": ["term", "vote", "role", "leader", "last index", "last term", "log starts after", "commit", "applying"],
-        "roleNames": ["follower", "pre-candidate", "candidate", "leader"],
-        "scene": scene,
-    });
-    html::fill(PAGE, |name| match name {
-        "policy" => html::policy(&style, &script),
-        "oracle" => html::escape(oracle),
-        "title" => html::escape(&format!("{}, seed {}", artifact.scenario, artifact.seed_in_words())),
-        "message" => html::escape(violation.map_or("", |violation| &violation.message)),
-        "version" => env!("CARGO_PKG_VERSION").to_owned(),
-        "style" => style.clone(),
-        "data" => html::json(&json!(html::compressed(&data))),
-        "script" => script.clone(),
-        other => unreachable!("the page has no part {other}"),
-    })
+    let content = Content {
+        title: format!("{}, seed {}", artifact.scenario, artifact.seed_in_words()),
+        violation,
+        story: words::of_plan(&artifact.plan, &artifact.hits, found),
+        again: again(artifact, file),
+        nodes: artifact.plan.configuration.names().0,
+    };
+    content.page(scene, operations)
+}
+
+/// The parts of a page that depend on the kind of artifact.
+pub(super) struct Content<'a> {
+    pub title: String,
+    pub violation: Option<&'a Violation>,
+    /// The sentences that describe the run.
+    pub story: Vec<String>,
+    /// The commands that reproduce the run.
+    pub again: Vec<String>,
+    /// The lanes that belong to Raft nodes.
+    pub nodes: Vec<String>,
+}
+
+impl Content<'_> {
+    pub fn page(self, scene: &Scene, operations: &[Asked]) -> String {
+        let Self { title, violation, story, again, nodes } = self;
+        let (style, script) = ([html::STYLE, STYLE].concat(), html::script(&SCRIPT));
+        let oracle = violation.map_or("the run passes", |violation| &violation.oracle);
+        let data = json!({
+            "story": story,
+            "again": again,
+            "evidence": violation.map(|violation| evidence::of(scene, violation, operations)).unwrap_or_default(),
+            "operations": operations,
+            // Which lanes are nodes, and what a node's number in another's state is called.
+            "isNode": scene.lanes.iter().map(|lane| nodes.iter().any(|node| node == lane)).collect::<Vec<_>>(),
+            "names": names(&nodes),
+            "stateNames": ["term", "vote", "role", "leader", "last index", "last term", "log starts after", "commit", "applying"],
+            "roleNames": ["follower", "pre-candidate", "candidate", "leader"],
+            "scene": scene,
+        });
+        html::fill(PAGE, |name| match name {
+            "policy" => html::policy(&style, &script),
+            "oracle" => html::escape(oracle),
+            "title" => html::escape(&title),
+            "message" => html::escape(violation.map_or("", |violation| &violation.message)),
+            "version" => env!("CARGO_PKG_VERSION").to_owned(),
+            "style" => style.clone(),
+            "data" => html::json(&json!(html::compressed(&data))),
+            "script" => script.clone(),
+            other => unreachable!("the page has no part {other}"),
+        })
+    }
 }
 
 /// The nodes' names by their numbers.

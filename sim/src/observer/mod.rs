@@ -7,7 +7,7 @@ mod gateway;
 mod group;
 mod kv;
 mod ledger;
-mod scene;
+pub(crate) mod scene;
 mod seen;
 mod spelled;
 mod triggers;

@@ -16,7 +16,7 @@ const ROLE: usize = 2;
 const COMMIT: usize = 7;
 
 /// An event of node `lane`.
-pub(super) fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
+pub(crate) fn event(scene: &mut Scene, at: u64, lane: &str, event: &Event<'_>) {
     match event {
         Event::Opened { raft, applied, .. } => {
             let text =
@@ -200,7 +200,7 @@ fn numbers(raft: &Raft) -> [u64; STATE_NUMBERS] {
 }
 
 /// An event of the scenario or of a client, as the trace has it.
-pub(super) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
+pub(crate) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &str) {
     match (lane, kind) {
         ("world", "fault.end") => scene.finish(at, text, ""),
         ("world", "violation") => {

@@ -93,7 +93,12 @@ impl World {
 
     fn change(&mut self, leader: usize) -> Result<(), Violation> {
         let Some(raft) = &self.nodes[leader].raft else { return Ok(()) };
-        let mut to = wanted(raft.membership(), self.nodes.len(), &mut self.dice);
+        let to = wanted(raft.membership(), self.nodes.len(), &mut self.dice);
+        self.request_change(leader, to)
+    }
+
+    /// Asks `leader` to change the membership to the voters and learners of `to`.
+    pub(super) fn request_change(&mut self, leader: usize, mut to: Membership) -> Result<(), Violation> {
         let members = to.members();
         to.records.retain(|node, _| members.contains(node));
         for node in members {

@@ -1,7 +1,7 @@
 //! The scheduler's random number generator: one SplitMix64 sequence per run, determined by the seed alone.
 
 /// A fast, seeded random number generator.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Dice(u64);
 
 impl Dice {

@@ -11,9 +11,14 @@ pub(crate) mod dice;
 mod liveness;
 pub(crate) mod node;
 pub(crate) mod quiet;
+mod recording;
 mod replace;
+pub(crate) mod replay;
 pub(crate) mod seeds;
+pub(crate) mod steps;
+pub(crate) mod story;
 mod swarm;
+pub(crate) mod words;
 mod world;
 
 use std::collections::BTreeMap;

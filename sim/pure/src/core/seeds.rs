@@ -50,15 +50,21 @@ pub(crate) fn caught<T: Tally>(
     run: impl FnOnce() -> (T, Result<(), Violation>),
 ) -> (T, Option<CoreViolation>) {
     note_step(0);
-    let (total, result) = quiet::catch(run).unwrap_or_else(|message| {
-        let violation = Violation {
-            oracle: "sim.panic".into(),
-            fingerprint: format!("sim.panic: {}", without_numbers(&message)),
-            message,
-        };
-        (T::of_steps(STEP.get()), Err(violation))
-    });
+    let (total, result) =
+        quiet::catch(run).unwrap_or_else(|message| (T::of_steps(STEP.get()), Err(panic_violation(message))));
     (total, result.err().map(|violation| CoreViolation { seed, step: STEP.get(), violation }))
+}
+
+/// The oracle that reports panics.
+pub(crate) const PANIC: &str = "sim.panic";
+
+/// The violation for a panic with this message.
+pub(crate) fn panic_violation(message: String) -> Violation {
+    Violation {
+        oracle: PANIC.into(),
+        fingerprint: format!("{PANIC}: {}", without_numbers(&message)),
+        message,
+    }
 }
 
 /// `text` with every number replaced by `#`.

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_raft::{
-    Base, Effect, Input, Membership, Message, Position, Raft, Refusal, RequestId, Timer, quorum,
+    Base, Config, Effect, Input, Membership, Message, Position, Raft, Refusal, RequestId, Timer, quorum,
 };
 
 use super::Stats;
 use super::dice::Dice;
 use super::node::{Node, State};
+use super::recording::Recording;
+use super::steps::{self, Event};
 use super::swarm::{Action, Swarm, first_store};
 use crate::invariants::{Kind, Suite, Violation};
 
@@ -35,7 +37,7 @@ const fn commands() -> [u8; 256] {
 }
 
 /// A packet in flight between nodes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Packet {
     Message {
         from: NodeId,
@@ -53,10 +55,10 @@ pub(super) enum Packet {
 }
 
 /// The sender of a snapshot, and its term at the time of the offer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Stream {
-    node: NodeId,
-    incarnation: u64,
+    pub(super) node: NodeId,
+    pub(super) incarnation: u64,
     term: Term,
 }
 
@@ -70,15 +72,22 @@ pub(super) struct World {
     pub(super) dice: Dice,
     /// The side of the partition that each node is on. Nodes on different sides hear nothing of each other.
     side: Vec<bool>,
-    pub(super) mutants: Mutants,
+    /// The configuration of all nodes, apart from their IDs.
+    pub(super) config: Config,
     effects: Vec<Effect>,
-    requests: u64,
+    pub(super) requests: u64,
+    pub(super) recording: Option<Box<Recording>>,
 }
 
 impl World {
     pub(super) fn new(seed: u64, mutants: Mutants, suite: Suite) -> Self {
         let mut dice = Dice::new(seed);
         let swarm = Swarm::draw(&mut dice);
+        let config = swarm.config(NodeId(1), mutants);
+        Self::with(swarm, dice, config, suite)
+    }
+
+    pub(super) fn with(swarm: Swarm, dice: Dice, config: Config, suite: Suite) -> Self {
         let node = |id| Node::with_disk(&swarm.membership, first_store(NodeId(id)));
         Self {
             nodes: (1..=swarm.nodes as u64).map(node).collect(),
@@ -88,9 +97,10 @@ impl World {
             side: vec![false; swarm.nodes],
             swarm,
             dice,
-            mutants,
+            config,
             effects: Vec::new(),
             requests: 0,
+            recording: None,
         }
     }
 
@@ -139,15 +149,12 @@ impl World {
                 let kept = if self.dice.percent(50) { 0 } else { self.dice.below(durable as usize + 1) };
                 self.compact(node, Index(durable - kept as u64))
             }
-            Action::Crash => self.crash(node),
+            Action::Crash => self.crash(node, false),
             Action::LoseState => {
                 if !self.others_have_state(node) {
                     return Ok(());
                 }
-                let members = Arc::new(self.swarm.membership.clone());
-                self.nodes[node].disk.state = State { members, ..State::default() };
-                self.suite.state_is_bad(NodeId(node as u64 + 1));
-                self.crash(node)
+                self.crash(node, true)
             }
             Action::ReplaceDisk => self.replace_disk(node),
             Action::Change => self.change_members(),
@@ -165,10 +172,23 @@ impl World {
         }
     }
 
-    fn crash(&mut self, node: usize) -> Result<(), Violation> {
+    fn crash(&mut self, node: usize, loses_state: bool) -> Result<(), Violation> {
         let kept = self.dice.below(self.nodes[node].writes() + 1);
-        self.nodes[node].crash(kept);
+        self.power_off(node, kept, loses_state);
         if self.dice.percent(self.swarm.restart_at_once_percent) { self.start(node) } else { Ok(()) }
+    }
+
+    /// Stops `node` with the first `kept` of its pending writes on disk.
+    pub(super) fn power_off(&mut self, node: usize, kept: usize, loses_state: bool) {
+        if self.nodes[node].raft.is_some() || loses_state {
+            self.note_event(node, Event::Crash { writes_kept: kept, loses_state });
+        }
+        if loses_state {
+            let members = Arc::new(self.swarm.membership.clone());
+            self.nodes[node].disk.state = State { members, ..State::default() };
+            self.suite.state_is_bad(NodeId(node as u64 + 1));
+        }
+        self.nodes[node].crash(kept);
     }
 
     /// Whether the group can do without the state of `node`: only a node with a state can lead, and send its state to
@@ -195,10 +215,14 @@ impl World {
     pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let id = NodeId(node as u64 + 1);
         let Node { raft: None, is_outside: false, .. } = &self.nodes[node] else { return Ok(()) };
-        let config = self.swarm.config(id, self.mutants);
+        self.note_event(node, Event::Start);
+        let config = Config { id, ..self.config.clone() };
         let mut effects = std::mem::take(&mut self.effects);
         self.nodes[node].start(config, &mut effects);
         let Node { raft: Some(raft), state, .. } = &self.nodes[node] else { return Ok(()) };
+        if let Some(recording) = &mut self.recording {
+            recording.note_state(raft, None, &effects);
+        }
         let kind = Kind::Opened { raft, applied: state.applied, replica_hash: state.hash };
         self.suite.step(id, self.stats.steps, kind)?;
         self.execute(node, effects, None)
@@ -258,6 +282,7 @@ impl World {
         }
         disk.state.clone_from(state);
         let kind = Kind::Flushed { applied: disk.state.applied };
+        self.note_event(node, Event::Flush);
         self.suite.step(NodeId(node as u64 + 1), self.stats.steps, kind)
     }
 
@@ -268,6 +293,7 @@ impl World {
     /// Completes the first `count` writes of `node`, sends the messages that waited for them, and tells the core.
     pub(super) fn persist(&mut self, node: usize, count: usize) -> Result<(), Violation> {
         let Some(id) = self.nodes[node].complete(count) else { return Ok(()) };
+        self.note_event(node, Event::Persist { writes: count });
         let (from, store) = (NodeId(node as u64 + 1), self.nodes[node].store);
         while let Some((to, message)) = self.nodes[node].release(id) {
             self.post(Packet::Message { from, store, to, message });
@@ -276,6 +302,7 @@ impl World {
     }
 
     fn post(&mut self, packet: Packet) {
+        self.note_sent(&packet);
         self.packets.push_back(packet);
     }
 
@@ -304,8 +331,9 @@ impl World {
 
     /// Loses a packet. A lost message leaves no trace. A lost part of a snapshot breaks the stream, which its sender
     /// learns later.
-    fn lose(&mut self, packet: Packet) {
+    pub(super) fn lose(&mut self, packet: Packet) {
         if let Packet::Offer { from, to, .. } | Packet::State { from, to, .. } = packet {
+            self.note(steps::Action::Break, Some(&packet));
             self.post(Packet::Ended { to: from, peer: to, installed: None });
         } else if let Packet::Ended { .. } = packet {
             self.post(packet);
@@ -326,6 +354,7 @@ impl World {
 
     /// Delivers a packet, if its receiver is up and reachable.
     pub(super) fn deliver(&mut self, packet: Packet) -> Result<(), Violation> {
+        self.note_arriving(&packet);
         match packet {
             Packet::Message { from, store, to, message } => {
                 if self.reaches(from, to) && self.counts(from, store, to, &message) {
@@ -365,6 +394,7 @@ impl World {
         input: Input,
         snapshot: Option<(Stream, &State)>,
     ) -> Result<(), Violation> {
+        self.note_input(node, &input);
         let mut effects = std::mem::take(&mut self.effects);
         let Node { raft: Some(raft), .. } = &mut self.nodes[node] else { return Ok(()) };
         let (led, commit) = (raft.is_leader(), raft.commit());
@@ -374,6 +404,9 @@ impl World {
         self.stats.elections += u64::from(raft.is_leader() && !led);
         if raft.is_leader() {
             self.stats.commits += raft.commit().0 - commit.0;
+        }
+        if let Some(recording) = &mut self.recording {
+            recording.note_state(raft, Some(&input), &effects);
         }
         let kind = Kind::Stepped { input: &input, effects: &effects, raft };
         self.suite.step(NodeId(node as u64 + 1), self.stats.steps, kind)?;

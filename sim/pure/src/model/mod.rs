@@ -19,6 +19,8 @@ pub mod shards;
 mod shared;
 pub mod specs;
 mod state;
+pub(crate) mod steps;
+mod story;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -31,7 +33,10 @@ use eraft_base::mutants::Mutants;
 use serde::Serialize;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
+use crate::core::quiet;
+use crate::core::seeds::PANIC;
 use crate::outcome::Verdict;
+use steps::Narrate;
 
 /// Options for a model checking run.
 #[derive(Clone, Debug)]
@@ -56,6 +61,9 @@ pub struct Brake {
     is_noticed: Arc<AtomicBool>,
     /// Set once the states have been visited: the steps to a violation may then be followed without a brake.
     is_over: Arc<AtomicBool>,
+    /// Restricts the model to one execution. A [`specs::Check`] hides its model's type and accepts only options and a
+    /// brake, so a replay reaches the model through this field.
+    replay: Option<Arc<steps::Request>>,
 }
 
 impl Brake {
@@ -144,6 +152,25 @@ pub(crate) struct Spec<M: Model> {
     pub explain: fn(&M, &<M as Model>::State) -> String,
 }
 
+impl<M: Model> Spec<M> {
+    /// A report without the results of an exploration.
+    fn unexplored(&self, started: Instant, violation: Option<ModelViolation>) -> ModelReport {
+        ModelReport {
+            model: self.name.to_owned(),
+            about: self.about.to_owned(),
+            bounds: self.bounds.clone(),
+            steps: 0,
+            distinct: 0,
+            depth: 0,
+            seconds: started.elapsed().as_secs_f64(),
+            is_complete: false,
+            reached: BTreeMap::new(),
+            verdict: if violation.is_some() { Verdict::Fail } else { Verdict::Undecided },
+            violation,
+        }
+    }
+}
+
 /// Checks the models in parallel. Each model is single-threaded, so its states and first violation are the
 /// same on every run. Once a model finds a violation, such as a mutant, no further model is started.
 pub fn run(options: &Options) -> Report {
@@ -183,21 +210,31 @@ pub fn run(options: &Options) -> Report {
 /// Visits every state of a model.
 fn check<M>(spec: Spec<M>, brake: &Brake) -> ModelReport
 where
-    M: Model + Send + Sync + 'static,
+    M: Narrate + Clone + Send + Sync + 'static,
     M::State: Clone + Debug + PartialEq + Hash + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
     let started = Instant::now();
-    let Spec { model, name, about, bounds, depth_max, explain } = spec;
+    if let Some(request) = &brake.replay {
+        request.answer(&spec);
+        return spec.unexplored(started, None);
+    }
+    let (model, explain) = (spec.model.clone(), spec.explain);
     let properties: Vec<_> =
         model.properties().into_iter().map(|property| (property.name, property.expectation)).collect();
-    let mut builder = model.checker().finish_when(HasDiscoveries::AnyFailures);
-    if depth_max > 0 {
-        // The checker's depth counts states, which are one more than the steps, and the last state is not expanded.
-        builder = builder.target_max_depth(depth_max + 2);
-    }
-    let checker = builder.spawn_bfs().join();
+    // The checker's depth counts states, which are one more than the steps, and the last state is not expanded.
+    let states_max = if spec.depth_max > 0 { spec.depth_max + 2 } else { 0 };
+    let builder = model.checker().finish_when(HasDiscoveries::AnyFailures).target_max_depth(states_max);
+    let checker = quiet::catch(|| builder.spawn_bfs().join());
     brake.is_over.store(true, Ordering::Relaxed);
+    let checker = match checker {
+        Ok(checker) => checker,
+        Err(message) => {
+            let found = steps::find_panic(spec.model.clone(), states_max);
+            let unlocated = ModelViolation { oracle: PANIC.to_owned(), message, steps: Vec::new() };
+            return spec.unexplored(started, Some(found.unwrap_or(unlocated)));
+        }
+    };
     let is_left = brake.is_noticed.load(Ordering::Relaxed);
     let discoveries = checker.discoveries();
     // A model that was stopped early has incomplete executions, so `eventually` properties cannot be checked.
@@ -228,16 +265,12 @@ where
         () => Verdict::Pass,
     };
     ModelReport {
-        model: name.to_owned(),
-        about: about.to_owned(),
-        bounds,
         steps: checker.state_count() as u64,
         distinct: checker.unique_state_count() as u64,
         depth: checker.max_depth() as u64,
-        seconds: started.elapsed().as_secs_f64(),
         is_complete,
         reached,
-        violation,
         verdict,
+        ..spec.unexplored(started, violation)
     }
 }

@@ -5,6 +5,8 @@
 //! assumption. A request that is never delivered is lost, and one that stays in flight after delivery is
 //! duplicated.
 
+mod story;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_base::mutants::Mutants;

@@ -20,6 +20,8 @@ pub mod group;
 pub mod judge;
 pub mod placement;
 mod stats;
+pub(crate) mod steps;
+pub(crate) mod story;
 mod swarm;
 mod world;
 
@@ -59,15 +61,14 @@ pub fn run(options: &Options) -> ShardsReport {
         seeds::caught(seed, || {
             let mut world = World::new(seed, options.mutants);
             let result = world.run().and_then(|()| world.prove_liveness());
-            let violation = result.map_err(|(oracle, message)| Violation {
-                oracle: oracle.to_owned(),
-                fingerprint: oracle.to_owned(),
-                message,
-            });
-            (world.stats, violation)
+            (world.stats, result.map_err(violation))
         })
     });
     report(searched)
+}
+
+fn violation((oracle, message): clients::Wrong) -> Violation {
+    Violation { oracle: oracle.to_owned(), fingerprint: oracle.to_owned(), message }
 }
 
 fn report(searched: Searched<Stats>) -> ShardsReport {

@@ -15,6 +15,8 @@ use super::cluster::{Cluster, Served, place_of};
 use super::group::{Map, is_served};
 use super::judge;
 use super::stats::Stats;
+use super::steps::{self, Recording};
+use super::story;
 use super::swarm::{Action, Swarm};
 use crate::core::dice::Dice;
 use crate::core::seeds::note_step;
@@ -24,16 +26,16 @@ const MAIL_MAX: usize = 64;
 
 /// A group's worker.
 #[derive(Clone, Debug)]
-struct Worker {
-    under_way: BTreeSet<TaskId>,
+pub(super) struct Worker {
+    pub under_way: BTreeSet<TaskId>,
     /// The older state of a replica that lags, if there is one; other groups may ask it.
     behind: Option<Map>,
     is_up: bool,
 }
 
 /// An in-flight message.
-#[derive(Clone, Debug)]
-enum Mail {
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Mail {
     /// A question of the worker at `from` to another group.
     Ask { from: usize, shard: ShardId, task: Task },
     /// A command for the log of a group, from its own worker.
@@ -42,21 +44,38 @@ enum Mail {
     Request { to: usize, request: Request },
 }
 
+impl Mail {
+    /// The index of the group that receives the message.
+    pub fn receiver(&self) -> usize {
+        match self {
+            Mail::Ask { from, shard, task } => {
+                task.question(*shard).map_or(*from, |(group, _)| place_of(group))
+            }
+            Mail::Enter { to, .. } | Mail::Request { to, .. } => *to,
+        }
+    }
+}
+
 pub(super) struct World {
     pub swarm: Swarm,
     pub stats: Stats,
     pub dice: Dice,
     pub cluster: Cluster,
-    workers: Vec<Worker>,
-    mail: VecDeque<Mail>,
+    pub workers: Vec<Worker>,
+    pub mail: VecDeque<Mail>,
     /// The config that each client knows.
     known: BTreeMap<u64, usize>,
+    pub recording: Option<Box<Recording>>,
 }
 
 impl World {
     pub fn new(seed: u64, mutants: Mutants) -> Self {
         let mut dice = Dice::new(seed);
         let swarm = Swarm::draw(&mut dice);
+        Self::with(swarm, dice, mutants)
+    }
+
+    pub fn with(swarm: Swarm, dice: Dice, mutants: Mutants) -> Self {
         let worker = Worker { under_way: BTreeSet::new(), behind: None, is_up: true };
         Self {
             stats: Stats::default(),
@@ -64,6 +83,7 @@ impl World {
             workers: vec![worker; swarm.groups as usize],
             mail: VecDeque::new(),
             known: BTreeMap::new(),
+            recording: None,
             swarm,
             dice,
         }
@@ -82,18 +102,22 @@ impl World {
                 Action::Client => self.ask(),
                 Action::Lead => self.workers[place].under_way.clear(),
                 Action::Stop => self.workers[place].is_up ^= true,
-                Action::Lag => {
-                    let worker = &mut self.workers[place];
-                    let map = worker.behind.is_none().then(|| self.cluster.seen[place].group.map.clone());
-                    worker.behind = map;
-                }
+                Action::Lag if self.workers[place].behind.is_some() => self.workers[place].behind = None,
+                Action::Lag => self.lag(place),
                 Action::Stray => self.stray(place),
             }
         }
         Ok(())
     }
 
-    fn send(&mut self, mail: Mail) {
+    /// Keeps the current state of the group at `place` as the state of its lagging replica.
+    pub fn lag(&mut self, place: usize) {
+        self.note(|| steps::Action::Lag { group: place as u64 + 1 }, None);
+        self.workers[place].behind = Some(self.cluster.seen[place].group.map.clone());
+    }
+
+    pub fn send(&mut self, mail: Mail) {
+        self.narrate(|story, _| story.send(story::label(&mail)));
         if self.mail.len() >= MAIL_MAX {
             self.mail.pop_front();
         }
@@ -121,7 +145,10 @@ impl World {
     }
 
     /// Handles a message that arrives. Returns the answer that is to be sent.
-    fn arrive(&mut self, mail: Mail) -> Result<Option<Mail>, Wrong> {
+    pub fn arrive(&mut self, mail: Mail) -> Result<Option<Mail>, Wrong> {
+        if self.recording.is_some() && self.workers[mail.receiver()].is_up {
+            self.note(|| steps::Action::Deliver { fault: false }, Some(&mail));
+        }
         match mail {
             Mail::Ask { from, shard, task } => {
                 let Some((group, question)) = task.question(shard) else { return Ok(None) };
@@ -156,7 +183,9 @@ impl World {
         let confirms = matches!(question, Question::Confirm(_));
         self.stats.steps += u64::from(confirms);
         note_step(self.stats.steps);
-        let behind = self.workers[source].behind.as_ref().filter(|_| self.dice.percent(50));
+        let is_stale = self.workers[source].behind.is_some() && self.has_fault(50);
+        self.narrate(|story, cluster| story::answer(story, cluster, source, &question, is_stale));
+        let behind = self.workers[source].behind.as_ref().filter(|_| is_stale);
         let (answer, wrote) = self.cluster.answer(source, question, self.swarm.pairs_max, behind)?;
         self.stats.confirmed_again += u64::from(confirms && answer.is_some() && !wrote);
         self.stats.frozen += u64::from(!confirms && wrote);
@@ -167,6 +196,7 @@ impl World {
     fn enter(&mut self, place: usize, operation: Operation) -> Result<bool, Wrong> {
         self.stats.steps += 1;
         note_step(self.stats.steps);
+        self.narrate(|story, cluster| story::enter(story, cluster, place, &operation));
         let deletes = matches!(operation, Operation::Delete(_));
         let entered = self.cluster.enter(place, operation)?;
         self.stats.duplicate_chunks += u64::from(entered.reply == ShardReply::Inserted(false));
@@ -182,6 +212,7 @@ impl World {
     fn serve(&mut self, place: usize, request: &Request) -> Result<bool, Wrong> {
         self.stats.steps += 1;
         note_step(self.stats.steps);
+        self.narrate(|story, cluster| story::serve(story, cluster, place, request));
         let served = self.cluster.serve(place, request)?;
         let is_done = matches!(served, Served::Done | Served::Again);
         match request.wants {
@@ -196,7 +227,9 @@ impl World {
             self.stats.redirected += 1;
             self.known.insert(request.client, self.cluster.controllers.configs.len() - 1);
         }
-        if is_done && !self.dice.percent(self.swarm.drop_percent) {
+        let is_reply_lost = is_done && self.has_fault(self.swarm.drop_percent);
+        self.narrate(|story, _| story::served(story, served, is_reply_lost));
+        if is_done && !is_reply_lost {
             self.cluster.clients.acknowledge(request);
         }
         Ok(is_done)
@@ -206,7 +239,6 @@ impl World {
         let client = 1 + self.dice.below(self.swarm.clients as usize) as u64;
         let shard = ShardId(self.dice.below(self.swarm.shards as usize) as u64);
         let (retries, reads) = (self.dice.percent(50), self.dice.percent(30));
-        let request = self.cluster.clients.next(client, shard, retries, reads);
         let known = self.known.entry(client).or_insert(0);
         let owner =
             self.cluster.controllers.configs[*known].placement(shard).and_then(|placement| placement.owner);
@@ -217,11 +249,21 @@ impl World {
                 self.dice.below(self.cluster.seen.len())
             }
         };
+        self.submit(client, shard, to, retries, reads);
+    }
+
+    /// Sends the next request of `client` to the group at index `to`.
+    pub fn submit(&mut self, client: u64, shard: ShardId, to: usize, retries: bool, reads: bool) {
+        self.note(|| steps::Action::Request { client, shard, group: to as u64 + 1, retries, reads }, None);
+        let request = self.cluster.clients.next(client, shard, retries, reads);
         self.send(Mail::Request { to, request });
     }
 
     /// The worker at `place` starts what is due.
-    fn work(&mut self, place: usize) {
+    pub fn work(&mut self, place: usize) {
+        if self.workers[place].is_up {
+            self.note(|| steps::Action::Work { group: place as u64 + 1 }, None);
+        }
         for (shard, task) in self.due(place, &BTreeSet::new()) {
             match task.question(shard) {
                 None => {
@@ -260,9 +302,23 @@ impl World {
             return Ok(());
         }
         let entries = self.dice.below(4);
-        self.cluster.controllers.catch_up(entries);
+        self.catch_up(entries);
         let behind = self.dice.percent(30);
         let until_pulled = self.dice.percent(self.swarm.until_pulled_percent);
+        self.fetch_config(place, behind, until_pulled)
+    }
+
+    /// Lets the lagging controller replica apply up to this many entries.
+    pub fn catch_up(&mut self, entries: usize) {
+        if entries > 0 {
+            self.note(|| steps::Action::CatchUp { entries: entries as u32 }, None);
+            self.cluster.controllers.catch_up(entries);
+        }
+    }
+
+    /// Proposes the next config of the group at `place`, according to the controller leader or the lagging replica.
+    pub fn fetch_config(&mut self, place: usize, behind: bool, until_pulled: bool) -> Result<(), Wrong> {
+        self.note(|| steps::Action::Follow { group: place as u64 + 1, stale: behind, until_pulled }, None);
         self.cluster.seen[place].group.until_pulled = until_pulled;
         if let Some(operation) = self.cluster.next_config(place, behind)? {
             self.send(Mail::Enter { to: place, operation, ends: None });
@@ -270,35 +326,56 @@ impl World {
         Ok(())
     }
 
-    fn report(&mut self, place: usize) {
+    pub fn report(&mut self, place: usize) {
         if self.workers[place].is_up {
+            self.note(|| steps::Action::Report { group: place as u64 + 1 }, None);
             self.cluster.report(place);
         }
     }
 
     /// Proposes a config that may not be due: the machine must refuse it whatever a worker proposes.
     fn stray(&mut self, place: usize) {
-        let config =
-            &self.cluster.controllers.configs[self.dice.below(self.cluster.controllers.configs.len())];
-        let oldest = if self.dice.percent(50) { self.cluster.controllers.oldest() } else { ConfigNum(0) };
+        let num = ConfigNum(self.dice.below(self.cluster.controllers.configs.len()) as u64);
+        let names_oldest = self.dice.percent(50);
+        self.propose_config(place, num, names_oldest);
+    }
+
+    pub fn propose_config(&mut self, place: usize, num: ConfigNum, names_oldest: bool) {
+        self.note(|| steps::Action::Stray { group: place as u64 + 1, config: num, names_oldest }, None);
+        let config = &self.cluster.controllers.configs[num.0 as usize];
+        let oldest = if names_oldest { self.cluster.controllers.oldest() } else { ConfigNum(0) };
         let operation = Operation::Adopt(adopt(config, oldest));
         self.send(Mail::Enter { to: place, operation, ends: None });
     }
 
     fn change(&mut self) -> Result<(), Wrong> {
         let change = self.draw_change();
-        match self.cluster.change(&change)? {
-            Some(_) => self.stats.configs += 1,
-            None => self.stats.refused += 1,
-        }
+        self.execute(&change)?;
         let num = ConfigNum(self.dice.below(self.cluster.controllers.configs.len()) as u64);
-        self.cluster.controllers.catch_up(2);
+        self.catch_up(2);
         for (query, behind) in
             [(CtrlerQuery::Num(num), false), (CtrlerQuery::Latest, false), (CtrlerQuery::Latest, true)]
         {
-            self.cluster.ask(&query, behind)?;
+            self.query(&query, behind)?;
         }
         Ok(())
+    }
+
+    /// Executes an operator's command.
+    pub fn execute(&mut self, change: &Of) -> Result<(), Wrong> {
+        self.note(|| steps::Action::Change(change.into()), None);
+        match self.cluster.change(change)? {
+            Some(_) => self.stats.configs += 1,
+            None => self.stats.refused += 1,
+        }
+        Ok(())
+    }
+
+    /// Reads one config, or the latest one, from the controller leader or the lagging replica.
+    pub fn query(&mut self, query: &CtrlerQuery, behind: bool) -> Result<(), Wrong> {
+        let config = if let CtrlerQuery::Num(num) = query { Some(*num) } else { None };
+        self.note(|| steps::Action::Query { config, stale: behind }, None);
+        self.cluster.ask(query, behind).map(drop)
     }
 
     fn draw_change(&mut self) -> Of {
@@ -345,14 +422,23 @@ impl World {
 /// The end of a run: everything heals, and then every shard has to be at its owner.
 impl World {
     pub fn prove_liveness(&mut self) -> Result<(), Wrong> {
+        let down = self.draw_down();
+        self.prove_liveness_without(down)
+    }
+
+    /// Chooses the group that stays down during the first part of the liveness check, if any.
+    pub fn draw_down(&mut self) -> Option<usize> {
+        self.dice.percent(50).then(|| self.dice.below(self.cluster.seen.len()))
+    }
+
+    pub fn prove_liveness_without(&mut self, down: Option<usize>) -> Result<(), Wrong> {
         let late: Vec<Mail> = self.mail.drain(..).collect();
         for worker in &mut self.workers {
             worker.under_way.clear();
             worker.behind = None;
             worker.is_up = true;
         }
-        if self.dice.percent(50) {
-            let dead = self.dice.below(self.cluster.seen.len());
+        if let Some(dead) = down {
             self.workers[dead].is_up = false;
             self.settle()?;
             self.judge_without(dead)?;

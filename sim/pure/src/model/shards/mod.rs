@@ -18,6 +18,7 @@
 //! execution, so no other order can explain it.
 
 mod list;
+mod story;
 
 use std::collections::BTreeSet;
 

@@ -1,0 +1,196 @@
+//! The explicit steps that lead to a violation in the Raft scheduler, the sharding scheduler or a model.
+//!
+//! A campaign records nothing. After a failure the seed is run again with a recorder, and the recorded steps can then
+//! be replayed, shrunk and described without the seed. A replay skips any step that the scheduler could not have
+//! chosen in the current state, so every subsequence of a counterexample is a legal execution.
+
+mod shrink;
+
+use eraft_base::mutants::Mutants;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::core::replay::{Matching, Replayed, Step};
+use crate::core::steps as raft;
+pub use crate::core::story::{Event, Label, Line, Story, Transmission};
+use crate::invariants::Violation;
+use crate::model::bounds::Bounds;
+use crate::model::{self, ModelReport, specs};
+use crate::shards::steps as shard;
+pub use shrink::Shrunk;
+
+/// The maximum number of steps in a counterexample. The longest runs of the schedulers have about 5,000.
+const STEPS_MAX: usize = 200_000;
+
+/// An initial state and a list of steps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Counterexample(Plan);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum Plan {
+    Raft { setup: raft::Setup, steps: Vec<Step<raft::Action>> },
+    Shard { setup: shard::Setup, steps: Vec<Step<shard::Action>> },
+    Model { name: String, bounds: Vec<(String, u8)>, steps: Vec<Step<String>> },
+}
+
+/// The result of replaying a counterexample.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Replay {
+    /// The steps as they were executed, up to the violation.
+    pub executed: Counterexample,
+    /// The IDs of the steps that were skipped because they were not applicable.
+    pub skipped: Vec<u32>,
+    /// The violation, if any.
+    pub violation: Option<Violation>,
+    /// The description of the run.
+    pub story: Story,
+}
+
+/// The reason why a deserialized counterexample cannot be replayed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{place}: {reason}")]
+#[non_exhaustive]
+pub struct Invalid {
+    /// The part that is invalid, such as `setup` or `step 17`.
+    pub place: String,
+    /// The cause.
+    pub reason: String,
+}
+
+impl Replay {
+    fn new<A>(replayed: Replayed<A>, plan: impl FnOnce(Vec<Step<A>>) -> Plan) -> Self {
+        let Replayed { steps, skipped, violation, story } = replayed;
+        Self { executed: Counterexample(plan(steps)), skipped, violation, story: story.unwrap_or_default() }
+    }
+
+    /// A hash of every step, the state changes that it caused and the messages that it sent.
+    pub fn digest(&self) -> u64 {
+        let lines = self.story.lines.iter().flat_map(|line| [&line.text].into_iter().chain(&line.effects));
+        let mut hasher = Xxh3Default::new();
+        for text in lines.chain(self.story.messages.iter().map(|message| &message.label.text)) {
+            hasher.update(text.as_bytes());
+            hasher.update(b"\n");
+        }
+        hasher.digest()
+    }
+}
+
+impl Counterexample {
+    /// Records a seed of the Raft scheduler. Returns `None` if the recorded steps do not have the seed's result.
+    pub fn of_raft_seed(seed: u64, mutants: Mutants) -> Option<Self> {
+        raft::record(seed, mutants).map(|(setup, replayed)| Self(Plan::Raft { setup, steps: replayed.steps }))
+    }
+
+    /// Records a seed of the sharding scheduler. Returns `None` if the recorded steps do not have the seed's result.
+    pub fn of_shard_seed(seed: u64, mutants: Mutants) -> Option<Self> {
+        shard::record(seed, mutants)
+            .map(|(setup, replayed)| Self(Plan::Shard { setup, steps: replayed.steps }))
+    }
+
+    /// The counterexample in `report`, if it has one. `options` are the options with which the model was checked.
+    pub fn of_model(report: &ModelReport, options: &model::Options) -> Option<Self> {
+        let actions = report.violation.as_ref()?.steps.iter().cloned();
+        let steps = (1..).zip(actions).map(|(id, action)| Step { id, action, message: None }).collect();
+        Some(Self(Plan::Model { name: report.model.clone(), bounds: options.bounds.clone(), steps }))
+    }
+
+    /// The scheduler or model, such as `core raft`, `core shard` or `model election`.
+    pub fn source(&self) -> String {
+        match &self.0 {
+            Plan::Raft { .. } => "core raft".to_owned(),
+            Plan::Shard { .. } => "core shard".to_owned(),
+            Plan::Model { name, .. } => format!("model {name}"),
+        }
+    }
+
+    /// The number of steps.
+    pub fn steps(&self) -> usize {
+        match &self.0 {
+            Plan::Raft { steps, .. } => steps.len(),
+            Plan::Shard { steps, .. } => steps.len(),
+            Plan::Model { steps, .. } => steps.len(),
+        }
+    }
+
+    /// Checks a deserialized counterexample. Only a valid one gives a meaningful replay.
+    pub fn check(&self) -> Result<(), Invalid> {
+        let at = |place: &'static str| move |reason| Invalid { place: place.to_owned(), reason };
+        if self.steps() > STEPS_MAX {
+            return Err(at("steps")(format!("{} steps exceed the limit of {STEPS_MAX}", self.steps())));
+        }
+        match &self.0 {
+            Plan::Raft { setup, steps } => {
+                setup.check().map_err(at("setup"))?;
+                check_steps(steps, |step, is_last| setup.check_step(step, is_last))
+            }
+            Plan::Shard { setup, steps } => {
+                setup.check().map_err(at("setup"))?;
+                check_steps(steps, |step, is_last| setup.check_step(step, is_last))
+            }
+            Plan::Model { name, bounds, steps } => {
+                if specs::all().iter().all(|check| check.name != name) {
+                    return Err(at("name")(format!("this build has no model `{name}`")));
+                }
+                if let Some((name, _)) =
+                    bounds.iter().find(|(name, _)| !Bounds::NAMES.contains(&name.as_str()))
+                {
+                    return Err(at("bounds")(format!("this build has no bound `{name}`")));
+                }
+                check_steps(steps, |step, _| step.check_message(false))
+            }
+        }
+    }
+
+    /// Executes the steps until an oracle fails, and describes the run.
+    pub fn replay(&self, mutants: Mutants) -> Replay {
+        self.execute(mutants, Matching::Exact, true)
+    }
+
+    fn execute(&self, mutants: Mutants, matching: Matching, narrates: bool) -> Replay {
+        match &self.0 {
+            Plan::Raft { setup, steps } => {
+                let replayed = raft::replay(setup, steps, mutants, matching, narrates);
+                Replay::new(replayed, |steps| Plan::Raft { setup: setup.clone(), steps })
+            }
+            Plan::Shard { setup, steps } => {
+                let replayed = shard::replay(setup, steps, mutants, matching, narrates);
+                Replay::new(replayed, |steps| Plan::Shard { setup: setup.clone(), steps })
+            }
+            Plan::Model { name, bounds, steps } => {
+                let replayed =
+                    model::steps::replay(name, bounds, steps, mutants, narrates).unwrap_or_else(|| {
+                        let skipped = steps.iter().map(|step| step.id).collect();
+                        Replayed { steps: Vec::new(), skipped, violation: None, story: None }
+                    });
+                Replay::new(replayed, |steps| Plan::Model {
+                    name: name.clone(),
+                    bounds: bounds.clone(),
+                    steps,
+                })
+            }
+        }
+    }
+}
+
+/// Checks the order of the IDs, and each step with `check`, whose second argument says whether the step is the last.
+fn check_steps<A>(
+    steps: &[Step<A>],
+    check: impl Fn(&Step<A>, bool) -> Result<(), String>,
+) -> Result<(), Invalid> {
+    let mut previous = 0;
+    for (at, step) in steps.iter().enumerate() {
+        let result = match step.id > previous {
+            true => check(step, at + 1 == steps.len()),
+            false => Err(format!("the ID must be greater than {previous}")),
+        };
+        result.map_err(|reason| Invalid { place: format!("step {}", step.id), reason })?;
+        previous = step.id;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+//! The parts of the commands that handle the artifacts of the pure schedulers and the model checker.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use eraft::mutants::Mutants;
+use eraft_sim_pure::counterexample::{Counterexample, Replay};
+use serde::Serialize;
+
+use super::Failure;
+use super::output::{self, Output};
+use super::shrink::draw_command;
+use crate::artifact::Versions;
+use crate::artifact::finding::Finding;
+use crate::digest::hex;
+use crate::fuzz::{replay_command, shrink_command};
+use crate::outcome::{Verdict, Violation};
+use crate::plural::count;
+
+/// The maximum number of skipped steps that a replay lists.
+const SKIPPED_SHOWN: usize = 8;
+
+/// The artifact of a failed `core` or `model` command, or the reason why there is none.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Saved {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    artifact: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    artifact_error: Option<String>,
+}
+
+/// A report with the keys of [`Saved`] added.
+#[derive(Serialize)]
+pub(super) struct WithArtifact<'a, R> {
+    #[serde(flatten)]
+    pub report: &'a R,
+    #[serde(flatten)]
+    pub saved: &'a Saved,
+}
+
+impl Saved {
+    /// Writes the artifact of `counterexample` into `directory`.
+    pub(super) fn new(
+        counterexample: Option<Counterexample>,
+        seed: Option<u64>,
+        mutant: Option<String>,
+        mutants: Mutants,
+        directory: &Path,
+    ) -> Self {
+        let written =
+            match counterexample.and_then(|steps| Finding::new(steps, seed, mutant, mutants)) {
+                Some((finding, _)) => finding.write_into(directory).map_err(|error| error.to_string()),
+                None => Err("the recorded steps do not reproduce the violation; rerun this command instead"
+                    .to_owned()),
+            };
+        Self { artifact: written.clone().ok(), artifact_error: written.err() }
+    }
+
+    /// The output rows with the artifact and the commands that take it.
+    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
+        let commands = self.artifact.iter().flat_map(|path| {
+            [
+                ("artifact", path.display().to_string()),
+                ("reproduce", replay_command(path)),
+                ("shrink", shrink_command(path)),
+                ("timeline", draw_command(path)),
+            ]
+        });
+        commands.chain(self.artifact_error.iter().map(|error| ("no artifact", error.clone()))).collect()
+    }
+}
+
+/// Returns the mutants with which the artifact at `path` was recorded.
+pub(super) fn mutants_of(path: &Path, finding: &Finding) -> Result<Mutants, Failure> {
+    super::check_mutant_of(path, finding.mutant.as_deref())?;
+    let mutant = super::mutant(finding.mutant.as_deref())?;
+    Ok(mutant.map_or_else(Mutants::default, |mutant| Mutants::with(mutant.mutant)))
+}
+
+/// What `replay -o json` prints.
+#[derive(Debug, Serialize)]
+struct Report {
+    /// Whether the steps, their effects and the violation's message are the same as in the artifact.
+    digest_same: bool,
+    /// Whether the violation has the same fingerprint as in the artifact.
+    violation_same: bool,
+    /// The differences between the build that wrote the artifact and this one.
+    built_otherwise: Vec<String>,
+    /// The IDs of the steps that were not applicable.
+    skipped: Vec<u32>,
+    run: Run,
+}
+
+#[derive(Debug, Serialize)]
+struct Run {
+    source: String,
+    seed: Option<u64>,
+    #[serde(with = "hex")]
+    digest: u64,
+    steps: usize,
+    verdict: Verdict,
+    violation: Option<Violation>,
+}
+
+/// Whether `replay` is identical to the run in the artifact.
+pub(super) fn is_same(finding: &Finding, replay: &Replay) -> bool {
+    replay.digest() == finding.digest && replay.violation.as_ref() == Some(&finding.violation)
+}
+
+/// The `replay` command.
+pub(super) fn replay(
+    path: &Path,
+    finding: &Finding,
+    output: Output,
+    out: &mut impl Write,
+) -> Result<u8, Failure> {
+    let replay = finding.counterexample.replay(mutants_of(path, finding)?);
+    let report = Report {
+        digest_same: is_same(finding, &replay),
+        violation_same: replay
+            .violation
+            .as_ref()
+            .is_some_and(|it| it.fingerprint == finding.violation.fingerprint),
+        built_otherwise: finding.versions.differences(&Versions::current()),
+        run: Run {
+            source: finding.counterexample.source(),
+            seed: finding.seed,
+            digest: replay.digest(),
+            steps: replay.executed.steps(),
+            verdict: if replay.violation.is_some() { Verdict::Fail } else { Verdict::Pass },
+            violation: replay.violation,
+        },
+        skipped: replay.skipped,
+    };
+    match output {
+        Output::Json => output::json(out, &report)?,
+        Output::Table | Output::Plain => output::facts(out, &facts(finding, &report))?,
+    }
+    Ok(u8::from(!report.digest_same))
+}
+
+fn facts(finding: &Finding, report: &Report) -> Vec<(&'static str, String)> {
+    let word = |same: bool| if same { "same as in the artifact" } else { "DIFFERENT from the artifact" };
+    let Report { run, skipped, .. } = report;
+    let mut facts = vec![
+        ("found by", finding.title()),
+        ("steps", format!("{} of {} executed", run.steps, finding.counterexample.steps())),
+        ("digest", hex::text(run.digest)),
+        ("verdict", run.verdict.word().to_owned()),
+    ];
+    if let Some(violation) = &run.violation {
+        facts.push(("oracle", violation.oracle.clone()));
+        facts.push(("violation", violation.message.clone()));
+        facts.push(("fingerprint", violation.fingerprint.clone()));
+    }
+    facts.push(("digest check", word(report.digest_same).to_owned()));
+    facts.push(("violation check", word(report.violation_same).to_owned()));
+    if !report.violation_same {
+        let Violation { oracle, message, .. } = &finding.violation;
+        facts.push(("no longer fails with", format!("{oracle}: {message}")));
+    }
+    if !skipped.is_empty() {
+        let ids: Vec<String> = skipped.iter().take(SKIPPED_SHOWN).map(u32::to_string).collect();
+        let more = if skipped.len() > SKIPPED_SHOWN { ", ..." } else { "" };
+        let steps = count(skipped.len() as u64, "step");
+        facts.push((
+            "no longer matches",
+            format!("skipped {steps} that cannot occur now (ID {}{more})", ids.join(", ")),
+        ));
+    }
+    if !report.digest_same {
+        facts.extend(report.built_otherwise.iter().map(|difference| ("built with", difference.clone())));
+    }
+    facts
+}

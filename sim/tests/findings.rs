@@ -1,0 +1,136 @@
+//! `replay`, `shrink` and `explain` with the artifacts of the pure schedulers and the model checker.
+#![cfg(madsim)]
+
+#[path = "../../checker/tests/common/browser.rs"]
+mod browser;
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+const RAFT: &str = "core --mutant election.vote_twice";
+const SHARD: &str = "core --machine shard --mutant shardkv.sessions_not_moved";
+const MODEL: &str = "model --only sessions.window --mutant kv.no_dedup";
+
+/// Runs a command line in `directory`, checks its exit code, and returns standard output and standard error.
+fn sim(directory: &Path, line: &str, code: i32) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_eraft-sim"));
+    let output = command.current_dir(directory).args(line.split(' ')).output().expect("the binary runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+    text
+}
+
+/// The value of the output row `name`.
+fn row<'a>(output: &'a str, name: &str) -> &'a str {
+    let value = output.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix("  "));
+    value.unwrap_or_else(|| panic!("no row `{name}` in {output}")).trim()
+}
+
+/// The arguments of the command in the output row `name`.
+fn command<'a>(output: &'a str, name: &str) -> &'a str {
+    row(output, name).strip_prefix("cargo sim ").expect("a command")
+}
+
+/// Runs a failing command and returns its artifact.
+fn artifact(directory: &Path, line: &str) -> Value {
+    let report: Value = serde_json::from_str(&sim(directory, &format!("{line} -o json"), 1)).unwrap();
+    assert_eq!(report["verdict"], "fail");
+    let path = directory.join(report["artifact"].as_str().expect("the report names the artifact"));
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+#[test]
+fn failure_prints_commands_that_replay_shrink_and_explain_it() {
+    for (line, step) in
+        [(RAFT, "receives RequestVote"), (SHARD, "applies config 1"), (MODEL, "sends OpenSession")]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let failed = sim(directory, line, 1);
+        assert_eq!(std::fs::read_dir(directory.join("artifacts")).unwrap().count(), 1);
+        let replayed = sim(directory, command(&failed, "reproduce"), 0);
+        assert!(failed.contains(row(&replayed, "violation")), "{failed}{replayed}");
+        let shrunk = sim(directory, command(&failed, "shrink"), 0);
+        let again = sim(directory, command(&shrunk, "reproduce"), 0);
+        assert_eq!(row(&again, "fingerprint"), row(&replayed, "fingerprint"));
+        let explained = sim(directory, command(&shrunk, "timeline"), 0);
+        assert!(explained.contains(step) && explained.contains(" is violated: "), "{explained}");
+        assert!(explained.lines().count() < 40, "{explained}");
+    }
+}
+
+#[test]
+fn passing_campaign_writes_no_artifact() {
+    let directory = tempfile::tempdir().unwrap();
+    assert!(!sim(directory.path(), "core --seeds-max 2 -o json", 0).contains("artifact"));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn unwritable_artifact_does_not_hide_the_violation() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("file"), "").unwrap();
+    let failed = sim(directory.path(), &format!("{RAFT} --out file/below"), 1);
+    assert!(row(&failed, "no artifact").starts_with("file/below: ") && row(&failed, "verdict") == "fail");
+}
+
+#[test]
+fn replay_and_shrink_report_a_fixed_bug() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let mut fixed = artifact(directory, RAFT);
+    fixed["mutant"] = Value::Null;
+    std::fs::write(directory.join("fixed.json"), fixed.to_string()).unwrap();
+    let replayed = sim(directory, "replay fixed.json", 1);
+    assert_eq!(row(&replayed, "verdict"), "pass");
+    assert!(row(&replayed, "no longer fails with").starts_with("raft.vote_once: "));
+    assert!(sim(directory, "shrink fixed.json", 1).contains("no longer fails with raft.vote_once"));
+    assert!(sim(directory, "explain fixed.json --html page.html", 0).contains("No oracle is violated."));
+}
+
+#[test]
+fn damaged_or_foreign_artifact_is_a_usage_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let [raft, shard, model] = [RAFT, SHARD, MODEL].map(|line| artifact(directory, line));
+    let at_node = |id: u64| json!({"id": 1, "action": {"node": {"id": id, "event": "flush"}}});
+    for (original, pointer, value, expected) in [
+        (&raft, "/format", json!(9), "format 9, but"),
+        (&raft, "/mutant", json!("no.such"), "this build has no mutant `no.such`"),
+        (&raft, "/counterexample/raft/setup/nodes", json!(1000), "setup: nodes: 1000 is not within"),
+        (&raft, "/counterexample/raft/steps/0", at_node(0), "step 1: node 0 is not within"),
+        (&raft, "/counterexample/raft/steps/1", at_node(1), "step 1: the ID must be greater"),
+        (&raft, "/counterexample/raft/steps/0/action", json!("dance"), "unknown variant `dance`"),
+        (&shard, "/counterexample/shard/setup/shards", json!(0), "setup: shards: 0 is not within"),
+        (&model, "/counterexample/model/name", json!("paxos"), "this build has no model `paxos`"),
+    ] {
+        let mut damaged = original.clone();
+        *damaged.pointer_mut(pointer).expect(pointer) = value;
+        std::fs::write(directory.join("bad.json"), damaged.to_string()).unwrap();
+        for line in ["replay bad.json", "shrink bad.json", "explain bad.json --html page.html"] {
+            let error = sim(directory, line, 2);
+            assert!(error.starts_with("eraft-sim: bad.json") && error.contains(expected), "{error}");
+        }
+    }
+    std::fs::write(directory.join("good.json"), raft.to_string()).unwrap();
+    assert!(sim(directory, "replay good.json --until 1s", 2).contains("only to simulated clusters"));
+    assert!(sim(directory, "replay good.json --history out", 2).contains("only to simulated clusters"));
+    assert!(sim(directory, "corpus add good.json", 2).contains("only `replay`, `shrink` and `explain`"));
+}
+
+#[test]
+fn timeline_shows_nodes_roles_and_the_violation() {
+    let Some(browser) = browser::browser() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let failed = sim(directory.path(), RAFT, 1);
+    sim(directory.path(), &format!("explain {} --html page.html", row(&failed, "artifact")), 0);
+    let document = browser::document(&browser, &directory.path().join("page.html"), "");
+    for expected in
+        ["data-ready=\"yes\"", "data-selected=\"event\"", "<th>role</th>", "votes for n", "is violated"]
+    {
+        assert!(document.contains(expected), "{expected}");
+    }
+    assert!(!document.contains("data-bands=\"0\""));
+}
