@@ -89,7 +89,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     };
     let is_json = Output::or_default(arguments.output) == Output::Json;
     let rate = |steps, steps_per_second| format!("{steps} ({steps_per_second} per second)");
-    let save = |found: Option<&CoreViolation>, record: fn(u64, Mutants) -> Option<Counterexample>| {
+    let save = |found: Option<&CoreViolation>, record: fn(u64, Mutants) -> Counterexample| {
         found.map_or_else(Saved::default, |&CoreViolation { seed, .. }| {
             Saved::new(record(seed, mutants), Some(seed), arguments.mutant.clone(), mutants, &arguments.out)
         })

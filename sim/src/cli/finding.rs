@@ -41,14 +41,14 @@ pub(super) struct WithArtifact<'a, R> {
 impl Saved {
     /// Writes the artifact of `counterexample` into `directory`.
     pub(super) fn new(
-        counterexample: Option<Counterexample>,
+        counterexample: Counterexample,
         seed: Option<u64>,
         mutant: Option<String>,
         mutants: Mutants,
         directory: &Path,
     ) -> Self {
         let written =
-            match counterexample.and_then(|steps| Finding::new(steps, seed, mutant, mutants)) {
+            match Finding::new(counterexample, seed, mutant, mutants) {
                 Some((finding, _)) => finding.write_into(directory).map_err(|error| error.to_string()),
                 None => Err("the recorded steps do not reproduce the violation; rerun this command instead"
                     .to_owned()),

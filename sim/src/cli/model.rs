@@ -70,7 +70,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
     let report = run(&options);
     let found = report.models.iter().find_map(|model| Counterexample::of_model(model, &options));
     let saved = found.map_or_else(Saved::default, |found| {
-        Saved::new(Some(found), None, arguments.mutant.clone(), mutants, &arguments.out)
+        Saved::new(found, None, arguments.mutant.clone(), mutants, &arguments.out)
     });
     match Output::or_default(arguments.output) {
         Output::Json => output::json(out, &WithArtifact { report: &report, saved: &saved })?,

@@ -256,8 +256,8 @@ impl Setup {
     }
 }
 
-/// Reruns `seed` with a recorder. Returns its steps, unless replaying them gives a different result.
-pub(crate) fn record(seed: u64, mutants: Mutants) -> Option<(Setup, Replayed<Action>)> {
+/// Reruns `seed` with a recorder. Returns its setup and the replay of its steps.
+pub(crate) fn record(seed: u64, mutants: Mutants) -> (Setup, Replayed<Action>) {
     let mut world = World::new(seed, mutants, Suite::default());
     let setup = Setup::of(&world);
     world.recorder();
@@ -271,10 +271,11 @@ pub(crate) fn record(seed: u64, mutants: Mutants) -> Option<(Setup, Replayed<Act
         violation = violation_of(|| world.prove_liveness());
     }
     // The individual steps of the liveness check shrink better, but they can only reproduce a safety violation.
-    let recordings = [std::mem::take(&mut world.recorder().actions)].into_iter().chain(settled);
-    let mut replays = recordings.map(|actions| replay::name_messages(|| setup.world(mutants), &actions));
-    let replayed = replays.find(|replayed| replayed.violation == violation)?;
-    Some((setup, replayed))
+    let name = |actions: &[_]| replay::name_messages(|| setup.world(mutants), actions);
+    let replayed = name(&world.recorder().actions);
+    let replayed =
+        settled.filter(|_| replayed.violation != violation).map_or(replayed, |actions| name(&actions));
+    (setup, replayed)
 }
 
 pub(crate) fn replay(
@@ -384,7 +385,9 @@ impl World {
             }
             Event::Start => self.start(node),
             Event::ReplaceDisk => {
-                let _ = is_member && self.wipe_disk(node);
+                if is_member {
+                    self.wipe_disk(node);
+                }
                 Ok(())
             }
             Event::RecordDisk { of } => {

@@ -30,9 +30,43 @@ pub struct Counterexample(Plan);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Plan {
-    Raft { setup: raft::Setup, steps: Vec<Step<raft::Action>> },
-    Shard { setup: shard::Setup, steps: Vec<Step<shard::Action>> },
-    Model { name: String, bounds: Vec<(String, u8)>, steps: Vec<Step<String>> },
+    Raft {
+        setup: raft::Setup,
+        steps: Vec<Step<raft::Action>>,
+    },
+    Shard {
+        setup: shard::Setup,
+        steps: Vec<Step<shard::Action>>,
+    },
+    Model {
+        name: String,
+        bounds: Vec<(String, u8)>,
+        steps: Vec<Step<String>>,
+    },
+    /// A whole seed, for a violation that recorded steps do not reproduce.
+    Seed {
+        scheduler: Scheduler,
+        seed: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Scheduler {
+    Raft,
+    Shard,
+}
+
+impl Scheduler {
+    /// Runs one seed as a campaign does.
+    fn run(self, seed: u64, mutants: Mutants) -> Option<Violation> {
+        let options = crate::core::Options { seed, seeds_max: 1, mutants, ..Default::default() };
+        let found = match self {
+            Self::Raft => crate::core::run(&options).violation,
+            Self::Shard => crate::shards::run(&options).violation,
+        };
+        found.map(|found| found.violation)
+    }
 }
 
 /// The result of replaying a counterexample.
@@ -79,15 +113,34 @@ impl Replay {
 }
 
 impl Counterexample {
-    /// Records a seed of the Raft scheduler. Returns `None` if the recorded steps do not have the seed's result.
-    pub fn of_raft_seed(seed: u64, mutants: Mutants) -> Option<Self> {
-        raft::record(seed, mutants).map(|(setup, replayed)| Self(Plan::Raft { setup, steps: replayed.steps }))
+    /// Records a seed of the Raft scheduler.
+    pub fn of_raft_seed(seed: u64, mutants: Mutants) -> Self {
+        let (setup, recorded) = raft::record(seed, mutants);
+        Self::verified(
+            Scheduler::Raft,
+            seed,
+            mutants,
+            Replay::new(recorded, |steps| Plan::Raft { setup, steps }),
+        )
     }
 
-    /// Records a seed of the sharding scheduler. Returns `None` if the recorded steps do not have the seed's result.
-    pub fn of_shard_seed(seed: u64, mutants: Mutants) -> Option<Self> {
-        shard::record(seed, mutants)
-            .map(|(setup, replayed)| Self(Plan::Shard { setup, steps: replayed.steps }))
+    /// Records a seed of the sharding scheduler.
+    pub fn of_shard_seed(seed: u64, mutants: Mutants) -> Self {
+        let (setup, recorded) = shard::record(seed, mutants);
+        Self::verified(
+            Scheduler::Shard,
+            seed,
+            mutants,
+            Replay::new(recorded, |steps| Plan::Shard { setup, steps }),
+        )
+    }
+
+    /// The recorded steps if they have the same result as the seed, and otherwise the seed itself.
+    fn verified(scheduler: Scheduler, seed: u64, mutants: Mutants, recorded: Replay) -> Self {
+        match recorded.violation == scheduler.run(seed, mutants) {
+            true => recorded.executed,
+            false => Self(Plan::Seed { scheduler, seed }),
+        }
     }
 
     /// The counterexample in `report`, if it has one. `options` are the options with which the model was checked.
@@ -100,8 +153,8 @@ impl Counterexample {
     /// The scheduler or model, such as `core raft`, `core shard` or `model election`.
     pub fn source(&self) -> String {
         match &self.0 {
-            Plan::Raft { .. } => "core raft".to_owned(),
-            Plan::Shard { .. } => "core shard".to_owned(),
+            Plan::Raft { .. } | Plan::Seed { scheduler: Scheduler::Raft, .. } => "core raft".to_owned(),
+            Plan::Shard { .. } | Plan::Seed { scheduler: Scheduler::Shard, .. } => "core shard".to_owned(),
             Plan::Model { name, .. } => format!("model {name}"),
         }
     }
@@ -112,6 +165,7 @@ impl Counterexample {
             Plan::Raft { steps, .. } => steps.len(),
             Plan::Shard { steps, .. } => steps.len(),
             Plan::Model { steps, .. } => steps.len(),
+            Plan::Seed { .. } => 0,
         }
     }
 
@@ -141,6 +195,7 @@ impl Counterexample {
                 }
                 check_steps(steps, |step, _| step.check_message(false))
             }
+            Plan::Seed { .. } => Ok(()),
         }
     }
 
@@ -151,6 +206,13 @@ impl Counterexample {
 
     fn execute(&self, mutants: Mutants, matching: Matching, narrates: bool) -> Replay {
         match &self.0 {
+            Plan::Seed { scheduler, seed } => {
+                let setup =
+                    format!("seed {seed} runs as a whole, because the violation has no recorded steps");
+                let story = Story::new(setup, Vec::new(), vec!["scheduler".to_owned()]);
+                let violation = scheduler.run(*seed, mutants);
+                Replay { executed: self.clone(), skipped: Vec::new(), violation, story }
+            }
             Plan::Raft { setup, steps } => {
                 let replayed = raft::replay(setup, steps, mutants, matching, narrates);
                 Replay::new(replayed, |steps| Plan::Raft { setup: setup.clone(), steps })

@@ -57,6 +57,7 @@ impl Counterexample {
             Plan::Raft { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Shard { steps, .. } => steps.retain(|_| is_kept()),
             Plan::Model { steps, .. } => steps.retain(|_| is_kept()),
+            Plan::Seed { .. } => {}
         }
         copy
     }
@@ -66,7 +67,7 @@ impl Counterexample {
         let complexity = match &self.0 {
             Plan::Raft { setup, steps } => setup.complexity(steps),
             Plan::Shard { setup, steps } => setup.complexity(steps),
-            Plan::Model { .. } => 0,
+            Plan::Model { .. } | Plan::Seed { .. } => 0,
         };
         (self.steps(), complexity)
     }
@@ -90,7 +91,7 @@ impl Counterexample {
                     Self(Plan::Shard { steps: steps.cloned().collect(), setup })
                 })
                 .collect(),
-            Plan::Model { .. } => Vec::new(),
+            Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
         }
     }
 
@@ -110,7 +111,7 @@ impl Counterexample {
                 .into_iter()
                 .map(|action| Self(Plan::Shard { setup: setup.clone(), steps: replaced(steps, at, action) }))
                 .collect(),
-            Plan::Model { .. } => Vec::new(),
+            Plan::Model { .. } | Plan::Seed { .. } => Vec::new(),
         }
     }
 }
@@ -184,7 +185,7 @@ impl Search<'_> {
         ControlFlow::Continue(())
     }
 
-    /// Removes two steps at once, with or without the steps between them. This finds steps that cancel each other,
+    /// Removes two steps together, with or without the steps between them. This finds steps that cancel each other,
     /// such as a crash and a restart, or a whole election.
     fn remove_pairs(&mut self) -> ControlFlow<()> {
         let mut first = 0;

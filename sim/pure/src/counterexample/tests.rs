@@ -17,9 +17,7 @@ fn found(mutant: MutantId, seeds_max: u64) -> Option<(Counterexample, Violation)
     let is_sharded = ["ctrler", "shardkv"].contains(&group);
     let found = if is_sharded { shards::run(&options).violation } else { core::run(&options).violation }?;
     let record = if is_sharded { Counterexample::of_shard_seed } else { Counterexample::of_raft_seed };
-    let recorded =
-        record(found.seed, mutants).unwrap_or_else(|| panic!("{mutant:?}: {found:?} is not recorded"));
-    Some((recorded, found.violation))
+    Some((record(found.seed, mutants), found.violation))
 }
 
 fn found_by_model(name: &str, mutant: MutantId) -> (Counterexample, model::ModelViolation) {
@@ -31,7 +29,7 @@ fn found_by_model(name: &str, mutant: MutantId) -> (Counterexample, model::Model
 
 #[test]
 fn replay_reproduces_the_campaigns_violation_and_passes_without_the_mutant() {
-    let mut oracles = Vec::new();
+    let mut recorded_mutants = 0;
     for entry in CATALOGUE.iter().filter(|entry| entry.layers.contains(&Layer::Core)) {
         let Some((recorded, violation)) = found(entry.mutant, 8) else { continue };
         let read: Counterexample = serde_json::from_str(&serde_json::to_string(&recorded).unwrap()).unwrap();
@@ -45,19 +43,28 @@ fn replay_reproduces_the_campaigns_violation_and_passes_without_the_mutant() {
         );
         assert_eq!(replay.executed, recorded, "{}", entry.id);
         assert_eq!(read.replay(Mutants::default()).violation, None, "{}", entry.id);
-        oracles.push(violation.oracle);
+        assert!(!matches!(recorded.0, Plan::Seed { scheduler: Scheduler::Raft, .. }), "{}", entry.id);
+        recorded_mutants += usize::from(recorded.steps() > 0);
     }
-    for oracle in ["raft.vote_once", "raft.liveness", "shard.no_loss", "sim.liveness", "ctrler.minimal"] {
-        assert!(oracles.iter().any(|found| found == oracle), "{oracle} is not among {oracles:?}");
-    }
+    assert!(recorded_mutants >= 25, "only {recorded_mutants} mutants have recorded steps");
+}
+
+#[test]
+fn seed_replaces_steps_that_have_a_different_result() {
+    let mutants = Mutants::with(MutantId::ElectionVoteTwice);
+    let found = core::run(&Options { seeds_max: 100, mutants, ..Options::default() }).violation.unwrap();
+    let passing = Counterexample::of_raft_seed(found.seed, mutants).replay(Mutants::default());
+    let whole = Counterexample::verified(Scheduler::Raft, found.seed, mutants, passing);
+    assert_eq!((whole.steps(), whole.replay(mutants).violation.as_ref()), (0, Some(&found.violation)));
+    let shrunk = whole.shrink(mutants, &found.violation.fingerprint, &|_, _| ControlFlow::Continue(()));
+    assert_eq!(shrunk.unwrap().counterexample, whole);
 }
 
 #[test]
 fn raft_recording_replays_every_input_of_a_passing_seed() {
     for seed in 0..40 {
         let inputs = core::run(&Options { seed, seeds_max: 1, ..Options::default() }).steps;
-        let replay =
-            Counterexample::of_raft_seed(seed, Mutants::default()).unwrap().replay(Mutants::default());
+        let replay = Counterexample::of_raft_seed(seed, Mutants::default()).replay(Mutants::default());
         let last = replay.story.lines.iter().rev().find_map(|line| line.number);
         assert_eq!((last, replay.skipped), (Some(inputs), Vec::new()), "seed {seed}");
     }
@@ -69,7 +76,8 @@ fn replay_of_any_subsequence_passes_on_correct_code() {
     let (mut dice, correct) = (Dice::new(1), Mutants::default());
     for seed in 0..24 {
         let record = if seed % 4 == 0 { Counterexample::of_shard_seed } else { Counterexample::of_raft_seed };
-        let mut recorded = record(seed, correct).unwrap();
+        let mut recorded = record(seed, correct);
+        assert!(recorded.steps() > 0, "seed {seed}");
         if let Plan::Raft { steps, .. } = &mut recorded.0 {
             steps.push(Step {
                 id: u32::MAX,
@@ -90,7 +98,7 @@ fn shrink_reduces_a_run_to_a_few_steps_with_the_same_fingerprint() {
     for (mutant, steps_max) in [
         (MutantId::ElectionVoteTwice, 20),
         (MutantId::ReplicationCommitOldTerm, 40),
-        (MutantId::ShardkvSessionsNotMoved, 25),
+        (MutantId::ShardkvSkipConfig, 25),
     ] {
         let (mutants, (recorded, violation)) = (Mutants::with(mutant), found(mutant, 100).unwrap());
         let shrunk =
@@ -149,8 +157,7 @@ fn numbers(value: &mut Value, visit: &mut impl FnMut(&mut Value)) {
 #[test]
 fn counterexample_with_a_damaged_number_is_rejected_or_replays_without_a_panic() {
     let (mut dice, mut rejected, mut replayed) = (Dice::new(2), 0, 0);
-    for mutant in [MutantId::ElectionVoteTwice, MutantId::MembersInOneStep, MutantId::ShardkvSessionsNotMoved]
-    {
+    for mutant in [MutantId::ElectionVoteTwice, MutantId::MembersInOneStep, MutantId::ShardkvSkipConfig] {
         let recorded = found(mutant, 100).unwrap().0.without(|at| at >= 60);
         for _ in 0..100 {
             let mut value = serde_json::to_value(&recorded).unwrap();

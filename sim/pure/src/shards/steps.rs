@@ -16,7 +16,6 @@ use super::{story, violation};
 use crate::core::dice::Dice;
 use crate::core::quiet;
 use crate::core::replay::{self, Driven, Matching, Network, Recorder, Replayed, Route, Step, violation_of};
-use crate::core::seeds::panic_violation;
 use crate::invariants::Violation;
 
 /// The maximum number of groups, shards and clients in a counterexample.
@@ -194,15 +193,12 @@ impl Setup {
     }
 }
 
-/// Reruns `seed` with a recorder. Returns its steps, unless replaying them gives a different result.
-pub(crate) fn record(seed: u64, mutants: Mutants) -> Option<(Setup, Replayed<Action>)> {
+/// Reruns `seed` with a recorder. Returns its setup and the replay of its steps.
+pub(crate) fn record(seed: u64, mutants: Mutants) -> (Setup, Replayed<Action>) {
     let setup = Setup::of(&Swarm::draw(&mut Dice::new(seed)));
-    let (actions, found) = match quiet::catch(|| World::new(seed, mutants)) {
-        Ok(world) => world.run_recorded(),
-        Err(message) => (Vec::new(), Some(panic_violation(message))),
-    };
+    let actions = quiet::catch(|| World::new(seed, mutants)).map_or_else(|_| Vec::new(), World::run_recorded);
     let replayed = replay::name_messages(|| setup.world(mutants), &actions);
-    (replayed.violation == found).then_some((setup, replayed))
+    (setup, replayed)
 }
 
 pub(crate) fn replay(
@@ -248,17 +244,16 @@ pub(crate) fn simpler_actions(action: &Action) -> Vec<Action> {
 }
 
 impl World {
-    fn run_recorded(mut self) -> (Vec<(Action, Option<Mail>)>, Option<Violation>) {
+    /// Returns the actions of the random phase, followed by the liveness check if that phase passes.
+    fn run_recorded(mut self) -> Vec<(Action, Option<Mail>)> {
         self.recorder();
         let found = violation_of(|| self.run().map_err(violation));
         let mut actions = std::mem::take(&mut self.recorder().actions);
-        if found.is_some() {
-            return (actions, found);
+        if found.is_none() {
+            actions.extend(self.mail.iter().map(|mail| (Action::Delay, Some(mail.clone()))));
+            actions.push((Action::Settle { down: self.draw_down().map(|place| place as u64 + 1) }, None));
         }
-        let down = self.draw_down();
-        actions.extend(self.mail.iter().map(|mail| (Action::Delay, Some(mail.clone()))));
-        actions.push((Action::Settle { down: down.map(|place| place as u64 + 1) }, None));
-        (actions, violation_of(|| self.prove_liveness_without(down).map_err(violation)))
+        actions
     }
 
     /// Records an action that is about to be executed.
