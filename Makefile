@@ -39,6 +39,8 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/fencing.toml scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
 	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..12
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
+	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..100
+	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..30
 	$(SIM) core --seconds 20
 	$(SIM) core --machine shard --seconds 20
 	$(SIM) mutants --check

@@ -117,10 +117,11 @@ pub(super) fn execute(
                 &mut Stream(std::io::stderr().lock()),
                 &summary,
                 runner::peak_memory_bytes(),
+                None,
             )?;
         }
         Output::Table | Output::Plain => {
-            fuzz::print_summary(out, &summary, runner::peak_memory_bytes())?;
+            fuzz::print_summary(out, &summary, runner::peak_memory_bytes(), None)?;
             output::facts(
                 out,
                 &[

@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::applicability::Applicability;
 use super::ci;
 use super::output::{self, Output, Stream};
 use super::{Failure, check_mutant, read_scenario};
@@ -265,7 +266,10 @@ pub(super) fn execute(
     let mut counted = (0, 0);
     let mut coverage = Coverage::default();
     campaign.done.iter().for_each(|run| coverage.add(&run.coverage));
+    let mut applicability = Applicability::default();
+    campaign.done.iter().for_each(|run| applicability.add(&run.judged));
     let summary = fuzz(simulate, &campaign, |run| {
+        applicability.add(&run.judged);
         let line = &run.line;
         counted = (counted.0 + 1, counted.1 + u64::from(line.verdict != Verdict::Pass));
         coverage.add(&run.coverage);
@@ -288,12 +292,13 @@ pub(super) fn execute(
         writer.end()?;
     }
     arguments.ci.tell(&runs, &summary)?;
+    let (memory, applied) = (runner::peak_memory_bytes(), applicability.describe());
     match output {
         Output::Json => {
             // JSON Lines of results on standard output; the summary is for people.
-            print_summary(&mut Stream(std::io::stderr().lock()), &summary, runner::peak_memory_bytes())?;
+            print_summary(&mut Stream(std::io::stderr().lock()), &summary, memory, applied)?;
         }
-        Output::Table | Output::Plain => print_summary(out, &summary, runner::peak_memory_bytes())?,
+        Output::Table | Output::Plain => print_summary(out, &summary, memory, applied)?,
     }
     Ok(code_of(&summary))
 }
@@ -328,11 +333,13 @@ fn report(out: &mut impl Write, output: Output, line: &Line) -> Result<(), Failu
     Ok(())
 }
 
-/// `memory_bytes_max`: the peak memory of this process, if it made the runs.
+/// `memory_bytes_max`: the peak memory of this process, if it made the runs. `applied`: how often the conditional
+/// oracles applied.
 pub(super) fn print_summary(
     out: &mut impl Write,
     summary: &Summary,
     memory_bytes_max: Option<u64>,
+    applied: Option<String>,
 ) -> Result<(), Failure> {
     let per_second = |count: f64| if summary.wall_seconds > 0.0 { count / summary.wall_seconds } else { 0.0 };
     let verdicts = summary.verdicts.iter().map(|(word, count)| format!("{count} {word}"));
@@ -365,6 +372,7 @@ pub(super) fn print_summary(
         let words = format!("{all} shards moved in {some} of {runs} runs; median {median} per run");
         facts.push(("migrations", words));
     }
+    facts.extend(applied.map(|applied| ("applied", applied)));
     if summary.determinism_checked > 0 {
         let differ = summary.nondeterministic.len();
         facts.push((

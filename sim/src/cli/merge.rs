@@ -47,7 +47,7 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
                 writeln!(out, "and {more} more that did not pass; use --junit FILE to list them all\n")?;
             }
             // Missing shards are reported in the error below.
-            print_summary(out, &Summary { is_interrupted: false, ..summary.clone() }, None)?;
+            print_summary(out, &Summary { is_interrupted: false, ..summary.clone() }, None, None)?;
         }
     }
     let code = code_of(&summary);

@@ -17,6 +17,7 @@
 
 mod device;
 mod fault;
+mod inventory;
 mod trouble;
 mod volume;
 
@@ -33,6 +34,7 @@ use madsim::runtime::Runtime;
 use madsim::time::TimeHandle;
 
 pub use fault::{DiskCounters, Failure};
+pub(crate) use inventory::Inventory;
 pub use volume::SimVolume;
 
 use crate::timing::Spread;

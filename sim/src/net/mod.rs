@@ -31,6 +31,7 @@
 //! [`Channel::Client`]: eraft::env::link::Channel::Client
 //! [`Channel::Snapshot`]: eraft::env::link::Channel::Snapshot
 
+mod census;
 mod config;
 mod decisions;
 mod ends;
@@ -52,6 +53,7 @@ use madsim::time::{TimeHandle, sleep};
 use tokio::sync::oneshot;
 
 pub use crate::partition::{Parties, Partition};
+pub(crate) use census::HeldStream;
 pub use config::{LinkConfig, NetConfig, NoticeConfig, madsim_config};
 pub use event::{MessageEvent, NetCounters, Outcome, Sink};
 pub use wire::IN_FLIGHT_FRAMES_MAX;

@@ -5,6 +5,7 @@
 mod canonical;
 mod gateway;
 mod group;
+mod health;
 mod kv;
 mod ledger;
 pub(crate) mod scene;
@@ -15,7 +16,7 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use eraft::env::observe::{Event, Observer};
 use eraft::machine::ctrler::Config;
@@ -33,6 +34,8 @@ use crate::scenario::{Cluster, Trigger};
 use crate::scene::Stage;
 use crate::trace::Recorder;
 use group::Group;
+use health::Health;
+pub(crate) use health::has_fixed_settings;
 pub use ledger::Fate;
 use ledger::Ledger;
 pub use seen::Seen;
@@ -72,6 +75,8 @@ struct State {
     ledger: Option<Ledger>,
     /// The versions of all keys; only in a run with gateway clients.
     writes: Option<gateway::Writes>,
+    /// The availability and resource oracles; only in a run of a plan.
+    health: Option<Health>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// Whether the run is over: later events are no part of it.
@@ -107,6 +112,7 @@ impl Watcher {
             stage,
             ledger: None,
             writes: None,
+            health: None,
             members: (cluster.spares > 0).then(Default::default),
             is_closed: false,
         };
@@ -180,7 +186,11 @@ impl Watcher {
 
     /// Notes that the node's process has exited.
     pub fn down(&self, node: NodeId) {
-        self.lock().views.insert(node, NodeView::default());
+        let mut state = self.lock();
+        state.views.insert(node, NodeView::default());
+        if let Some(health) = &mut state.health {
+            health.down(node);
+        }
     }
 
     /// What is known of each node.
@@ -410,6 +420,7 @@ impl State {
         {
             let checks = |oracle: &str| self.checks.contains(oracle);
             self.configs.applied(node, entry, batch, &checks).map_err(renamed)?;
+            self.note_former_owners();
         }
         if let (Event::Applied { entry, batch, .. }, Place::Group(group)) = (event, Place::of(node)) {
             let checks = |oracle: &str| self.checks.contains(oracle);
@@ -424,7 +435,10 @@ impl State {
         {
             return Err(violation);
         }
-        Ok(())
+        match &mut self.health {
+            Some(health) => health.observe(Duration::from_nanos(at_ns), node, event, &self.checks),
+            None => Ok(()),
+        }
     }
 }
 

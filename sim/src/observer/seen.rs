@@ -54,6 +54,7 @@ impl Watcher {
         if let Some(writes) = state.writes.as_ref().filter(|_| state.checks.contains(GATEWAY_IDEMPOTENCY)) {
             judged.insert(GATEWAY_IDEMPOTENCY.to_owned(), writes.retries);
         }
+        judged.extend(state.health.iter().flat_map(|health| health.judged(&state.checks)));
         // `sim.panic` checks each step, because a node that panicked takes no more steps. `sim.exit` checks each start,
         // because it looks for nodes that exited unexpectedly.
         judged.insert("sim.panic".to_owned(), state.events);

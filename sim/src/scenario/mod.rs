@@ -280,7 +280,7 @@ const TABLES: &[(&str, &[&str])] = &[
     ("phases", PhasesSettings::KEYS),
     ("phases", &["heal"]),
     ("buggify", buggify::KEYS),
-    ("checks", &["oracles", "skip"]),
+    ("checks", &["oracles", "also", "skip"]),
 ];
 
 impl Scenario {
@@ -369,7 +369,7 @@ impl Scenario {
             random_faults,
             buggify: Buggify::read(&root, &smallest)?,
             checks: read_checks(
-                &root.section("checks", &["oracles", "skip"])?,
+                &root.section("checks", &["oracles", "also", "skip"])?,
                 &smallest,
                 !steps.is_empty(),
                 &kinds,
@@ -431,11 +431,16 @@ fn read_checks(
         }
         Ok(names)
     };
-    let wanted = named("oracles")?.unwrap_or_else(|| {
+    let mut wanted = named("oracles")?.unwrap_or_else(|| {
         let of_faults =
             oracles::ids().filter(|id| faults.iter().any(|kind| kind.oracles(cluster).contains(id)));
         oracles::of(cluster).filter(|id| has_steps || *id != oracles::SCRIPT).chain(of_faults).collect()
     });
+    for name in named("also")?.unwrap_or_default() {
+        if !wanted.contains(&name) {
+            wanted.push(name);
+        }
+    }
     let skipped = named("skip")?.unwrap_or_default();
     Ok(wanted.into_iter().filter(|name| !skipped.contains(name)).map(str::to_owned).collect())
 }

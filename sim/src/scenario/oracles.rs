@@ -30,6 +30,18 @@ pub(crate) const GATEWAY_IDEMPOTENCY: &str = "gateway.idempotency";
 pub(crate) const GATEWAY_WATCH_ORDER: &str = "gateway.watch_order";
 pub(crate) const GATEWAY_WATCH_LIVENESS: &str = "gateway.watch_liveness";
 
+/// The oracles of availability during faults.
+pub(crate) const AVAILABILITY_LEADER: &str = "availability.leader";
+pub(crate) const AVAILABILITY_CLIENTS: &str = "availability.clients";
+pub(crate) const AVAILABILITY_CATCH_UP: &str = "availability.catch_up";
+
+/// The oracles of resource usage. `resource.idle` extends a run, so it checks only scenarios that name it.
+pub(crate) const RESOURCE_FLOW_CONTROL: &str = "resource.flow_control";
+pub(crate) const RESOURCE_LOG: &str = "resource.log";
+pub(crate) const RESOURCE_SESSIONS: &str = "resource.sessions";
+pub(crate) const RESOURCE_DISK: &str = "resource.disk";
+pub(crate) const RESOURCE_IDLE: &str = "resource.idle";
+
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
 pub const ORACLES: &[Oracle] = &[
     Oracle { id: "raft.election_safety", about: "at most one leader per term", source: "Raft, figure 3" },
@@ -209,6 +221,46 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's API, proto/api.proto",
     },
     Oracle {
+        id: AVAILABILITY_LEADER,
+        about: "a leader with a healthy majority stays leader unless it is transferred or removed",
+        source: "Raft dissertation, 4.2.3 and 9.6",
+    },
+    Oracle {
+        id: AVAILABILITY_CLIENTS,
+        about: "a leader with a healthy majority serves its clients in time, on every shard that is not migrating",
+        source: "Raft, 2: a minority of slow servers does not affect performance",
+    },
+    Oracle {
+        id: AVAILABILITY_CATCH_UP,
+        about: "a follower that is healthy again reconnects and applies the committed entries in time",
+        source: "Raft, 5.5",
+    },
+    Oracle {
+        id: RESOURCE_FLOW_CONTROL,
+        about: "a leader keeps its limits on appends, proposals and reads, and sends no needless snapshot",
+        source: "this project's settings",
+    },
+    Oracle {
+        id: RESOURCE_LOG,
+        about: "a log above its size limit is compacted, to about half of the limit",
+        source: "Raft, 7; this project's settings",
+    },
+    Oracle {
+        id: RESOURCE_SESSIONS,
+        about: "only idle sessions are evicted, and sessions and their stored replies stay within their limits",
+        source: "Raft dissertation, 6.3",
+    },
+    Oracle {
+        id: RESOURCE_DISK,
+        about: "a running node keeps no obsolete state store or compacted log entry on its disk",
+        source: "Raft, 7",
+    },
+    Oracle {
+        id: RESOURCE_IDLE,
+        about: "an idle cluster releases its tasks, connections, queues and stores, and sends only heartbeats",
+        source: "eRaft's B5: an idle node must not spin",
+    },
+    Oracle {
         id: "sim.liveness",
         about: "once faults stop, a leader is elected and operations are acknowledged",
         source: "Raft, 5.6: a leader is elected once the timing requirement holds",
@@ -238,11 +290,23 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
         ADJACENT_MAJORITIES => cluster.spares > 0,
+        RESOURCE_IDLE => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
         id if id.starts_with("ctrler.") => has_configs,
         id if id.starts_with("shard.") => has_configs && has_keys,
         _ => true,
     })
+}
+
+/// Whether an oracle applies only under some settings and faults, so that a run or a campaign need not exercise it.
+pub(crate) fn is_conditional(id: &str) -> bool {
+    id != RESOURCE_IDLE && (id.starts_with("availability.") || id.starts_with("resource."))
+}
+
+/// The key under which a run's check counts include the number of occasions on which `oracle` might have applied.
+#[cfg_attr(not(madsim), allow(dead_code, reason = "used only by the simulation build"))]
+pub(crate) fn occasions_key(oracle: &str) -> String {
+    format!("{oracle}.occasions")
 }
 
 /// Every id.
@@ -255,7 +319,7 @@ mod tests {
     use super::*;
 
     /// Oracles that no mutant is expected to violate, each with a test in which it finds a violation.
-    const SHOWN_BY_TESTS: [(&str, &str, &str); 10] = [
+    const SHOWN_BY_TESTS: &[(&str, &str, &str)] = &[
         (
             "raft.leader_append_only",
             include_str!("../../pure/src/invariants/tests.rs"),
@@ -292,6 +356,42 @@ mod tests {
             include_str!("../observer/gateway.rs"),
             "find_rejects_values_that_are_too_old_or_were_never_written",
         ),
+        (
+            AVAILABILITY_LEADER,
+            include_str!("../observer/health/leadership_tests.rs"),
+            "leadership_must_last_while_a_majority_is_healthy",
+        ),
+        (
+            AVAILABILITY_CLIENTS,
+            include_str!("../observer/health/leadership_tests.rs"),
+            "clients_must_be_served_in_time_once_they_have_found_a_protected_leader",
+        ),
+        (
+            AVAILABILITY_CATCH_UP,
+            include_str!("../observer/health/leadership_tests.rs"),
+            "catch_up_requires_a_healthy_follower_to_reply_and_to_apply",
+        ),
+        (
+            RESOURCE_FLOW_CONTROL,
+            include_str!("../observer/health/flow_control.rs"),
+            "flow_control_rejects_appends_beyond_each_limit",
+        ),
+        (
+            RESOURCE_LOG,
+            include_str!("../observer/health/compaction.rs"),
+            "compaction_rejects_a_log_that_stays_above_its_limit",
+        ),
+        (
+            RESOURCE_SESSIONS,
+            include_str!("../observer/health/sessions.rs"),
+            "sessions_are_evicted_exactly_when_idle_by_time_and_entries",
+        ),
+        (
+            RESOURCE_DISK,
+            include_str!("../world/disk_usage.rs"),
+            "obsolete_files_allows_only_the_log_the_state_and_a_partial_snapshot",
+        ),
+        (RESOURCE_IDLE, include_str!("../world/idle.rs"), "excess_names_the_first_gauge_above_its_limit"),
         (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.
         ("sim.panic", include_str!("../../tests/determinism.rs"), "a_thread_is_refused_and_located"),

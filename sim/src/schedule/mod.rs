@@ -181,12 +181,12 @@ impl Plan {
         self.must_judge().into_iter().filter(|oracle| judged.get(*oracle).copied().unwrap_or(0) == 0)
     }
 
-    /// The oracles that must be exercised: all of the run's oracles or, with a script, only the script's oracle and the
-    /// client oracles if there are clients.
+    /// The oracles that must be exercised: all of the run's oracles except the conditional ones or, with a script, only
+    /// the script's oracle and the client oracles if there are clients.
     pub fn must_judge(&self) -> Vec<&str> {
         let checks = self.configuration.checks.iter().map(String::as_str);
         if self.steps.is_empty() {
-            return checks.collect();
+            return checks.filter(|id| !oracles::is_conditional(id)).collect();
         }
         let has_clients = self.configuration.workload.clients > 0 || self.steps.iter().any(Step::has_client);
         let of_clients: &[&str] = match self.configuration.cluster.groups {

@@ -81,6 +81,7 @@ impl World {
         let mut fired =
             Fired { fault: fault.clone(), hit: hit.clone(), draw, stores: Vec::new(), cuts: Vec::new() };
         (injection.start)(self, &mut fired);
+        self.watcher.fault_started(fault, &hit, || self.cut_links());
         if fault.kind().stays_active() {
             let update = updater(&injection);
             lock(&self.active).insert(fault.id.clone(), Active { fired, injection, effects_before });

@@ -5,9 +5,11 @@
 
 mod clients;
 mod decisions;
+mod disk_usage;
 mod faults;
 mod gateway;
 mod hints;
+mod idle;
 mod injection;
 mod judge;
 mod members;
@@ -196,6 +198,7 @@ impl World {
             NoticeConfig { connect_timeout: Spread::millis(300, 800, 2_000), ..NoticeConfig::default() };
         let watcher =
             Watcher::new(recorder, &configuration.cluster, &configuration.checks, options.stage.clone());
+        watcher.monitor_health(&request.plan);
         if !request.plan.steps.is_empty() {
             watcher.keep_ledger();
         }
@@ -315,6 +318,13 @@ impl World {
     /// Every client as a party, and every operator.
     pub(crate) fn client_parties(&self) -> Vec<Party> {
         self.plan.configuration.clients()
+    }
+
+    /// The links that a partition blocks now.
+    fn cut_links(&self) -> Vec<(Party, Party)> {
+        let mut links = self.pairs(&self.node_parties());
+        links.retain(|(from, to)| self.net.is_cut(*from, *to));
+        links
     }
 
     /// How all links behave without faults.

@@ -90,6 +90,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     faults.abort();
     world.watcher.note("world", "phase", "liveness");
     world.end_all();
+    world.watcher.faults_ended();
     world.check_nobody_is_fenced();
     let healthy: Vec<Vec<NodeId>> =
         (0..).zip(world.places()).map(|(number, (_, nodes))| heal(&world, number, nodes)).collect();
@@ -114,7 +115,9 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     steward.abort();
     world.check_old_members().await;
     no_leak(&world, &healthy.concat()).await;
+    world.check_idle(&healthy.concat()).await;
     world.check_stored_states();
+    world.check_disk_usage();
     world.watcher.note("world", "phase", "over");
     leader_after
 }
@@ -144,6 +147,7 @@ fn heal(world: &World, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         let way = world.draws.draw("broken", id.0, 0).below(3);
         let word = ["dead", "cut", "slow"][way as usize];
         world.stays(id, word);
+        world.watcher.stays_unhealthy(id);
         match way {
             0 => {
                 world.stop(id, End::Power, None);

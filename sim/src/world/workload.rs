@@ -231,11 +231,13 @@ impl Work {
         };
         let what = format!("{} k{}", asked.name(), operation.key);
         let entry = self.outstanding.begin(self.number, what, self.time.elapsed() + deadline);
+        let ticket = self.watcher.operation_started(self.number, asked.key());
         let outcome = match self.progress.gateway.get() {
             Some(application) => Box::pin(application.execute(asked.clone(), deadline)).await,
             None => client.execute(asked.clone()).await,
         };
         drop(entry);
+        self.watcher.operation_ended(ticket, asked.key(), &outcome);
         self.progress.memory.remember(&asked, &outcome);
         let (word, result) = match outcome {
             Outcome::Ok(_) => {

@@ -94,6 +94,8 @@ struct Buggify {
 struct Checks {
     /// Check only these oracles. Defaults to all that apply to the cluster.
     oracles: OneOrMany<OracleId>,
+    /// Also check these oracles, which are off by default.
+    also: OneOrMany<OracleId>,
     /// Skip these oracles.
     skip: OneOrMany<OracleId>,
 }
