@@ -47,6 +47,8 @@ pub(super) struct MembershipState {
     log_versions: Mutex<BTreeMap<NodeId, u32>>,
     /// The members that others reach at another address than the recorded one, as they say themselves.
     moved: Mutex<BTreeMap<NodeId, String>>,
+    /// The advertised addresses of members that were added after the end of this node's log.
+    unlisted: Mutex<BTreeMap<NodeId, SocketAddr>>,
     /// The members that this node reaches where the group has recorded them, and not where it was told.
     elsewhere: Mutex<BTreeSet<NodeId>>,
     /// The name of this process.
@@ -116,6 +118,7 @@ impl MembershipState {
             strangers: Strangers::default(),
             log_versions: Mutex::default(),
             moved: Mutex::default(),
+            unlisted: Mutex::default(),
             elsewhere: Mutex::default(),
             run: 0,
             fencing: Fencing::default(),
@@ -346,8 +349,22 @@ impl MembershipState {
         } else {
             moved.remove(&from);
         }
+        match one_dialable(&hello.address).filter(|_| !is_known) {
+            Some(address) => self.unlisted().insert(from, address),
+            None => self.unlisted().remove(&from),
+        };
         self.log_versions().insert(from, hello.log_version);
         Ok(Some((from, store)))
+    }
+
+    /// The address that `node` has advertised, if it is a member that this node's log does not list yet.
+    pub fn unlisted_address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        let address = self.unlisted().get(&node).copied();
+        address.filter(|_| self.recorded_address_of(node).is_none())
+    }
+
+    fn unlisted(&self) -> MutexGuard<'_, BTreeMap<NodeId, SocketAddr>> {
+        self.unlisted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn log_versions(&self) -> MutexGuard<'_, BTreeMap<NodeId, u32>> {

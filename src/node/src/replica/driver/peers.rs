@@ -106,8 +106,20 @@ impl Peers {
         let has_changed = self.conditions.0.get(&peer) != Some(&report);
         if has_changed {
             self.conditions.0.insert(peer, report);
+            // The first batch of every stream counts as a change.
+            self.reach_if_unlisted(peer);
         }
         has_changed
+    }
+
+    /// Connects to a member that was added after the end of this node's log. If that member leads, it sends the entry
+    /// with its address only after this node has responded.
+    fn reach_if_unlisted(&mut self, peer: NodeId) {
+        let Some(address) = self.membership_state.unlisted_address_of(peer) else { return };
+        if self.identity.nodes.insert(peer, address) != Some(address) {
+            self.transport.part_with(peer);
+            self.transport.reach(peer, address);
+        }
     }
 
     /// Whether `to` would drop `message` because its log is full. Sending it anyway would repeat up to a megabyte of
