@@ -83,6 +83,9 @@ pub use eraft_machine as machine;
 #[cfg(not(madsim))]
 #[doc(inline)]
 pub use eraft_node::process;
+#[cfg(madsim)]
+#[doc(hidden)] // shared with the simulator
+pub use eraft_node::process;
 #[doc(inline)]
 pub use eraft_node::{replica, service};
 #[cfg(not(madsim))]

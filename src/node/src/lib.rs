@@ -10,5 +10,9 @@
 
 #[cfg(not(madsim))]
 pub mod process;
+#[cfg(madsim)]
+#[doc(hidden)] // shared with the simulator
+#[path = "process/simulated.rs"]
+pub mod process;
 pub mod replica;
 pub mod service;

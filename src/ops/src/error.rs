@@ -45,7 +45,6 @@ impl Error {
     }
 
     /// Creates the error for a path that the caller supplied and that cannot be used.
-    #[cfg(not(madsim))]
     pub(crate) fn from_io(action: impl std::fmt::Display, error: &std::io::Error) -> Self {
         Self::invalid_input(format!("{action}: {error}"))
     }

@@ -2,7 +2,7 @@
 //!
 //! | Module | Operations | Available in simulations |
 //! |---|---|---|
-//! | [`backup`] | Save, list, verify, prune and restore backups | no |
+//! | [`backup`] | Save, list, verify, prune and restore backups | yes, with real files |
 //! | [`import`] | Import keys from eraft, etcd or Redis dumps | no |
 //! | [`loader`] | Write many keys concurrently | yes |
 //! | [`status`], [`inspect`] | Query all nodes and diagnose problems | yes |
@@ -15,7 +15,6 @@
 //! The modules that are available in simulations (`--cfg madsim`) get time, randomness and connections only from the
 //! [`Surroundings`](eraft_env::Surroundings) of their connection.
 
-#[cfg(not(madsim))]
 pub mod backup;
 mod cluster;
 #[doc(hidden)] // shared with the command line

@@ -84,7 +84,6 @@ impl Loader {
         }
     }
 
-    #[cfg(not(madsim))]
     pub(crate) fn client(&self) -> &Client {
         &self.clients[0]
     }

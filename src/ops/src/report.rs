@@ -69,7 +69,6 @@ impl Reporter {
     }
 
     /// Starts a stage, which ends when the returned meter is dropped.
-    #[cfg(not(madsim))]
     pub(crate) fn start(&self, stage: Stage, total_keys: u64) -> Meter {
         let progress = Progress { stage, keys: 0, total_keys, received_bytes: 0 };
         self.send(Event::Progress(progress));
@@ -78,13 +77,11 @@ impl Reporter {
 }
 
 /// Reports the counters of a running stage.
-#[cfg(not(madsim))]
 pub(crate) struct Meter {
     reporter: Reporter,
     pub progress: Progress,
 }
 
-#[cfg(not(madsim))]
 impl Meter {
     /// Counts `keys` more keys and reports all counters.
     pub(crate) fn advance(&mut self, keys: u64) {
@@ -93,7 +90,6 @@ impl Meter {
     }
 }
 
-#[cfg(not(madsim))]
 impl Drop for Meter {
     fn drop(&mut self) {
         self.reporter.send(Event::Finished(self.progress.stage));

@@ -53,7 +53,6 @@ pub mod standalone;
 mod streams;
 mod writes;
 
-#[cfg(not(madsim))]
 #[doc(hidden)]
 pub use backup::checksum as backup_checksum;
 #[doc(hidden)]

@@ -48,7 +48,7 @@ mod restore;
 mod retention;
 mod save;
 mod source;
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests;
 mod writer;
 

@@ -22,7 +22,6 @@ use eraft_proto::kv::{Command, Limits, RefusedReason, done, request};
 use eraft_proto::shardkv::{self as pb, command};
 use eraft_proto::{admin, shardkv};
 
-#[cfg(not(madsim))]
 #[doc(hidden)]
 pub use node::serve_at;
 pub use node::{GroupOptions, serve};
