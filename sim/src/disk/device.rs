@@ -100,6 +100,12 @@ pub(super) struct Stored {
 }
 
 impl Stored {
+    /// Returns the store as another process would find it on the device.
+    pub(super) fn closed_copy(&self) -> Self {
+        let (content, rot, newest) = (self.content.clone(), self.rot.clone(), self.newest.clone());
+        Self { content, bytes: self.bytes, damage: self.damage, rot, newest, ..Self::default() }
+    }
+
     pub(super) fn apply(&mut self, batch: Batch) {
         let content = Arc::make_mut(&mut self.content);
         if !self.rot.is_empty() {

@@ -15,6 +15,7 @@
 //!
 //! Every random choice is a function of the seed, the node and the operation number.
 
+mod copy;
 mod device;
 mod fault;
 mod inventory;
@@ -33,6 +34,7 @@ use madsim::rand::GlobalRng;
 use madsim::runtime::Runtime;
 use madsim::time::TimeHandle;
 
+pub(crate) use copy::DirectoryCopy;
 pub use fault::{DiskCounters, Failure};
 pub(crate) use inventory::Inventory;
 pub use volume::SimVolume;

@@ -8,6 +8,7 @@ mod group;
 mod health;
 mod kv;
 mod ledger;
+mod lost;
 pub(crate) mod scene;
 mod seen;
 mod spelled;

@@ -24,6 +24,17 @@ pub(crate) const FENCING_FOREIGN: &str = "fencing.foreign";
 pub(crate) const FENCING_SUPERSEDED: &str = "fencing.superseded";
 pub(crate) const FENCING_HANDOVER: &str = "fencing.handover";
 
+/// The oracles of administrative operations, such as `ops.backup`. Each checks only scenarios that have its fault.
+pub(crate) const ADMIN_BACKUP: &str = "admin.backup";
+pub(crate) const ADMIN_SHUTDOWN: &str = "admin.shutdown";
+pub(crate) const ADMIN_DRAIN: &str = "admin.drain";
+pub(crate) const ADMIN_SETTINGS: &str = "admin.settings";
+pub(crate) const ADMIN_STATUS: &str = "admin.status";
+pub(crate) const ADMIN_COMPARE: &str = "admin.compare";
+pub(crate) const ADMIN_CATCH_UP: &str = "admin.catch_up";
+pub(crate) const ADMIN_BAD_START: &str = "admin.bad_start";
+pub(crate) const ADMIN_DATA_LOST: &str = "admin.data_lost";
+
 /// The oracles of `client.gateway`. They check only scenarios that have gateway clients.
 pub(crate) const GATEWAY_ERROR_CODE: &str = "gateway.error_code";
 pub(crate) const GATEWAY_IDEMPOTENCY: &str = "gateway.idempotency";
@@ -181,6 +192,51 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's recovery epochs",
     },
     Oracle {
+        id: ADMIN_BACKUP,
+        about: "a backup restores each shard as of one log index, with every write acknowledged before the save",
+        source: "this project's docs/operate/BACKUP.md",
+    },
+    Oracle {
+        id: ADMIN_SHUTDOWN,
+        about: "a graceful shutdown transfers leadership, flushes the applied state and ends in time",
+        source: "this project's docs/operate/OPERATIONS.md",
+    },
+    Oracle {
+        id: ADMIN_DRAIN,
+        about: "a node gives up leadership while it is drained, and can keep it afterwards",
+        source: "this project's docs/operate/OPERATIONS.md",
+    },
+    Oracle {
+        id: ADMIN_SETTINGS,
+        about: "valid live settings take effect immediately, and invalid ones are rejected without effect",
+        source: "this project's docs/reference/SETTINGS.md",
+    },
+    Oracle {
+        id: ADMIN_STATUS,
+        about: "a status describes a state that its node was in, and invalid admin requests change nothing",
+        source: "this project's proto/admin.proto",
+    },
+    Oracle {
+        id: ADMIN_COMPARE,
+        about: "a consistency check reports the true checksums, and repairs exactly the corrupt replicas",
+        source: "this project's docs/operate/TROUBLESHOOTING.md",
+    },
+    Oracle {
+        id: ADMIN_CATCH_UP,
+        about: "a member catches up after its disk was replaced with an empty one or an older copy",
+        source: "this project's docs/internals/DESIGN_MEMBERSHIP.md",
+    },
+    Oracle {
+        id: ADMIN_BAD_START,
+        about: "a node refuses a data directory that is not its own or has a damaged log, and survives the loss of its state",
+        source: "this project's docs/operate/TROUBLESHOOTING.md",
+    },
+    Oracle {
+        id: ADMIN_DATA_LOST,
+        about: "a shard group with empty disks serves nothing until it is started with --data-lost",
+        source: "this project's docs/operate/TROUBLESHOOTING.md",
+    },
+    Oracle {
         id: "kv.exactly_once",
         about: "a request (session, sequence number) is applied at most once, even across shard migrations",
         source: "Raft dissertation, 6.3",
@@ -292,6 +348,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
+        id if id.starts_with("admin.") => false,
         id if id.starts_with("ctrler.") => has_configs,
         id if id.starts_with("shard.") => has_configs && has_keys,
         _ => true,
@@ -392,6 +449,51 @@ mod tests {
             "obsolete_files_allows_only_the_log_the_state_and_a_partial_snapshot",
         ),
         (RESOURCE_IDLE, include_str!("../world/idle.rs"), "excess_names_the_first_gauge_above_its_limit"),
+        (
+            ADMIN_BACKUP,
+            include_str!("../world/admin/backup.rs"),
+            "backup_checks_find_stale_and_wrong_contents",
+        ),
+        (
+            ADMIN_SHUTDOWN,
+            include_str!("../world/admin/shutdown.rs"),
+            "check_flushed_finds_applied_entries_that_are_not_on_disk",
+        ),
+        (
+            ADMIN_DRAIN,
+            include_str!("../world/admin/drain.rs"),
+            "check_successor_accepts_only_another_member_that_is_open",
+        ),
+        (
+            ADMIN_SETTINGS,
+            include_str!("../world/admin/settings.rs"),
+            "check_answer_requires_acceptance_of_exactly_the_valid_settings",
+        ),
+        (
+            ADMIN_STATUS,
+            include_str!("../world/admin/status.rs"),
+            "check_reported_rejects_a_mix_of_two_states",
+        ),
+        (
+            ADMIN_COMPARE,
+            include_str!("../world/admin/compare.rs"),
+            "check_checksum_rejects_wrong_hashes_and_false_corruption",
+        ),
+        (
+            ADMIN_CATCH_UP,
+            include_str!("../world/admin/drill.rs"),
+            "check_caught_up_names_a_member_that_stays_behind",
+        ),
+        (
+            ADMIN_DATA_LOST,
+            include_str!("../world/admin/data_lost.rs"),
+            "check_waited_rejects_a_group_that_starts_without_the_flag",
+        ),
+        (
+            ADMIN_BAD_START,
+            include_str!("../world/admin/bad_start.rs"),
+            "check_start_allows_only_the_loss_of_the_state",
+        ),
         (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.
         ("sim.panic", include_str!("../../tests/determinism.rs"), "a_thread_is_refused_and_located"),

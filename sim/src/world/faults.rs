@@ -128,6 +128,7 @@ impl World {
     pub(crate) fn end_all(&self) {
         let ids: Vec<String> = lock(&self.active).keys().cloned().collect();
         ids.iter().for_each(|id| self.end(id));
+        self.end_shutdowns();
         self.points.end();
         self.net.heal_all();
         for party in self.everybody() {

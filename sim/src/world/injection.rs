@@ -124,6 +124,21 @@ pub(super) fn of(action: &Action) -> Injection {
                     }
                 }
             }),
+        Action::DiskReadError => Injection::counted_by(Counter::Disk(|disk| disk.read_errors))
+            .start(|world, fired| {
+                fired.stores = world.stores_of(fired, Stores::State);
+                // A node that cannot read its state while it starts discards that state.
+                for (id, store) in fired.stores.iter().filter(|(id, _)| world.may_lose_data(*id)) {
+                    world.disk.fail_reads(*id, store.as_deref(), Failure::Next(1));
+                    world.watcher.state_is_bad(*id);
+                    lock(&world.rotten).insert(*id);
+                }
+            })
+            .undo(|world, fired| {
+                for (id, store) in &fired.stores {
+                    world.disk.fail_reads(*id, store.as_deref(), Failure::Never);
+                }
+            }),
         Action::DiskBitrot { store } => Injection::counted_by(Counter::Disk(|disk| disk.rotten))
             .start(move |world, fired| world.rot(store, &fired.hit, &mut fired.draw)),
         Action::DiskReplaced => Injection::once(|world, fired| {
@@ -164,6 +179,20 @@ pub(super) fn of(action: &Action) -> Injection {
             .operator(|world, fault, hit| {
                 Box::pin(async move { world.operate_other_clusters(&fault, &hit) })
             }),
+        Action::OpsBackup
+        | Action::OpsShutdown
+        | Action::OpsDrain
+        | Action::OpsSettings
+        | Action::OpsInspect
+        | Action::OpsCompare
+        | Action::OpsOldDisk
+        | Action::OpsBadStart
+        | Action::OpsReplace => Injection::new().operator(|world, fault, hit| {
+            world.administer(&fault, &hit);
+            Box::pin(std::future::ready(()))
+        }),
+        Action::OpsDataLost => Injection::once(|world, fired| world.lose_group(&fired.fault.id, &fired.hit))
+            .undo(|world, fired| world.declare_data_lost(&fired.fault.id)),
         // `World::fault` sends the command that the catalogue entry chooses.
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             Injection::new()
@@ -353,7 +382,7 @@ impl World {
 
     /// Stops a node and empties its disk. The fault `owner` restarts it later. Returns false if the node is down, or if
     /// too many nodes have lost data already.
-    fn replace_disk(&self, id: NodeId, owner: &str) -> bool {
+    pub(super) fn replace_disk(&self, id: NodeId, owner: &str) -> bool {
         let replaced = self.may_lose_data(id) && self.stop(id, End::Power, Some(owner));
         if replaced {
             self.disk.replace(id);

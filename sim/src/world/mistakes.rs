@@ -199,7 +199,7 @@ impl World {
         if self.mistake_of(id) == Some(Mistake::OtherGroup) {
             return Arc::new(Apart(self.watcher.clone()));
         }
-        self.watcher.clone()
+        self.admin.observed_by(self.watcher.clone())
     }
 }
 

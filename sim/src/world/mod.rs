@@ -3,6 +3,7 @@
 //! [`crate::scenario::places`] defines node names and addresses. Clients are named from `c1` and addressed from
 //! 10.0.1.1. The phases run on madsim's main node. The scenario's other tasks run on a separate node and stop with it.
 
+mod admin;
 mod clients;
 mod decisions;
 mod disk_usage;
@@ -108,6 +109,7 @@ pub struct World {
     exits: mpsc::UnboundedSender<Exit>,
     /// The operator that makes the placement changes of the schedule.
     steward: Mutex<Option<ops::Steward>>,
+    admin: admin::Admin,
     recovery: Mutex<Option<recovery::Recovery>>,
     gateways: gateway::Gateways,
 }
@@ -140,10 +142,12 @@ pub fn run(request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunErr
     let inner = slot.clone();
     let runtime = Runtime::with_seed_and_config(request.seed, madsim_config());
     DiskSim::install(&runtime);
+    let directory = admin::backup_directory(&request.plan)?;
+    let backups = directory.as_ref().map(|directory| directory.path().to_owned());
     let ran = runner::catch(|| {
         runtime.block_on(async move {
             let (exits, exited) = mpsc::unbounded_channel();
-            let world = World::new(request, mutants, options, Recorder::new(sink), exits);
+            let world = World::new(request, mutants, options, Recorder::new(sink), exits, backups);
             *inner.lock().unwrap_or_else(PoisonError::into_inner) = Some(world.clone());
             phases::drive(world, exited, options.until_ms).await
         })
@@ -189,6 +193,7 @@ impl World {
         options: &RunOptions,
         recorder: Recorder,
         exits: mpsc::UnboundedSender<Exit>,
+        backups: Option<std::path::PathBuf>,
     ) -> Arc<Self> {
         let configuration = &request.plan.configuration;
         let disk = DiskSim::current();
@@ -233,6 +238,7 @@ impl World {
             hits: Mutex::default(),
             exits,
             steward: Mutex::default(),
+            admin: admin::Admin::new(&request.plan, backups),
             recovery: Mutex::default(),
             gateways: gateway::Gateways::default(),
             plan: request.plan.clone(),

@@ -20,7 +20,7 @@ use eraft::proto::admin::Status;
 use eraft::raft;
 use eraft::replica::members::{Change, ChangeError};
 use eraft::replica::{Handle, Identity, Options, Service, TransferError};
-use eraft::service::node::{NodeOptions, serve};
+use eraft::service::node::{Node, NodeOptions, serve_with};
 use eraft::service::recovery::force_new_group;
 use eraft::service::shardkv::{self, GroupOptions, MigrationOptions};
 use eraft::types::NodeId;
@@ -327,6 +327,7 @@ impl World {
             }
         }
         self.handle.kill(madsim_id);
+        self.process_ended(id);
         self.watcher.down(id);
         true
     }
@@ -467,26 +468,33 @@ impl Start {
         } else {
             world
         };
-        let never = std::future::pending();
+        let (asked, shutdown) = world.start_process(id, &mut self.options.replica);
+        let (options, observer, ctrlers) = (self.options, watcher, None);
         let result = match Place::of(id) {
             Place::Alone => {
                 let (machine, ready) = (world.kv_machine(id), world.expect_replica(id, Reached::Kv));
                 drop(world);
-                serve(machine, self.options, volume, surroundings, watcher, ready, never).await
+                let node = Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready };
+                serve_with(node, |_| None, shutdown).await
             }
             Place::Ctrlers => {
                 let machine = world.ctrler_machine(id.0 + (incarnation << 32));
                 let ready = world.expect_replica(id, Reached::Ctrler);
                 drop(world);
-                serve(machine, self.options, volume, surroundings, watcher, ready, never).await
+                let node = Node { machine, options, asked, volume, surroundings, observer, ctrlers, ready };
+                serve_with(node, |_| None, shutdown).await
             }
             Place::Group(_) => {
-                let options = world.group_options(self.options);
+                let options = world.group_options(options);
                 let ready = world.expect_replica(id, Reached::Shard);
                 drop(world);
-                shardkv::serve(options, volume, surroundings, watcher, ready, never).await
+                shardkv::serve_at(asked, options, volume, surroundings, observer, ready, shutdown).await
             }
         };
+        if result.is_ok() && self.world.upgrade().is_some_and(|world| world.process_returned(id)) {
+            // The shutdown checks the disk, and then ends the process.
+            return std::future::pending().await;
+        }
         let why = result.err().map_or_else(|| "it returned".to_owned(), |error| error.to_string());
         let _ = self.exits.send(Exit { node: id, incarnation, why });
     }

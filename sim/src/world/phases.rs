@@ -112,6 +112,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     }
     settle(&world).await;
     world.check_gateways(&healthy.concat()).await;
+    world.run_drills(&healthy.concat()).await;
     steward.abort();
     world.check_old_members().await;
     no_leak(&world, &healthy.concat()).await;

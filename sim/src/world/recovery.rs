@@ -116,7 +116,7 @@ impl World {
     }
 
     /// The term of `id`, and the term and index of its last entry, read from its disk.
-    fn log_of(&self, id: NodeId) -> (Term, (u64, u64)) {
+    pub(super) fn log_of(&self, id: NodeId) -> (Term, (u64, u64)) {
         let log = self.disk.durable(id, "log").unwrap_or_default();
         let hard =
             log.get(&b"h"[..]).and_then(|record| HardState::decode(record.clone()).ok()).unwrap_or_default();
@@ -182,7 +182,7 @@ impl World {
     }
 
     /// Whether the rest of the cluster has durably learned of the epoch of `survivor`.
-    fn knows_of_recovery(&self, survivor: NodeId) -> bool {
+    pub(super) fn knows_of_recovery(&self, survivor: NodeId) -> bool {
         let is_new = |identity: Option<GroupIdentity>| identity == self.identities_of(survivor).group;
         if self.awaits_recovery(survivor) {
             return false;

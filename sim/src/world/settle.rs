@@ -33,7 +33,7 @@ impl World {
     /// What is not in its place, according to what the groups have committed.
     fn unsettled(&self) -> Option<String> {
         let Some(config) = self.watcher.latest_config() else { return Some("there is no config".to_owned()) };
-        let known = self.watcher.shards();
+        let known = self.without_abandoned_copies(self.watcher.shards());
         let groups = (0..self.plan.configuration.cluster.groups).map(places::group);
         groups
             .into_iter()

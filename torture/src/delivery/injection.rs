@@ -45,6 +45,7 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::DiskIoError { stores } => {
             Injection::Shim(Condition { failing: stores_bits(stores), ..HEALTHY }, Count::Failed)
         }
+        Action::DiskReadError => Injection::Unsupported("the preloaded library does not intercept reads"),
         Action::DiskBitrot { store } => Injection::FlipBit(store),
         Action::DiskReplaced => Injection::ReplaceDisks,
         Action::ClockSkew { speed } => Injection::Shim(Condition { speed, ..HEALTHY }, Count::Misread),
@@ -59,6 +60,18 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::OpsMembers => Injection::ChangeMembers,
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             Injection::ChangePlacement
+        }
+        Action::OpsBackup
+        | Action::OpsShutdown
+        | Action::OpsDrain
+        | Action::OpsSettings
+        | Action::OpsInspect
+        | Action::OpsCompare
+        | Action::OpsReplace
+        | Action::OpsOldDisk
+        | Action::OpsBadStart
+        | Action::OpsDataLost => {
+            Injection::Unsupported("its oracle needs the simulator's view of every node")
         }
         Action::OpsOtherList
         | Action::OpsNoMount

@@ -265,6 +265,12 @@ impl Shards {
         Ok(())
     }
 
+    /// Forgets a group that has lost its disks and starts again with an empty log.
+    #[doc(hidden)] // shared with the simulator
+    pub fn forget(&mut self, group: GroupId) {
+        self.groups.remove(&group);
+    }
+
     /// What each group knows.
     pub fn groups(&self) -> &BTreeMap<GroupId, Known> {
         &self.groups

@@ -23,8 +23,9 @@ use super::profile::{Numbers, Profile};
 use super::values::{Direction, RotStore, Shape, Stores};
 use crate::scenario::Target::{All, Client, Follower, Leader, Minority, Random};
 use crate::scenario::oracles::{
-    FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED, GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY,
-    GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
+    ADMIN_BACKUP, ADMIN_BAD_START, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DATA_LOST, ADMIN_DRAIN,
+    ADMIN_SETTINGS, ADMIN_SHUTDOWN, ADMIN_STATUS, FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED,
+    GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
 };
 use crate::scenario::parameters::Indexed;
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
@@ -50,6 +51,9 @@ const MESSAGES: Rules =
 const ONE_MESSAGE: Rules = Rules { is_opt_in: true, ..MESSAGES };
 const PLACEMENT: Rules =
     Rules { default_target: |_| Some(Random), random_targets: &[Random], requires: &[ShardGroups], ..NODES };
+const ADMIN: Rules = Rules { random_targets: &[Leader, Follower, Random], is_opt_in: true, ..NODES };
+/// An operation on the whole cluster, whose target has no meaning.
+const CLUSTER_WIDE: Rules = Rules { default_target: |_| Some(Random), random_targets: &[Random], ..ADMIN };
 
 // Parameters that several faults share.
 
@@ -327,6 +331,12 @@ catalogue! {
         },
         simpler: [Action::DiskIoError { stores: Stores::Both }],
     }
+    50: "disk.read_error" DiskReadError {
+        about: "fail one read of the state with an I/O error, on at most a minority of the disks",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { random_targets: &[Leader, Follower], is_opt_in: true, ..NODES },
+        describe: |target| format!("the next read from the state of {target} fails"),
+    }
     17: "clock.skew" ClockSkew {
         about: "make the node's clock run fast or slow",
         parameters: {
@@ -506,6 +516,66 @@ catalogue! {
             ..PLACEMENT
         },
         describe: |command| format!("an operator runs: {command}"),
+    }
+    40: "ops.backup" OpsBackup {
+        about: "save a full or incremental backup, verify it, and restore it into a new cluster",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[ADMIN_BACKUP], ..CLUSTER_WIDE },
+        describe: |_| "an operator saves and restores a backup".to_owned(),
+    }
+    41: "ops.shutdown" OpsShutdown {
+        about: "shut the node down gracefully, with a leadership transfer and a final flush",
+        ends: Ends::ByRestart(Required),
+        rules: Rules { oracles: |_| &[ADMIN_SHUTDOWN], ..ADMIN },
+        describe: |target| format!("{target} shuts down gracefully"),
+    }
+    42: "ops.drain" OpsDrain {
+        about: "drain the node, so that it gives up leadership, and later return it to service",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { oracles: |_| &[ADMIN_DRAIN], ..ADMIN },
+        describe: |target| format!("an operator drains {target}"),
+    }
+    43: "ops.settings" OpsSettings {
+        about: "change a timeout or the log limit of the running node, to a valid or an invalid value",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { oracles: |_| &[ADMIN_SETTINGS], ..ADMIN },
+        describe: |target| format!("an operator changes a setting of {target}"),
+    }
+    44: "ops.inspect" OpsInspect {
+        about: "request the status of all nodes and diagnose the cluster",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[ADMIN_STATUS], ..CLUSTER_WIDE },
+        describe: |_| "an operator inspects the cluster".to_owned(),
+    }
+    45: "ops.compare" OpsCompare {
+        about: "start a consistency check of the replicas in the target's group",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[ADMIN_COMPARE], ..ADMIN },
+        describe: |target| format!("an operator asks {target} to compare the replicas"),
+    }
+    46: "ops.replace" OpsReplace {
+        about: "empty the node's disk, declare it lost with `eraft member replace`, and restart the node",
+        ends: Ends::ByRestart(Required),
+        rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_CATCH_UP], ..ADMIN },
+        describe: |target| format!("an operator replaces the disk of {target}"),
+    }
+    47: "ops.old_disk" OpsOldDisk {
+        about: "copy the node's disk, and later restart the node on that older copy",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_CATCH_UP], ..ADMIN },
+        describe: |target| format!("the disk of {target} is copied, and later replaced with that copy"),
+    }
+    48: "ops.data_lost" OpsDataLost {
+        about: "the target's shard group restarts on empty disks, and later with --data-lost; once in a run at most",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { requires: &[ShardGroups, FixedMembership], oracles: |_| &[ADMIN_DATA_LOST], ..ADMIN },
+        describe: |target| format!("the group of {target} loses all of its disks"),
+    }
+    49: "ops.bad_start" OpsBadStart {
+        about: "start an isolated node on a copy of the target's disk, with a wrong identity or a damaged file",
+        ends: Ends::Immediately,
+        rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_BAD_START], ..ADMIN },
+        describe: |target| format!("an isolated node is started on a defective copy of the disk of {target}"),
     }
     32: "ops.other_list" OpsOtherList {
         about: "restart the node with a wrong node list: an extra node, a wrong address or a different order",

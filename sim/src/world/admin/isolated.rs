@@ -1,0 +1,89 @@
+//! Starts a node on a machine of its own, which cannot reach the run's nodes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use eraft::env::link::{Channel, Frames, Hook, Link, Route};
+use eraft::env::observe::Observer;
+use eraft::env::random::Draws;
+use eraft::env::{BoxFuture, Surroundings};
+use eraft::machine::kv::KvMachine;
+use eraft::replica::{Handle, Identity};
+use eraft::service::node::{NodeOptions, serve};
+use eraft::storage::Volume;
+use eraft::types::NodeId;
+use tokio::sync::oneshot;
+
+use crate::world::{World, lock};
+
+/// An isolated node, which runs until its machine is killed.
+pub(super) struct Isolated {
+    pub address: SocketAddr,
+    /// Receives the replica once the node listens. Fails if the node refuses to start.
+    pub ready: oneshot::Receiver<Handle<KvMachine>>,
+    pub machine: madsim::task::NodeId,
+}
+
+impl World {
+    /// Starts the node `identity` at a new address. `volume` is called on the node's machine.
+    pub(super) fn start_isolated(
+        &self,
+        mut identity: Identity,
+        volume: impl FnOnce() -> Arc<dyn Volume> + Send + 'static,
+        observer: Arc<dyn Observer>,
+    ) -> Isolated {
+        let [.., high, low] = self.admin.serial().to_be_bytes();
+        let address = SocketAddr::from(([10, 1, high, low], 7000));
+        identity.nodes.insert(identity.id, address);
+        let mut options = NodeOptions::new(identity);
+        (options.replica.heartbeat_ms, options.replica.election_timeout_ms) = (20, (40, 40));
+        let (surroundings, (opened, ready)) = (self.isolated_surroundings(), oneshot::channel());
+        let node: BoxFuture<()> = Box::pin(async move {
+            let never: BoxFuture<()> = Box::pin(std::future::pending());
+            let machine = KvMachine::default();
+            let _ = serve(machine, options, volume(), surroundings, observer, Some(opened), never).await;
+        });
+        let machine = self.handle.create_node().name("isolated").ip(address.ip()).build();
+        lock(&self.machines).push(machine.id());
+        machine.spawn(node);
+        Isolated { address, ready, machine: machine.id() }
+    }
+
+    /// Returns the environment of an isolated node or of its client.
+    pub(super) fn isolated_surroundings(&self) -> Surroundings {
+        let draws = Draws::new(self.seed, &format!("isolated {}", self.admin.serial()));
+        Surroundings {
+            link: Link(Arc::new(Direct)),
+            clock: Default::default(),
+            draws,
+            buggify: Default::default(),
+        }
+    }
+}
+
+/// A network that connects clients without faults, and never connects peers.
+struct Direct;
+
+impl Hook for Direct {
+    fn connect(&self, route: Route) -> BoxFuture<Result<(), String>> {
+        let result =
+            if route.channel == Channel::Client { Ok(()) } else { Err("no route to host".to_owned()) };
+        Box::pin(std::future::ready(result))
+    }
+
+    fn outbound(&self, _: Route, frames: Frames) -> Frames {
+        frames
+    }
+
+    fn inbound(&self, _: Route, frames: Frames) -> Frames {
+        frames
+    }
+
+    fn gate(&self, _: NodeId) -> BoxFuture<()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    fn is_paused(&self, _: NodeId) -> bool {
+        false
+    }
+}
