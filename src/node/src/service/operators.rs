@@ -6,7 +6,7 @@ use tonic::{Request, Response, Status};
 
 use super::{ClientService, DEADLINE_MS_MAX, Served, audit, controls};
 use crate::replica::members::{Change, ChangeError};
-use crate::replica::{Decision, Denial, Handle, TransferError};
+use crate::replica::{Decision, Denial, Handle, Service, TransferError};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::NodeId;
 use eraft_env::caller::Caller;
@@ -44,6 +44,10 @@ impl<M: Served> Admin for ClientService<M> {
         let status = status(&self.handle, &self.surroundings.clock).await;
         let mut status = status.ok_or_else(|| Status::unavailable("the replica has stopped"))?;
         status.service = self.identity.service.to_string();
+        // The machine's part of the status is missing if the replica is overloaded.
+        if let Service::Shard(group) = self.identity.service {
+            status.group = group.0;
+        }
         status.ctrlers = self.ctrlers.to_vec();
         self.observer.describe(&mut status);
         Ok(Response::new(status))
