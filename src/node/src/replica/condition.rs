@@ -1,5 +1,6 @@
 //! The status that a replica piggybacks on each batch of Raft messages to its peers.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::round_trips::RoundTrips;
@@ -22,6 +23,8 @@ pub(super) struct Condition {
     full: Mutex<Option<Full>>,
     /// Describes stalled leader work on this replica's node; empty if nothing is stalled.
     concern: Mutex<String>,
+    /// Whether the replica may still be replaying old shard configs after a loss of data.
+    pub is_replaying: AtomicBool,
     /// The probes for the round-trip times, which are piggybacked on the same batches.
     pub round_trips: RoundTrips,
 }

@@ -34,6 +34,7 @@ mod whereabouts;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::sync::futures::Notified;
@@ -457,6 +458,17 @@ impl<M: StateMachine> Handle<M> {
     /// node's status.
     pub(crate) fn set_concern(&self, concern: String) {
         self.context.condition.set_concern(concern);
+    }
+
+    /// Records whether this replica may still be replaying old shard configs after a loss of data. Those configs assign it
+    /// shards that it no longer has, so it must not serve clients.
+    pub(crate) fn set_replaying(&self, is_replaying: bool) {
+        self.context.condition.is_replaying.store(is_replaying, Ordering::Release);
+    }
+
+    /// See [`Self::set_replaying`].
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.context.condition.is_replaying.load(Ordering::Acquire)
     }
 
     /// The reason why the group rejects writes that grow its state, if this replica is the leader and rejects them.

@@ -213,6 +213,7 @@ pub async fn serve_with<M: Served>(
         false => Replica::open_or_found(setup, store).await?,
     };
     let handle = replica.handle();
+    handle.set_replaying(asked.data_lost && ctrlers.is_some());
     let (stop, stopped) = oneshot::channel::<()>();
     let raft_server = RaftServer::new(handle.raft_service())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)

@@ -289,6 +289,18 @@ impl<M: Served> ClientService<M> {
             let member = Service::Shard(GroupId(report.group)).node_name(NodeId(report.node));
             caller.check_node(&member).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
         }
+        if self.handle.is_replaying()
+            && request.shard.is_some()
+            && !matches!(asked, request::Operation::Pull(_) | request::Operation::Arrived(_))
+        {
+            // Only a leader learns that its group has caught up, so a follower sends its clients on.
+            let is_leader = self.handle.leadership().term().is_some();
+            let reason =
+                if is_leader { RefusedReason::RefusedOverloaded } else { RefusedReason::RefusedNotLeader };
+            let detail = "this node was started with --data-lost, and serves keys only as the leader of a \
+                          group that has reached the latest shard config";
+            return Err((reason, detail.to_owned()));
+        }
         // Requests between nodes are exempt. A forwarded request was counted by the node that received it.
         let rate_limiter = self.rate_limiter.as_ref().filter(|_| !needed.contains(&Role::Peer));
         if rate_limiter

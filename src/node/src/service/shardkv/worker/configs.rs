@@ -105,6 +105,9 @@ impl Worker {
             *checked = Some(self.register().await?);
         }
         let follower = self.follower().await?;
+        if checked.as_ref().is_some_and(|checked| checked.latest <= follower.adopted()) {
+            self.handle.set_replaying(false);
+        }
         let mut progress = Reported { reached: follower.adopted(), holds: follower.holds };
         let next = self
             .ctrlers
