@@ -49,7 +49,11 @@ impl Gateway {
     ) -> Self {
         let (identity, env) = (&service.identity, service.surroundings.clone());
         let nodes: BTreeMap<_, _> = match identity.service {
-            Service::Kv | Service::Ctrler => identity.nodes.clone(),
+            // The list may pair IDs with the wrong addresses, and the simulator applies faults to connections by ID.
+            Service::Kv | Service::Ctrler => {
+                let members = identity.nodes.iter();
+                members.map(|(id, address)| (env.link.node_at(*address, id.0), *address)).collect()
+            }
             Service::Shard(_) => {
                 let ctrlers = (1..).zip(service.ctrlers.iter().filter_map(|address| one_dialable(address)));
                 ctrlers.map(|(place, address)| (env.link.node_at(address, place), address)).collect()
