@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::group::{Context, Request, Router};
@@ -21,6 +22,9 @@ use eraft_proto::kv::{self as pb, mutation, request};
 
 /// The most sessions that one operation opens in place of expired ones. One is enough, unless clocks jump.
 const RENEWALS_MAX: usize = 3;
+
+/// The maximum number of sessions that are closed concurrently.
+const CLOSING_MAX: usize = 64;
 
 pub(super) struct Session {
     context: Arc<Context>,
@@ -130,6 +134,13 @@ impl Session {
         let Some(client) = self.leave() else { return };
         let operation = request::Operation::CloseSession(pb::CloseSession { client: Some(client) });
         let _ = router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
+    }
+
+    /// Closes as many of `sessions` as possible before the deadline.
+    pub(super) async fn close_all(sessions: &[Arc<Self>], router: &impl Router, deadline: Moment) {
+        // The compiler cannot prove that this future is `Send` if it holds the iterator across the await.
+        let closing: Vec<_> = sessions.iter().map(|session| session.close(router, deadline)).collect();
+        futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {

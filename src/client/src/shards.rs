@@ -14,8 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-
 use super::ctrler::ConfigCache;
 use super::group::{Attempt, Attempts, Context, Group, Request, Router};
 use super::members::named_members;
@@ -28,9 +26,6 @@ use eraft_env::buggify::Point;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::{Config, Placement};
 use eraft_proto::kv as pb;
-
-/// The most sessions that are closed at the same time.
-const CLOSING_MAX: usize = 64;
 
 pub(super) struct Shards {
     context: Arc<Context>,
@@ -89,9 +84,7 @@ impl Shards {
     /// Closes as many sessions as possible before the deadline.
     pub(super) async fn close(&self, deadline: Moment) {
         let sessions: Vec<Arc<Session>> = self.lock().sessions.values().cloned().collect();
-        // The compiler cannot prove that this future is `Send` if it holds the iterator across the await.
-        let closing: Vec<_> = sessions.iter().map(|session| session.close(self, deadline)).collect();
-        futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
+        Session::close_all(&sessions, self, deadline).await;
     }
 
     /// Runs one operation to completion on the shard that holds its key.
@@ -171,13 +164,13 @@ impl Shards {
         let first = ctrlers.first();
         match clock.timeout(within, self.configs.newer_than(stale)).await {
             Some(Outcome::Ok(config)) => config,
-            // This timeout cancels the attempt before the attempt's own timeout can select another controller. A gateway
+            // This timeout cancels the attempt before the attempt's own timeout can select another controller. The client
             // would otherwise keep asking a silent one.
-            None if self.context.forwarding.is_some() => {
+            None => {
                 ctrlers.turn(first);
                 stale.clone()
             }
-            _ => stale.clone(),
+            Some(_) => stale.clone(),
         }
     }
 

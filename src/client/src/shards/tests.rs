@@ -196,3 +196,17 @@ async fn a_config_is_old_once_another_operation_has_found_a_lower_one() {
     get(&client, 0).await;
     assert!(shards.configs.is_old(&used));
 }
+
+/// The fetch and its attempt have the same timeout, so the attempt is cancelled before it can select another controller.
+#[tokio::test]
+async fn config_fetch_moves_on_from_a_silent_controller() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let mut options = options(listener.local_addr().expect("its address"));
+    options.nodes.insert(NodeId(2), start_node(|_| got("unused")).await);
+    let client = Client::sharded(options, surroundings(), None);
+    let Target::Shards(shards) = &client.target else { panic!("a client of a sharded store") };
+
+    let stale = shards.configs.seed(config(1, 4, OWNERS[0], &BTreeMap::new()));
+    shards.newer_than(&stale, shards.context.deadline_within(20)).await;
+    assert_eq!(shards.configs.ctrlers().one_group().0.first(), NodeId(2));
+}

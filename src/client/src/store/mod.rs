@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 
 use crate::group::{Request, Router as _};
 use crate::session::Session;
@@ -35,9 +34,6 @@ use sessions::SessionPool;
 pub use streams::{Scan, Watch};
 #[doc(hidden)]
 pub use watcher::Watcher;
-
-/// The maximum number of sessions that are closed concurrently.
-const CLOSING_MAX: usize = 64;
 
 /// A handle on a cluster, sharded or not. Created by `connect` or `Store::builder`.
 ///
@@ -113,9 +109,7 @@ impl Drop for Inner {
 }
 
 async fn close_sessions(client: &Client, sessions: &[Arc<Session>]) {
-    let deadline = client.context.deadline_within(CLOSE_MS);
-    let closing: Vec<_> = sessions.iter().map(|session| session.close(client, deadline)).collect();
-    futures_util::stream::iter(closing).buffer_unordered(CLOSING_MAX).collect::<()>().await;
+    Session::close_all(sessions, client, client.context.deadline_within(CLOSE_MS)).await;
 }
 
 impl Store {
@@ -162,12 +156,8 @@ impl Store {
         }))
     }
 
-    /// Executes a mutation of one key at most once. Also returns the position at which it took effect.
-    pub async fn write(
-        &self,
-        mutation: mutation::Operation,
-        options: CallOptions,
-    ) -> Result<(Written, u64), Error> {
+    /// Executes a mutation of one key at most once.
+    pub async fn write(&self, mutation: mutation::Operation, options: CallOptions) -> Result<Written, Error> {
         use mutation_result::Result as Did;
         let (client, sessions, deadline) = (&*self.0.client, &self.0.sessions, self.deadline(options));
         let key = eraft_machine::kv::key_of(&mutation).unwrap_or_default();
@@ -187,7 +177,7 @@ impl Store {
                 }
                 other => return unexpected(&other),
             };
-            Outcome::Ok((written, done.index))
+            Outcome::Ok(written)
         }))
     }
 

@@ -72,7 +72,6 @@ impl Store {
 
     /// Returns whether `mutation` changed its key.
     async fn mutate(&self, mutation: Operation) -> Result<bool, Error> {
-        let (written, _) = self.write(mutation, CallOptions::default()).await?;
-        Ok(written == Written::Done)
+        Ok(self.write(mutation, CallOptions::default()).await? == Written::Done)
     }
 }

@@ -244,7 +244,7 @@ impl Admitted {
         self.check_key(&write.key)?;
         self.reserve(write.value_bytes() as u64)?;
         let mutation = write.encode(self.caller.idempotency_scope())?;
-        match self.store().write(mutation, self.options).await?.0 {
+        match self.store().write(mutation, self.options).await? {
             Written::Done => Ok(true),
             Written::Missing => Ok(false),
             Written::ConditionFailed => {
