@@ -3,11 +3,10 @@
 use tonic_reflection::server::Builder;
 
 use super::gateway::Gateway;
-use super::gateway::grpc::KeyValueService;
 use super::gateway::http::{HttpApi, Readiness};
-use super::listen::{Routes, for_clients};
+use super::listen::{Routes, TypedServer, for_clients};
 use eraft_env::timers::Clock;
-use eraft_proto::api::key_value_server::{KeyValueServer, SERVICE_NAME};
+use eraft_proto::api::key_value_server::SERVICE_NAME;
 
 /// Adds the APIs of `gateway` to `routes`. `advertised` is the server's own host name, if it has one.
 pub(super) fn add_apis(
@@ -23,10 +22,8 @@ pub(super) fn add_apis(
             .register_encoded_file_descriptor_set(eraft_proto::API_DESCRIPTORS)
             .with_service_name(SERVICE_NAME)
     };
-    let typed = KeyValueServer::new(KeyValueService::new(gateway.clone()))
-        .max_decoding_message_size(gateway.message_bytes_max());
     routes
-        .add_service(for_clients(typed))
+        .add_service(for_clients(TypedServer::new(gateway.clone())))
         .add_service(for_clients(reflection().build_v1().expect(VALID)))
         .add_service(for_clients(reflection().build_v1alpha().expect(VALID)))
         .with_http(HttpApi::new(gateway, clock, advertised, readiness))

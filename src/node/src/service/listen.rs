@@ -28,6 +28,8 @@ mod shutdown;
 mod tcp;
 #[cfg(not(madsim))]
 pub(crate) mod traffic;
+#[cfg(not(madsim))]
+mod unary;
 
 use std::time::Duration;
 
@@ -41,6 +43,8 @@ pub(super) use routes::Routes;
 pub(super) use simulated::{for_clients, for_operators, for_peers, listen, serve_router};
 #[cfg(not(madsim))]
 pub(super) use tcp::{Listener, for_clients, for_operators, for_peers, listen, serve_router};
+#[cfg(not(madsim))]
+pub(super) use unary::TypedServer;
 
 /// An HTTP/2 ping is sent to a client that has been silent for this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);

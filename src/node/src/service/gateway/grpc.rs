@@ -106,9 +106,9 @@ impl KeyValue for KeyValueService {
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         let (admitted, put) = self.admit("put", request)?;
-        let etag = ETag::of(&put.value).to_string();
-        admitted.write(write(put.key, Change::Put(put.value), put.condition, put.idempotency_key)?).await?;
-        Ok(Response::new(pb::PutResponse { etag }))
+        let change = Change::Put(put.value.clone());
+        admitted.write(write(put.key, change, put.condition, put.idempotency_key)?).await?;
+        Ok(Response::new(pb::PutResponse { etag: ETag::of(&put.value).to_string() }))
     }
 
     async fn append(

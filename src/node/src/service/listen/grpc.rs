@@ -21,7 +21,7 @@ use eraft_env::timers::Clock;
 pub(super) type Calling = BoxFuture<Result<Response<Body>, Infallible>>;
 
 /// The start of the paths of the typed API.
-const TYPED: &str = "/eraft.api.v1.KeyValue/";
+pub(super) const TYPED: &str = "/eraft.api.v1.KeyValue/";
 
 /// Whether `request` is a unary call of the typed API that concerns one key.
 pub(super) fn is_single_key_call(request: &Request<Incoming>) -> bool {
@@ -51,7 +51,7 @@ pub(super) fn call(
         };
         let code = response.headers().get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
         match (code, shutdown) {
-            // The typed API never returns this code. tonic does, for a message that exceeds the limit.
+            // The gateway never returns this code. The decoders do, for a message that exceeds the limit.
             (Some(Code::OutOfRange), _) if is_typed => {
                 let detail = "the request exceeds the size limits for a key and a value (--value-bytes-max)";
                 Status::from(Problem::new(Class::TooLarge, ErrorCode::RequestTooLarge, detail)).into_http()
