@@ -10,6 +10,8 @@ use prost::Message;
 use tonic::codegen::http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use tonic::codegen::http::{Method, Request, Uri};
 
+use super::batching::Batching;
+
 /// The flow control window, which is large enough never to delay a response.
 const WINDOW_BYTES: u32 = 4 << 20;
 /// A message is preceded by a compression flag and its length.
@@ -43,7 +45,8 @@ impl Connection {
     pub async fn open(address: SocketAddr) -> Result<Self, String> {
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-        let (sender, connection) = builder.handshake(super::connect(address).await?).await.map_err(failed)?;
+        let (sender, connection) =
+            builder.handshake(Batching::new(super::connect(address).await?)).await.map_err(failed)?;
         tokio::spawn(connection);
         Ok(Self { sender, address })
     }
