@@ -119,7 +119,7 @@ pub enum Body {
     },
     /// The reply to a heartbeat. Confirms the receiver's leadership unless it carries a higher term.
     HeartbeatReply {
-        /// The round of the heartbeat.
+        /// The round of the heartbeat, or 0 if the heartbeat was from an earlier term.
         round: u64,
         /// True if the sender has lost its state and needs a snapshot, even if its log is complete.
         lacks_state: bool,

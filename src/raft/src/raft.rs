@@ -263,9 +263,9 @@ impl Raft {
                 previous: previous.index,
                 conflict: Position { index: self.log.last().index.next(), term: Term(0) },
             },
-            Body::Heartbeat { round, .. } => {
-                Body::HeartbeatReply { round: *round, lacks_state: self.lacks_state() }
-            }
+            // Rounds are numbered per term, and the sender may be the leader of the current term by now. Round
+            // 0 confirms no read.
+            Body::Heartbeat { .. } => Body::HeartbeatReply { round: 0, lacks_state: self.lacks_state() },
             _ => return,
         };
         self.send_durable(from, body, out);

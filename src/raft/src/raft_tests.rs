@@ -1,4 +1,4 @@
-//! Tests of the core's response to malformed messages and to a stalled disk.
+//! Tests of the core's response to malformed or delayed messages and to a stalled disk.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -55,6 +55,47 @@ fn timeouts_led(raft: &mut Raft, nodes: &[NodeId], matched: u64) -> usize {
         raft.is_leader()
     };
     (1..100).take_while(leads_on).count()
+}
+
+/// The first node leads term 2 with its first entry committed, and has just received a read.
+fn reelected_leader_with_a_read() -> Raft {
+    let mut raft = leader();
+    let in_term_2 = |body| Input::Message { from: GROUP[1], message: Message { term: Term(2), body } };
+    // The leader fails its second quorum check, and campaigns after the next timeout.
+    (0..3).for_each(|_| drop(step(&mut raft, Input::Timeout(Timer::Election))));
+    step(&mut raft, in_term_2(Body::PreVoteReply { granted: true }));
+    step(&mut raft, Input::Persisted(WriteId(3)));
+    step(&mut raft, in_term_2(Body::VoteReply { granted: true }));
+    step(&mut raft, Input::Persisted(WriteId(4)));
+    step(&mut raft, in_term_2(Body::AppendAccepted { matched: Index(2) }));
+    assert_eq!((raft.is_leader(), raft.commit()), (true, Index(2)));
+    step(&mut raft, Input::Read(RequestId(1)));
+    raft
+}
+
+fn confirms_a_read(raft: &mut Raft, message: Message) -> bool {
+    let effects = step(raft, Input::Message { from: GROUP[1], message });
+    effects.iter().any(|effect| matches!(effect, Effect::ReadReady { .. }))
+}
+
+/// The reply may have been sent long before the read arrived, so it does not rule out a newer leader.
+#[test]
+fn read_is_not_confirmed_by_the_reply_to_a_heartbeat_of_an_earlier_term() {
+    let log = Log::new(Base { position: Position::default(), membership: Membership::of(GROUP) });
+    let hard = HardState { term: Term(2), vote: Some(GROUP[0]) };
+    let mut follower = Raft::new(Config::new(GROUP[1]), hard, log, Index(0), &mut Vec::new());
+    let delayed = Message { term: Term(1), body: Body::Heartbeat { commit: Index(0), round: 1 } };
+    let effects = step(&mut follower, Input::Message { from: GROUP[0], message: delayed });
+    let [Effect::Send { message: reply, .. }] = &effects[..] else { panic!("{effects:?}") };
+    assert!(!confirms_a_read(&mut reelected_leader_with_a_read(), reply.clone()));
+}
+
+#[test]
+fn read_is_not_confirmed_by_a_round_that_was_never_started() {
+    let reply = |round| Message { term: Term(2), body: Body::HeartbeatReply { round, lacks_state: false } };
+    let mut raft = reelected_leader_with_a_read();
+    assert!(!confirms_a_read(&mut raft, reply(2)));
+    assert!(confirms_a_read(&mut raft, reply(1)));
 }
 
 /// Heartbeats need no disk. So all nodes would follow such a leader, and no client could write until an operator stepped in.

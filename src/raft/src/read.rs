@@ -45,8 +45,12 @@ impl Reads {
     }
 
     pub(super) fn answered(&mut self, from: NodeId, round: u64) {
-        let latest = self.answered.entry(from).or_default();
-        *latest = (*latest).max(round.min(self.round));
+        // Earlier versions answer a heartbeat of an old term with its round. A round that this leader has not
+        // started yet must be such an answer.
+        if round <= self.round {
+            let latest = self.answered.entry(from).or_default();
+            *latest = (*latest).max(round);
+        }
     }
 
     pub(super) fn refuse_all(&mut self, leader: Option<NodeId>, out: &mut Vec<Effect>) {
