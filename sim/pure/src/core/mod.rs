@@ -10,6 +10,7 @@ mod change;
 pub(crate) mod dice;
 mod liveness;
 pub(crate) mod node;
+mod premises;
 pub(crate) mod quiet;
 mod recording;
 mod replace;

@@ -92,7 +92,7 @@ impl World {
         Self {
             nodes: (1..=swarm.nodes as u64).map(node).collect(),
             packets: VecDeque::with_capacity(PACKETS_MAX + 16),
-            suite,
+            suite: suite.extended(super::premises::Premises::default()),
             stats: Stats::default(),
             side: vec![false; swarm.nodes],
             swarm,

@@ -120,7 +120,7 @@ pub struct Step<'a> {
 
 impl Step<'_> {
     /// A violation of `oracle`. `what` says which kind, in words that do not vary from run to run.
-    fn violation(&self, oracle: &'static str, what: &str, message: String) -> Violation {
+    pub(crate) fn violation(&self, oracle: &'static str, what: &str, message: String) -> Violation {
         let when = if self.is_timed {
             format!("{:.6} s", self.at as f64 / 1e9)
         } else {
@@ -155,12 +155,15 @@ pub trait Invariant {
 pub struct Suite {
     facts: Facts,
     invariants: Vec<Box<dyn Invariant + Send>>,
+    /// Whether the suite was restricted to some of its invariants.
+    is_filtered: bool,
 }
 
 impl Default for Suite {
     fn default() -> Self {
         Self {
             facts: Facts::default(),
+            is_filtered: false,
             invariants: vec![
                 Box::<vote_once::VoteOnce>::default(),
                 Box::<election_safety::ElectionSafety>::default(),
@@ -186,9 +189,17 @@ impl Default for Suite {
 impl Suite {
     /// A suite of the invariants with these ids; unknown ids are ignored.
     pub fn only(ids: &[&str]) -> Self {
-        let mut suite = Self::default();
+        let mut suite = Self { is_filtered: true, ..Self::default() };
         suite.invariants.retain(|invariant| ids.contains(&invariant.id()));
         suite
+    }
+
+    /// Adds `invariant` after the others, unless the suite was made by [`Suite::only`].
+    pub(crate) fn extended(mut self, invariant: impl Invariant + Send + 'static) -> Self {
+        if !self.is_filtered {
+            self.invariants.push(Box::new(invariant));
+        }
+        self
     }
 
     /// Notes that the scenario has damaged the state of `node`, so that the node may give it up and begin again.

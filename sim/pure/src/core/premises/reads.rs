@@ -1,0 +1,186 @@
+//! The rules for heartbeats and ReadIndex (dissertation, section 6.4).
+//!
+//! A heartbeat reply proves that its sender was still in the leader's term when it replied. It therefore confirms a read
+//! only if it answers a round that was first sent after the read arrived.
+
+use std::collections::BTreeMap;
+
+use eraft_base::types::{Index, NodeId};
+use eraft_raft::{Body, Effect, Input, Message, Refusal, RequestId, Timer};
+
+use super::leader::{Leadership, refuse_request};
+use super::log::Nodes;
+use super::shadow::{Shadow, Transition};
+use super::{Checked, LIVENESS, READ_INDEX, STATE_MACHINE_SAFETY};
+
+#[derive(Clone, Copy)]
+struct Read {
+    id: RequestId,
+    /// The commit index when the read arrived.
+    commit: Index,
+    /// The last round that does not count for the read, because it started before the read arrived.
+    round_before: u64,
+}
+
+/// The reads and heartbeat rounds of one term.
+#[derive(Clone, Default)]
+pub(super) struct PendingReads {
+    /// The pending reads, oldest first.
+    reads: Vec<Read>,
+    /// The latest round that was sent.
+    pub round: u64,
+    /// The latest round that each member has answered.
+    answered: BTreeMap<NodeId, u64>,
+}
+
+impl PendingReads {
+    pub fn refuse_all(&self, step: &mut Transition<'_>) {
+        let reason = Refusal::NotLeader(None);
+        step.required.extend(self.reads.iter().map(|read| Effect::Refused { id: read.id, reason }));
+    }
+
+    /// Records a heartbeat. Round numbers may have gaps, because a sole voter starts rounds without sending them.
+    fn sent(&mut self, round: u64) {
+        if round > self.round {
+            let waiting = self.reads.iter_mut().filter(|read| read.round_before == self.round);
+            waiting.for_each(|read| read.round_before = round - 1);
+            self.round = round;
+        }
+    }
+
+    fn confirmed_by(&self, read: Read) -> Nodes {
+        Nodes::of(
+            self.answered.iter().filter(|(_, round)| **round > read.round_before).map(|(node, _)| *node),
+        )
+    }
+}
+
+impl Shadow {
+    /// Checks the commit index in each heartbeat, and that the heartbeat timer reaches every member.
+    pub fn check_heartbeats(&self, leadership: &mut Leadership, step: &Transition<'_>) -> Checked {
+        let mut reached = Nodes::default();
+        for effect in step.effects {
+            let Effect::Send { to, message: Message { body: Body::Heartbeat { commit, .. }, .. }, .. } =
+                effect
+            else {
+                continue;
+            };
+            reached = reached.with(*to);
+            let expected = leadership.peer(*to).map(|peer| peer.matched.min(self.commit));
+            require!(
+                Some(*commit) == expected,
+                STATE_MACHINE_SAFETY,
+                "a heartbeat's commit index is not the committed part of what the member acknowledged",
+                "sends {commit} to {to}, expected {expected:?}"
+            );
+        }
+        require!(
+            !matches!(step.input, Input::Timeout(Timer::Heartbeat))
+                || reached == self.log.quorums.members.without(self.id),
+            LIVENESS,
+            "a member gets no heartbeat",
+            "sends heartbeats to {:?}",
+            reached.iter().collect::<Vec<_>>()
+        );
+        Ok(())
+    }
+
+    /// Checks the reads that the step confirms, and that the other reads make progress.
+    pub fn check_reads(
+        &self,
+        leadership: &mut Leadership,
+        has_committed: bool,
+        step: &mut Transition<'_>,
+    ) -> Checked {
+        let (first_index, pending, quorums) =
+            (leadership.first_index, &mut leadership.reads, self.log.quorums);
+        let mut must_advance = has_committed;
+        match *step.input {
+            Input::Read(_) if pending.reads.len() >= step.raft.config().reads_max => {
+                refuse_request(Refusal::Overloaded, step);
+            }
+            Input::Read(id) => {
+                pending.reads.push(Read { id, commit: self.commit, round_before: pending.round });
+                must_advance = true;
+            }
+            // A reply to a round that was never sent in this term answers a heartbeat of another term.
+            Input::Message { from, message: Message { body: Body::HeartbeatReply { round, .. }, .. } }
+                if quorums.members.has(from) && round <= pending.round =>
+            {
+                let latest = pending.answered.entry(from).or_default();
+                *latest = round.max(*latest);
+                must_advance = true;
+            }
+            _ => {}
+        }
+        let (round_before, mut asked) = (pending.round, Nodes::default().with(self.id));
+        for effect in step.effects {
+            match *effect {
+                Effect::Send { to, message: Message { body: Body::Heartbeat { round, .. }, .. }, .. } => {
+                    require!(
+                        round >= pending.round,
+                        READ_INDEX,
+                        "a heartbeat repeats an outdated round",
+                        "sends round {round} after round {}",
+                        pending.round
+                    );
+                    pending.sent(round);
+                    asked = asked.with(to);
+                }
+                Effect::ReadReady { id, index } => self.check_confirmed(pending, first_index, id, index)?,
+                _ => {}
+            }
+        }
+        require!(
+            pending.round == round_before || quorums.voters.iter().all(|voter| asked.has(voter)),
+            LIVENESS,
+            "a heartbeat round omits a voter",
+            "round {}",
+            pending.round
+        );
+        if let Some(oldest) = pending.reads.first().filter(|_| must_advance && self.commit >= first_index) {
+            let is_confirmed = quorums.is_quorum(pending.confirmed_by(*oldest).with(self.id));
+            require!(!is_confirmed, LIVENESS, "a confirmed read is not answered", "read {}", oldest.id.0);
+            let has_round = pending.round > oldest.round_before;
+            require!(
+                has_round,
+                LIVENESS,
+                "no heartbeat round was started for a read",
+                "read {}",
+                oldest.id.0
+            );
+        }
+        Ok(())
+    }
+
+    fn check_confirmed(
+        &self,
+        pending: &mut PendingReads,
+        first_index: Index,
+        id: RequestId,
+        index: Index,
+    ) -> Checked {
+        let at = pending.reads.iter().position(|read| read.id == id);
+        require!(at.is_some(), READ_INDEX, "a read that is not pending was answered", "read {}", id.0);
+        let read = pending.reads.remove(at.unwrap_or_default());
+        let confirmed_by = pending.confirmed_by(read).with(self.id);
+        require!(
+            self.log.quorums.is_quorum(confirmed_by),
+            READ_INDEX,
+            "a read was answered before a quorum confirmed the leader",
+            "read {} arrived after round {} was sent, and only {:?} confirmed a later round",
+            id.0,
+            read.round_before,
+            confirmed_by.iter().collect::<Vec<_>>()
+        );
+        require!(
+            (read.commit.max(first_index)..=self.commit).contains(&index),
+            READ_INDEX,
+            "a read index is outdated or not committed",
+            "reads at {index}; the commit index was {} at arrival and is {}, and the term starts at {first_index}",
+            read.commit,
+            self.commit
+        );
+        Ok(())
+    }
+}

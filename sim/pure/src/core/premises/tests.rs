@@ -1,0 +1,115 @@
+//! Tests of the rules, on steps of a correct core whose effects were tampered with.
+
+use eraft_base::types::{Index, NodeId, Term};
+use eraft_raft::{
+    Base, Body, Config, Effect, HardState, Input, Log, Membership, Message, Position, Raft, RequestId, Timer,
+    WriteId,
+};
+
+use super::log::{Nodes, Quorums};
+use super::shadow::Shadow;
+
+/// The first node of a group of three, with its shadow.
+#[derive(Clone)]
+struct Bench(Raft, Shadow);
+
+fn from_second(term: u64, body: Body) -> Input {
+    Input::Message { from: NodeId(2), message: Message { term: Term(term), body } }
+}
+
+impl Bench {
+    fn follower() -> Self {
+        let log = Log::new(Base {
+            position: Position::default(),
+            membership: Membership::of([1, 2, 3].map(NodeId)),
+        });
+        let raft = Raft::new(Config::new(NodeId(1)), HardState::default(), log, Index(0), &mut Vec::new());
+        let shadow = Shadow::open(&raft, Index(0));
+        Self(raft, shadow)
+    }
+
+    /// The leader of term 1, with its first entry committed.
+    fn leader() -> Self {
+        Self::follower().after([
+            Input::Timeout(Timer::Election),
+            from_second(1, Body::PreVoteReply { granted: true }),
+            Input::Persisted(WriteId(1)),
+            from_second(1, Body::VoteReply { granted: true }),
+            Input::Persisted(WriteId(2)),
+            from_second(1, Body::AppendAccepted { matched: Index(1) }),
+        ])
+    }
+
+    fn after(mut self, inputs: impl IntoIterator<Item = Input>) -> Self {
+        inputs.into_iter().for_each(|input| assert_eq!(self.step(input, |_| {}), None));
+        self
+    }
+
+    /// Returns the rule that the step breaks once `tamper` has changed its effects.
+    fn step(&mut self, input: Input, tamper: impl FnOnce(&mut Vec<Effect>)) -> Option<&'static str> {
+        let mut effects = Vec::new();
+        self.0.step(input.clone(), &mut effects);
+        tamper(&mut effects);
+        self.1.step(&input, &effects, &self.0).err().map(|broken| broken.rule)
+    }
+}
+
+#[test]
+fn read_is_not_confirmed_by_a_round_that_was_sent_before_it_arrived() {
+    let mut bench = Bench::leader().after([Input::Read(RequestId(1)), Input::Read(RequestId(2))]);
+    let reply = from_second(1, Body::HeartbeatReply { round: 1, lacks_state: false });
+    let answer_both =
+        |effects: &mut Vec<Effect>| effects.push(Effect::ReadReady { id: RequestId(2), index: Index(1) });
+    assert_eq!(bench.clone().step(reply.clone(), |_| {}), None);
+    assert_eq!(
+        bench.step(reply, answer_both),
+        Some("a read was answered before a quorum confirmed the leader")
+    );
+}
+
+#[test]
+fn read_must_start_a_heartbeat_round() {
+    let broken = Bench::leader().step(Input::Read(RequestId(1)), Vec::clear);
+    assert_eq!(broken, Some("no heartbeat round was started for a read"));
+}
+
+#[test]
+fn pre_vote_must_be_answered_and_must_not_reset_the_election_timer() {
+    let request = || from_second(1, Body::PreVote { last: Position::default() });
+    assert_eq!(Bench::follower().step(request(), Vec::clear), Some("a required effect is missing"));
+    let broken = Bench::follower().step(request(), |effects| effects.push(Effect::Arm(Timer::Election)));
+    assert_eq!(broken, Some("the election timer is reset"));
+}
+
+#[test]
+fn vote_must_wait_for_its_own_write() {
+    let request = from_second(1, Body::Vote { last: Position::default(), transfer: false });
+    let wait_for_the_term_only = |effects: &mut Vec<Effect>| {
+        if let Some(Effect::Send { after, .. }) = effects.last_mut() {
+            *after = Some(WriteId(1));
+        }
+    };
+    let broken = Bench::follower().step(request, wait_for_the_term_only);
+    assert_eq!(broken, Some("a message does not wait for the write that it depends on"));
+}
+
+#[test]
+fn leader_must_send_a_proposal_exactly_once() {
+    let proposal = || Input::Propose(vec![(RequestId(1), "x".into())]);
+    let broken = Bench::leader().step(proposal(), |effects| drop(effects.pop()));
+    assert_eq!(broken, Some("a member is not sent the entries or the probe that it needs"));
+    let broken = Bench::leader().step(proposal(), |effects| effects.extend(effects.last().cloned()));
+    assert_eq!(broken, Some("AppendEntries does not resume where the member's replies point"));
+}
+
+#[test]
+fn joint_quorum_needs_a_majority_of_both_halves_and_ignores_learners() {
+    let quorums = Quorums::of(&Membership {
+        outgoing: [3, 4].map(NodeId).into(),
+        learners: [NodeId(5)].into(),
+        ..Membership::of([1, 2, 3].map(NodeId))
+    });
+    let is_quorum = |nodes: &[u64]| quorums.is_quorum(Nodes::of(nodes.iter().copied().map(NodeId)));
+    assert!(is_quorum(&[1, 3, 4]));
+    assert!(!is_quorum(&[1, 2, 3, 5]) && !is_quorum(&[3, 4, 5]));
+}
