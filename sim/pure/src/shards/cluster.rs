@@ -17,6 +17,8 @@ use super::controllers::Controllers;
 use super::group::{Group, Map};
 use super::judge::{self, Ledger, Seen};
 use super::placement;
+use super::premises::controllers::Retention;
+use super::premises::migration::Applied;
 
 /// All controllers, groups and clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +30,8 @@ pub struct Cluster {
     /// The clients.
     pub clients: Clients,
     ledger: Ledger,
+    /// Set if the premises are checked too. The models check only consequences.
+    premises: Option<Retention>,
 }
 
 /// The result of applying an entry in a group.
@@ -72,11 +76,27 @@ impl Cluster {
             controllers: Controllers::new(shards, history_configs, mutants),
             clients: Clients::new(shards as usize),
             ledger: Ledger::new(shards as usize),
+            premises: None,
         }
+    }
+
+    /// Also checks the rules in [`super::premises`]. The cluster must be new.
+    pub(super) fn with_premises(self) -> Self {
+        Self { premises: Some(Retention::new(self.controllers.history_configs)), ..self }
     }
 
     /// Applies an entry in the group at index `place`, then checks the cluster's invariants.
     pub fn enter(&mut self, place: usize, operation: Operation) -> Result<Entered, Wrong> {
+        let Some(retention) = &self.premises else { return self.apply(place, operation) };
+        retention.check_reports()?;
+        let (adopted, before) = (self.seen[place].adopted, &self.seen[place].held.clone());
+        let entered = self.apply(place, operation.clone())?;
+        let (seen, operation) = (&self.seen[place], &operation);
+        Applied { cluster: self, seen, operation, entered: &entered, adopted, before }.check()?;
+        Ok(entered)
+    }
+
+    fn apply(&mut self, place: usize, operation: Operation) -> Result<Entered, Wrong> {
         let touched = match &operation {
             Operation::Adopt(_) => None,
             Operation::Freeze(freeze) => Some(freeze.shard),
@@ -219,12 +239,11 @@ impl Cluster {
     pub fn report(&mut self, place: usize) {
         let group = &self.seen[place].group;
         let (reached, holds) = group.standing();
-        self.controllers.report(pb::Report {
-            group: group.id.0,
-            reached: reached.0,
-            holds,
-            ..Default::default()
-        });
+        let report = pb::Report { group: group.id.0, reached: reached.0, holds, ..Default::default() };
+        self.controllers.report(report);
+        if let Some(retention) = &mut self.premises {
+            retention.reported(&self.controllers, report);
+        }
     }
 
     /// Executes an operator command. Returns the number of the resulting configuration, if any.
@@ -243,6 +262,9 @@ impl Cluster {
         };
         if let Some(after) = &made {
             placement::judge(&before, after, change)?;
+        }
+        if let Some(retention) = &mut self.premises {
+            retention.changed(&self.controllers, &before, change)?;
         }
         Ok(made.map(|after| after.num))
     }

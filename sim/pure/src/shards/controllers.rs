@@ -8,6 +8,7 @@ use eraft_base::types::{ConfigNum, Index, Term};
 use eraft_machine::StateMachine as _;
 use eraft_machine::ctrler::{Config, CtrlerAnswer, CtrlerLimits, CtrlerMachine, CtrlerQuery, CtrlerReply};
 use eraft_machine::session::Reply;
+use eraft_machine::view::Batch;
 use eraft_proto::ctrler as pb;
 use eraft_proto::ctrler::change::Change as Of;
 use eraft_proto::kv::mutation_result::Result as Did;
@@ -18,6 +19,22 @@ use prost::Message as _;
 use super::group::{Map, write};
 
 const OPERATOR: kv::ClientId = kv::ClientId { high: 1, low: 1 };
+
+fn encode(operation: command::Operation) -> Vec<u8> {
+    kv::Command { time_ms: 0, limits: None, operation: Some(operation) }.encode_to_vec()
+}
+
+/// The operator's command with this sequence number.
+fn execute(sequence: u64, change: Of) -> command::Operation {
+    let operation = mutation::Operation::Change(pb::Change { change: Some(change) });
+    let mutation = Some(kv::Mutation { operation: Some(operation) });
+    command::Operation::Execute(kv::Execute {
+        client: Some(OPERATOR),
+        sequence,
+        acknowledged_below: sequence,
+        mutation,
+    })
+}
 
 /// One replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,13 +49,16 @@ impl Replica {
         Self { machine: CtrlerMachine::new(limits, mutants), map: Map::new(), applied: 0 }
     }
 
+    /// Returns the writes and the reply that `command` would have as the next entry.
+    fn dry_run(&self, command: &[u8]) -> (Batch, CtrlerReply) {
+        let at = Position { index: Index(self.applied + 1), term: Term(1) };
+        self.machine.apply(&self.map, at, command).expect("what the machine wrote can be read")
+    }
+
     fn apply(&mut self, command: &[u8]) -> CtrlerReply {
-        self.applied += 1;
-        let at = Position { index: Index(self.applied), term: Term(1) };
-        let applied = self.machine.apply(&self.map, at, command);
-        let (batch, reply) = applied.expect("what the machine wrote can be read");
+        let (batch, reply) = self.dry_run(command);
         // A command that changes nothing is not counted, so that a model's state stays the same.
-        self.applied -= u64::from(batch.is_empty());
+        self.applied += u64::from(!batch.is_empty());
         write(&mut self.map, batch);
         reply
     }
@@ -56,6 +76,8 @@ pub struct Controllers {
     /// Commands that the lagging replica has yet to apply.
     waiting: VecDeque<Vec<u8>>,
     sequence: u64,
+    /// The number of past configs that are retained for operators.
+    pub(super) history_configs: u64,
     /// All configs by number, including those that are dropped.
     pub configs: Vec<Config>,
 }
@@ -69,6 +91,7 @@ impl Controllers {
             behind: Replica::new(limits, mutants.in_process(2)),
             waiting: VecDeque::new(),
             sequence: 0,
+            history_configs,
             configs: Vec::new(),
         };
         controllers.enter(command::Operation::OpenSession(kv::OpenSession { client: Some(OPERATOR) }));
@@ -91,7 +114,7 @@ impl Controllers {
     }
 
     fn enter(&mut self, operation: command::Operation) -> CtrlerReply {
-        let command = kv::Command { time_ms: 0, limits: None, operation: Some(operation) }.encode_to_vec();
+        let command = encode(operation);
         let reply = self.leader.apply(&command);
         self.waiting.push_back(command);
         reply
@@ -101,14 +124,7 @@ impl Controllers {
     /// rejected.
     pub fn change(&mut self, change: Of) -> Result<ConfigNum, String> {
         self.sequence += 1;
-        let operation = mutation::Operation::Change(pb::Change { change: Some(change) });
-        let execute = kv::Execute {
-            client: Some(OPERATOR),
-            sequence: self.sequence,
-            acknowledged_below: self.sequence,
-            mutation: Some(kv::Mutation { operation: Some(operation) }),
-        };
-        match self.enter(command::Operation::Execute(execute)) {
+        match self.enter(execute(self.sequence, change)) {
             CtrlerReply::Session(Reply::Mutation(result)) => match result.result {
                 Some(Did::Config(num)) => Ok(ConfigNum(num)),
                 Some(Did::Refused(why)) => Err(why),
@@ -121,6 +137,23 @@ impl Controllers {
     /// Commits a group's progress report.
     pub fn report(&mut self, report: pb::Report) {
         self.enter(command::Operation::Report(report));
+    }
+
+    /// Whether the leader would accept `change` now.
+    pub(super) fn accepts(&self, change: Of) -> bool {
+        let (_, reply) = self.leader.dry_run(&encode(execute(self.sequence + 1, change)));
+        matches!(reply, CtrlerReply::Session(Reply::Mutation(result)) if matches!(result.result, Some(Did::Config(_))))
+    }
+
+    /// Whether `report` would change the leader's record of a group's progress now.
+    pub(super) fn records(&self, report: pb::Report) -> bool {
+        let (batch, _) = self.leader.dry_run(&encode(command::Operation::Report(report)));
+        batch.writes.iter().any(|(key, _)| key.starts_with(b"g/"))
+    }
+
+    /// The number of configs in the leader's store.
+    pub(super) fn stored_configs(&self) -> u64 {
+        self.leader.map.keys().filter(|key| key.starts_with(b"c/")).count() as u64
     }
 
     /// Lets the lagging replica apply up to this many more entries.

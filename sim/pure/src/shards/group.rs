@@ -41,7 +41,10 @@ impl Group {
     /// Creates a group with no shards.
     pub fn new(id: GroupId, mutants: Mutants) -> Self {
         let sessions = SessionLimits { session_window: SESSION_WINDOW, ..SessionLimits::default() };
-        let limits = KvLimits { sessions, ..KvLimits::default() };
+        Self::with_limits(id, KvLimits { sessions, ..KvLimits::default() }, mutants)
+    }
+
+    pub(super) fn with_limits(id: GroupId, limits: KvLimits, mutants: Mutants) -> Self {
         let machine = ShardMachine::new(id, limits, mutants).expect("these limits are valid");
         Self { id, map: Map::new(), index: 0, until_pulled: true, machine }
     }
@@ -49,14 +52,19 @@ impl Group {
     /// Commits and applies an entry. Returns the reply, and whether anything was written; an error if the state cannot
     /// be read.
     pub fn apply(&mut self, operation: Operation) -> Result<(ShardReply, bool), String> {
+        let outcome = self.dry_run(operation);
         self.index += 1;
-        let at = Position { index: Index(self.index), term: Term(1) };
-        let command = pb::Command { operation: Some(operation) }.encode_to_vec();
-        let (batch, reply) =
-            self.machine.apply(&self.map, at, &command).map_err(|error| error.to_string())?;
+        let (batch, reply) = outcome?;
         let wrote = !batch.is_empty();
         write(&mut self.map, batch);
         Ok((reply, wrote))
+    }
+
+    /// Returns the writes and the reply that `operation` would have as the next entry.
+    pub(super) fn dry_run(&self, operation: Operation) -> Result<(Batch, ShardReply), String> {
+        let at = Position { index: Index(self.index + 1), term: Term(1) };
+        let command = pb::Command { operation: Some(operation) }.encode_to_vec();
+        self.machine.apply(&self.map, at, &command).map_err(|error| error.to_string())
     }
 
     /// A client's command for `shard`.

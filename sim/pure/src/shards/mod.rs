@@ -19,8 +19,10 @@ pub mod controllers;
 pub mod group;
 pub mod judge;
 pub mod placement;
+mod premises;
 mod stats;
 pub(crate) mod steps;
+mod store;
 pub(crate) mod story;
 mod swarm;
 mod world;
@@ -61,6 +63,9 @@ pub fn run(options: &Options) -> ShardsReport {
         seeds::caught(seed, || {
             let mut world = World::new(seed, options.mutants);
             let result = world.run().and_then(|()| world.prove_liveness());
+            let result = result.and_then(|()| {
+                store::seeds_after(seed).try_for_each(|seed| store::run(seed, options.mutants))
+            });
             (world.stats, result.map_err(violation))
         })
     });

@@ -79,7 +79,7 @@ impl World {
         let worker = Worker { under_way: BTreeSet::new(), behind: None, is_up: true };
         Self {
             stats: Stats::default(),
-            cluster: Cluster::new(swarm.groups, swarm.shards, swarm.history_configs, mutants),
+            cluster: Cluster::new(swarm.groups, swarm.shards, swarm.history_configs, mutants).with_premises(),
             workers: vec![worker; swarm.groups as usize],
             mail: VecDeque::new(),
             known: BTreeMap::new(),

@@ -1,0 +1,311 @@
+//! The state transitions that each command of a shard group must cause, and the conditions for them in other groups.
+
+use eraft_base::types::{ConfigNum, GroupId, ShardId};
+use eraft_machine::ctrler::{Config, Placement, Source};
+use eraft_machine::shardkv::{Held, NotServed, ShardReply, ShardState, TenureId, data_of_key};
+use eraft_proto::ctrler;
+use eraft_proto::shardkv::command::Operation;
+use prost::Message as _;
+
+use super::guards;
+use crate::shards::clients::Wrong;
+use crate::shards::cluster::{Cluster, Entered, place_of};
+use crate::shards::group::{Group, is_served, is_whole};
+use crate::shards::judge::{self, Seen};
+
+/// The tenure that follows the one in which `group` has owned `shard` since `epoch`.
+pub(super) fn successor(
+    configs: &[Config],
+    shard: ShardId,
+    group: GroupId,
+    epoch: ConfigNum,
+) -> Option<TenureId> {
+    configs.iter().find_map(|config| {
+        let placement = config.placement(shard)?;
+        let owner = placement.owner.filter(|owner| *owner != group)?;
+        (placement.source == Some(Source { group, epoch }))
+            .then_some(TenureId { group: owner, epoch: placement.epoch })
+    })
+}
+
+/// The pairs of one copy of a shard.
+fn pairs<'a>(group: &'a Group, copy: &'a Held) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    group.map.iter().filter_map(|(key, value)| {
+        let (shard, born, key) = data_of_key(key)?;
+        (shard == copy.shard && born == copy.born).then_some((key, &value[..]))
+    })
+}
+
+/// One applied entry.
+pub(in crate::shards) struct Applied<'a> {
+    /// The cluster after the entry.
+    pub cluster: &'a Cluster,
+    pub seen: &'a Seen,
+    pub operation: &'a Operation,
+    pub entered: &'a Entered,
+    /// The group's adopted config before the entry.
+    pub adopted: ConfigNum,
+    /// The group's copies before the entry.
+    pub before: &'a [Held],
+}
+
+impl Applied<'_> {
+    pub fn check(&self) -> Result<(), Wrong> {
+        self.check_reply()?;
+        if matches!(self.operation, Operation::Client(_)) && !self.entered.wrote {
+            return Ok(());
+        }
+        let mut has_changed = self.before.len() != self.seen.held.len();
+        for old in self.before {
+            let new = self.seen.of(old.shard).find(|new| new.born == old.born);
+            self.check_transition(old, new)?;
+            has_changed |= new.map(|new| new.state) != Some(old.state);
+        }
+        self.check_created()?;
+        if has_changed {
+            self.check_reports()?;
+            guards::check(self.cluster, self.seen, self.before)?;
+        }
+        Ok(())
+    }
+
+    fn me(&self) -> GroupId {
+        self.seen.group.id
+    }
+
+    fn configs(&self) -> &[Config] {
+        &self.cluster.controllers.configs
+    }
+
+    /// The placement of `shard` in config `num`.
+    fn placement(&self, num: ConfigNum, shard: ShardId) -> Placement {
+        self.configs()[num.0 as usize].placement(shard).copied().unwrap_or_default()
+    }
+
+    /// The group that `copy` is pulled from, and that group's copy if it still has one.
+    fn source_of(&self, copy: &Held) -> Option<(&Seen, Option<&Held>)> {
+        let source = self.placement(copy.born, copy.shard).source?;
+        let seen = &self.cluster.seen[place_of(source.group)];
+        Some((seen, seen.of(copy.shard).find(|held| held.epoch == source.epoch)))
+    }
+
+    fn check_reply(&self) -> Result<(), Wrong> {
+        let (me, reply, adopted) = (self.me(), &self.entered.reply, self.adopted);
+        match self.operation {
+            Operation::Client(client) => {
+                let shard = ShardId(client.shard);
+                let serves = self.before.iter().any(|held| held.shard == shard && is_served(held.state));
+                let is_owner = self.placement(adopted, shard).owner == Some(me);
+                let why = if is_owner { NotServed::NotArrived } else { NotServed::Elsewhere };
+                let refusal = ShardReply::NotServed { why, config: adopted };
+                require!(
+                    if serves { matches!(reply, ShardReply::Kv(..)) } else { *reply == refusal },
+                    "shard.single_owner",
+                    "group {me} replies {reply:?} for shard {shard} at config {adopted}, and has {:?}",
+                    self.before
+                );
+            }
+            Operation::Adopt(adopt) => {
+                let num = ConfigNum(ctrler::Config::decode(&adopt.config[..]).map_or(0, |config| config.num));
+                require!(
+                    num > adopted.next() || *reply == ShardReply::Adopted(num.max(adopted)),
+                    "sim.liveness",
+                    "group {me} is at config {adopted}, and replies {reply:?} to config {num}"
+                );
+            }
+            // The new owner forgets the source once it has this reply.
+            Operation::Confirm(confirm) if *reply == ShardReply::Done => {
+                let copy = self.seen.of(ShardId(confirm.shard)).find(|held| held.epoch.0 == confirm.epoch);
+                require!(
+                    copy.is_none_or(|copy| copy.state == ShardState::Deleting),
+                    "shard.gc",
+                    "group {me} confirms a handover, but keeps {copy:?}"
+                );
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks what became of the copy `old`. `new` is `None` if the group has forgotten it.
+    fn check_transition(&self, old: &Held, new: Option<&Held>) -> Result<(), Wrong> {
+        use ShardState::{BePulling, Deleting, GCing, Leaving, Pulling, Serving};
+        let (me, shard) = (self.me(), old.shard);
+        let names = |number: u64, born: u64| number == shard.0 && born == old.born.0;
+        let names_epoch = |number: u64, epoch: u64| number == shard.0 && epoch == old.epoch.0;
+        // The states that may follow, where `None` is a forgotten copy, and whether the data may change.
+        let same = [Some(old.state)];
+        let (allowed, is_written): (&[Option<ShardState>], bool) = match (self.operation, old.state) {
+            (Operation::Client(client), state) => (&same, client.shard == shard.0 && is_served(state)),
+            (Operation::Adopt(adopt), state) if self.entered.wrote => {
+                let placement = self.placement(self.seen.adopted, shard);
+                let is_owner = placement.owner == Some(me);
+                let source = placement.source.filter(|source| source.group == me);
+                let allowed: &[_] = match state {
+                    Serving | GCing if is_owner => &same,
+                    Serving | GCing if adopt.until_pulled && placement.owner.is_some() => &[Some(Leaving)],
+                    Serving | GCing => &[Some(BePulling)],
+                    // Clients look for a shard only at its owner and at the group before that.
+                    Leaving if !is_owner && source.is_none() => &[Some(BePulling)],
+                    // The shard returns after a time without any owner.
+                    BePulling if is_owner && source.is_some_and(|source| source.epoch == old.epoch) => {
+                        &[Some(Serving), Some(GCing)]
+                    }
+                    _ => &same,
+                };
+                (allowed, false)
+            }
+            (Operation::Freeze(freeze), Leaving) if names_epoch(freeze.shard, freeze.epoch) => {
+                (&[Some(BePulling)], false)
+            }
+            (Operation::Insert(insert), Pulling)
+                if names(insert.shard, insert.born) && self.entered.reply == ShardReply::Inserted(true) =>
+            {
+                let is_last = insert.chunk.as_ref().is_some_and(|chunk| chunk.whole.is_some());
+                let placement = self.placement(self.adopted, shard);
+                let is_owner = (placement.owner, placement.epoch) == (Some(me), old.epoch);
+                let allowed: &[_] = match (is_last, is_owner) {
+                    (false, _) => &same,
+                    (true, true) => &[Some(GCing)],
+                    (true, false) => &[Some(BePulling)],
+                };
+                (allowed, true)
+            }
+            (Operation::Confirm(confirm), BePulling) if names_epoch(confirm.shard, confirm.epoch) => {
+                (&[Some(Deleting), None], false)
+            }
+            (Operation::Told(told), GCing) if names(told.shard, told.born) => (&[Some(Serving)], false),
+            (Operation::Told(told), Deleting) if names(told.shard, told.born) => {
+                (&[Some(Deleting), None], false)
+            }
+            (Operation::Delete(delete), Deleting) if names(delete.shard, delete.born) => {
+                (&[Some(Deleting), None], true)
+            }
+            _ => (&same, false),
+        };
+        let state = new.map(|new| new.state);
+        let oracle = if state.is_some_and(is_served) { "shard.single_owner" } else { "shard.no_loss" };
+        require!(
+            allowed.contains(&state),
+            oracle,
+            "group {me}: {:?} turns {old:?} into {state:?}, expected one of {allowed:?}",
+            self.operation
+        );
+        require!(
+            is_written || new.map(|new| new.content).unwrap_or_default() == old.content,
+            "shard.no_loss",
+            "group {me}: {:?} changes the data of {old:?}",
+            self.operation
+        );
+        match (old.state, new) {
+            (Pulling, Some(new)) if new.content != old.content || new.state != Pulling => {
+                self.check_pulled(new)
+            }
+            (BePulling, _) if !state.is_some_and(is_whole) => self.check_handed_over(old),
+            _ => Ok(()),
+        }?;
+        if state.is_none() || (old.state, state) == (GCing, Some(Serving)) {
+            // The group will not contact the source again.
+            let copy = self.source_of(old).and_then(|(_, copy)| copy);
+            require!(
+                copy.is_none_or(|copy| copy.state == Deleting),
+                "shard.gc",
+                "group {me} is done with the source of {old:?}, which still has {copy:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Data comes only from a frozen copy, and a complete copy equals its source.
+    fn check_pulled(&self, new: &Held) -> Result<(), Wrong> {
+        let me = self.me();
+        let Some((source, Some(frozen))) = self.source_of(new) else {
+            return Err(("shard.no_loss", format!("group {me} receives {new:?}, whose source has no copy")));
+        };
+        require!(
+            frozen.state == ShardState::BePulling,
+            if is_served(frozen.state) { "shard.single_owner" } else { "shard.no_loss" },
+            "group {me} receives {new:?} from a copy that is not frozen: {frozen:?}"
+        );
+        if new.state == ShardState::Pulling {
+            return Ok(());
+        }
+        let is_user = |(key, _): &(&[u8], &[u8])| key.starts_with(b"k/");
+        let (ours, theirs) = (|| pairs(&self.seen.group, new), || pairs(&source.group, frozen));
+        require!(
+            ours().filter(is_user).eq(theirs().filter(is_user))
+                && ours().filter(is_user).count() as u64 == new.user_keys,
+            "shard.no_loss",
+            "group {me} has received {new:?}, whose keys differ from those of {frozen:?}"
+        );
+        require!(
+            ours().eq(theirs()),
+            "kv.exactly_once",
+            "group {me} has received {new:?}, whose sessions differ from those of {frozen:?}"
+        );
+        judge::stored(self.seen)
+    }
+
+    /// A copy is given up only after its successor has received all of it.
+    fn check_handed_over(&self, old: &Held) -> Result<(), Wrong> {
+        let successor = successor(self.configs(), old.shard, self.me(), old.epoch);
+        let has_arrived = successor.is_some_and(|by| {
+            let seen = &self.cluster.seen[place_of(by.group)];
+            seen.of(old.shard).any(|held| held.born == by.epoch && held.state != ShardState::Pulling)
+        });
+        require!(
+            has_arrived,
+            "shard.no_loss",
+            "group {} gives up {old:?} before its successor {successor:?} has it",
+            self.me()
+        );
+        Ok(())
+    }
+
+    /// A config creates a copy for each shard that it brings to the group, and nothing else creates one.
+    fn check_created(&self) -> Result<(), Wrong> {
+        let (me, num) = (self.me(), self.seen.adopted);
+        let is_new =
+            |new: &&Held| !self.before.iter().any(|old| (old.shard, old.born) == (new.shard, new.born));
+        let created: Vec<_> =
+            self.seen.held.iter().filter(is_new).map(|new| (new.shard, new.born, new.state)).collect();
+        let arriving = self.configs()[num.0 as usize].placements().filter(|(_, placement)| {
+            num != self.adopted
+                && (placement.owner, placement.epoch) == (Some(me), num)
+                && placement.source.is_none_or(|source| source.group != me)
+        });
+        let state =
+            |placement: &Placement| placement.source.map_or(ShardState::Serving, |_| ShardState::Pulling);
+        let expected: Vec<_> = arriving.map(|(shard, placement)| (shard, num, state(placement))).collect();
+        require!(
+            created == expected,
+            "shard.config_order",
+            "group {me} creates {created:?} at config {num}, expected {expected:?}"
+        );
+        Ok(())
+    }
+
+    /// Checks what the group tells the controllers, and the addresses at which it looks for its sources.
+    fn check_reports(&self) -> Result<(), Wrong> {
+        let (me, seen) = (self.me(), self.seen);
+        let expected = (seen.adopted, seen.held.iter().any(|held| held.state != ShardState::Deleting));
+        let report = seen.group.standing();
+        require!(
+            report == expected,
+            "shard.config_order",
+            "group {me} reports {report:?}, and has {:?}",
+            seen.held
+        );
+        let config = &self.configs()[seen.adopted.0 as usize];
+        for (source, found) in &seen.group.tasks().addresses {
+            let listed = config.groups.get(source).or(config.left.get(source));
+            require!(
+                listed.is_none_or(|listed| listed == found),
+                "sim.liveness",
+                "group {me} looks for group {source} at {found}, but config {} lists {listed:?}",
+                config.num
+            );
+        }
+        Ok(())
+    }
+}

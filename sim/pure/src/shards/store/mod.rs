@@ -1,0 +1,105 @@
+//! Compares the key-value state machine with a reference model, command by command.
+//!
+//! The scheduler's clients only append, and their sessions never expire. This workload covers the rest: every mutation,
+//! scans, idempotency keys, closing and evicting sessions, and limits that are small enough to be reached. In half of the
+//! runs the data is in a shard that migrates back and forth between two groups.
+
+mod reference;
+mod target;
+mod workload;
+
+use std::ops::Range;
+
+use eraft_base::mutants::Mutants;
+
+use super::clients::Wrong;
+use crate::core::dice::Dice;
+use reference::Reference;
+use target::Target;
+use workload::{Setup, Step};
+
+/// The workloads that follow the scheduler's run of `seed`. A workload takes longer than a run, so there is one for every
+/// four seeds.
+pub(super) fn seeds_after(seed: u64) -> Range<u64> {
+    if seed % 16 == 15 { seed - 4..seed } else { 0..0 }
+}
+
+/// Runs the workload of `seed`. A violation lists a minimized sequence of steps that leads to it.
+pub(super) fn run(seed: u64, mutants: Mutants) -> Result<(), Wrong> {
+    let mut dice = Dice::new(!seed);
+    let setup = Setup::sample(&mut dice);
+    let mut steps = workload::sample(&setup, &mut dice);
+    let Err(mut wrong) = execute(&setup, &steps, mutants) else { return Ok(()) };
+    let mut size = steps.len();
+    while size > 1 {
+        size = size.div_ceil(2);
+        let mut at = 0;
+        while at < steps.len() {
+            let fewer = [&steps[..at], &steps[steps.len().min(at + size)..]].concat();
+            match execute(&setup, &fewer, mutants) {
+                Err(same) if same.0 == wrong.0 => (steps, wrong) = (fewer, same),
+                _ => at += size,
+            }
+        }
+    }
+    let steps: Vec<String> = steps.iter().map(Step::to_string).collect();
+    Err((wrong.0, format!("{}, in a new store with {:?} after: {}", wrong.1, setup.limits, steps.join("; "))))
+}
+
+fn execute(setup: &Setup, steps: &[Step], mutants: Mutants) -> Result<(), Wrong> {
+    let mut target = Target::new(setup, mutants)?;
+    let mut reference = Reference::new(setup.limits);
+    for step in steps {
+        match step {
+            Step::Apply { entries, command } => {
+                let (reply, position) = target.apply(*entries, command)?;
+                reference.check_reply(position, command, reply)?;
+            }
+            Step::Fill { commands } => {
+                for command in commands {
+                    let (reply, position) = target.apply(1, command)?;
+                    reference.check_reply(position, command, reply)?;
+                }
+            }
+            Step::Query(query) => reference.check_answer(query, &target.read(query)?)?,
+            Step::Migrate { until_pulled, limit } => target.migrate(*until_pulled, *limit)?,
+        }
+    }
+    reference.check_stored(target.pairs())
+}
+
+#[cfg(test)]
+mod tests {
+    use eraft_base::mutants::MutantId;
+
+    use super::*;
+
+    #[test]
+    fn store_matches_the_reference_model() {
+        assert_eq!((0..60).try_for_each(|seed| run(seed, Mutants::default())), Ok(()));
+    }
+
+    #[test]
+    fn scheduler_runs_the_store_workload() {
+        let mutants = Mutants::with(MutantId::KvEvictedExecuted);
+        let report =
+            crate::shards::run(&crate::core::Options { seeds_max: 64, mutants, ..Default::default() });
+        let found = report.violation.expect("only the store workload evicts sessions");
+        assert!(found.violation.message.contains("in a new store"), "{found:?}");
+    }
+
+    #[test]
+    fn store_workload_detects_mutants_and_minimizes_the_steps() {
+        for (mutant, oracle) in [
+            (MutantId::KvNoDedup, "kv.exactly_once"),
+            (MutantId::KvEvictedExecuted, "kv.sessions_bounded"),
+            (MutantId::GatewayIdempotencyKeyIgnored, "kv.exactly_once"),
+            (MutantId::ShardkvNeverDeletes, "shard.gc"),
+        ] {
+            let found = (0..20).filter_map(|seed| run(seed, Mutants::with(mutant)).err());
+            let shortest =
+                found.filter(|wrong| wrong.0 == oracle).map(|wrong| wrong.1.matches("; ").count()).min();
+            assert!(shortest.is_some_and(|steps| steps <= 4), "{mutant:?}: {shortest:?}");
+        }
+    }
+}

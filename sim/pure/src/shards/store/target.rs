@@ -1,0 +1,196 @@
+//! The state machine under test: a plain key-value store, or a cluster of two groups and one shard.
+
+use eraft_base::mutants::Mutants;
+use eraft_base::types::{ConfigNum, GroupId, Index, Position, ShardId, Term};
+use eraft_machine::StateMachine as _;
+use eraft_machine::ctrler::{Change, Config};
+use eraft_machine::kv::{KvAnswer, KvMachine, KvQuery, KvReply};
+use eraft_machine::shardkv::{
+    Answered, Pulled, Question, ShardAnswer, ShardQuery, ShardReply, ShardState, adopt, data_of_key,
+};
+use eraft_machine::view::PageLimit;
+use eraft_proto::kv::{self as kvpb, RefusedReason};
+use eraft_proto::shardkv::{self as pb, command::Operation};
+use prost::Message as _;
+
+use super::reference::is_valid_page;
+use super::workload::Setup;
+use crate::shards::clients::Wrong;
+use crate::shards::group::{Group, Map, write};
+
+const SHARD: ShardId = ShardId(0);
+/// More steps than any migration of this workload needs.
+const MIGRATION_STEPS_MAX: usize = 5000;
+
+pub(super) enum Target {
+    Plain { machine: KvMachine, map: Map, index: u64 },
+    Sharded(Box<Sharded>),
+}
+
+pub(super) struct Sharded {
+    /// The group that serves the shard.
+    owner: Group,
+    other: Group,
+    config: Config,
+    /// The shard's position at the owner's latest entry.
+    position: u64,
+}
+
+fn unreadable(error: impl ToString) -> Wrong {
+    ("shard.no_loss", error.to_string())
+}
+
+impl Target {
+    pub fn new(setup: &Setup, mutants: Mutants) -> Result<Self, Wrong> {
+        if !setup.is_sharded {
+            let machine = KvMachine::new(setup.limits, mutants).map_err(unreadable)?;
+            return Ok(Self::Plain { machine, map: Map::new(), index: 0 });
+        }
+        let [owner, other] = [1, 2].map(|id| Group::with_limits(GroupId(id), setup.limits, mutants));
+        let mut sharded = Sharded { owner, other, config: Config::empty(1), position: 0 };
+        for id in [1, 2] {
+            let addresses = format!("group{id}:1").parse().expect("a valid address");
+            sharded.reconfigure(&Change::Join([(GroupId(id), addresses)].into()), false)?;
+        }
+        sharded.position = sharded.owner.index;
+        Ok(Self::Sharded(Box::new(sharded)))
+    }
+
+    /// Applies `command` this many entries after the previous one. Returns its reply and position.
+    pub fn apply(&mut self, entries: u64, command: &kvpb::Command) -> Result<(KvReply, u64), Wrong> {
+        let command = command.encode_to_vec();
+        match self {
+            Self::Plain { machine, map, index } => {
+                *index += entries;
+                let at = Position { index: Index(*index), term: Term(1) };
+                let (batch, reply) = machine.apply(&*map, at, &command).map_err(unreadable)?;
+                write(map, batch);
+                Ok((reply, *index))
+            }
+            Self::Sharded(sharded) => {
+                sharded.owner.index += entries - 1;
+                sharded.position += entries;
+                let client = Operation::Client(pb::Client { shard: SHARD.0, command: command.into() });
+                match sharded.owner.apply(client).map_err(unreadable)?.0 {
+                    ShardReply::Kv(reply, position) if position == sharded.position => Ok((reply, position)),
+                    ShardReply::Refused(detail) => Ok((
+                        KvReply::Refused { reason: RefusedReason::RefusedMalformed, detail },
+                        sharded.position,
+                    )),
+                    other => Err(("shard.position", format!("{other:?} at position {}", sharded.position))),
+                }
+            }
+        }
+    }
+
+    pub fn read(&self, query: &KvQuery) -> Result<KvAnswer, Wrong> {
+        match self {
+            Self::Plain { machine, map, .. } => machine.read(map, query).map_err(unreadable),
+            Self::Sharded(sharded) => sharded.read(query).map(|(answer, _)| answer),
+        }
+    }
+
+    pub fn migrate(&mut self, until_pulled: bool, limit: PageLimit) -> Result<(), Wrong> {
+        match self {
+            Self::Plain { .. } => Ok(()),
+            Self::Sharded(sharded) => sharded.migrate(until_pulled, limit),
+        }
+    }
+
+    /// The pairs of the key-value store.
+    pub fn pairs(&self) -> Vec<(&[u8], &[u8])> {
+        match self {
+            Self::Plain { map, .. } => map.iter().map(|(key, value)| (&key[..], &value[..])).collect(),
+            Self::Sharded(sharded) => data(&sharded.owner).collect(),
+        }
+    }
+}
+
+fn data(group: &Group) -> impl Iterator<Item = (&[u8], &[u8])> {
+    group.map.iter().filter_map(|(key, value)| Some((data_of_key(key)?.2, &value[..])))
+}
+
+impl Sharded {
+    fn reconfigure(&mut self, change: &Change, until_pulled: bool) -> Result<(), Wrong> {
+        self.config =
+            change.apply(&self.config).map_err(|refusal| ("ctrler.refused", refusal.to_string()))?;
+        for group in [&mut self.owner, &mut self.other] {
+            let command = pb::Adopt { until_pulled, ..adopt(&self.config, ConfigNum(0)) };
+            group.apply(Operation::Adopt(command)).map_err(unreadable)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the owner's answer, and the position that it reports to the reader.
+    fn read(&self, query: &KvQuery) -> Result<(KvAnswer, u64), Wrong> {
+        match self.owner.read(&ShardQuery::Kv { shard: SHARD, query: query.clone() }) {
+            ShardAnswer::Kv(answer, offset) => Ok((answer, self.owner.index.wrapping_add_signed(offset))),
+            other => Err(("sim.liveness", format!("the shard's owner answers {other:?}"))),
+        }
+    }
+
+    /// Moves the shard to the other group, and checks that nothing is left behind.
+    fn migrate(&mut self, until_pulled: bool, limit: PageLimit) -> Result<(), Wrong> {
+        let entries_before = self.owner.index + self.other.index;
+        self.reconfigure(&Change::Move { shard: SHARD, group: self.other.id }, until_pulled)?;
+        std::mem::swap(&mut self.owner, &mut self.other);
+        for _ in 0..MIGRATION_STEPS_MAX {
+            if !advance(&mut self.owner, &mut self.other, limit)?
+                && !advance(&mut self.other, &mut self.owner, limit)?
+            {
+                break;
+            }
+        }
+        let (left, records) = (data(&self.other).count(), self.other.held());
+        if left > 0 || !records.is_empty() {
+            return Err((
+                "shard.gc",
+                format!("the previous owner keeps {left} pairs and the records {records:?}"),
+            ));
+        }
+        let user_keys = data(&self.owner).filter(|(key, _)| key.starts_with(b"k/")).count() as u64;
+        let held = self.owner.held();
+        if !matches!(held[..], [held] if held.state == ShardState::Serving && held.user_keys == user_keys) {
+            return Err((
+                "shard.no_loss",
+                format!("the new owner has {user_keys} user keys, and reports {held:?}"),
+            ));
+        }
+        // Sessions are evicted by position, so the position must neither go back nor jump ahead.
+        let (_, position) = self.read(&KvQuery::Status)?;
+        let entries = self.owner.index + self.other.index - entries_before;
+        if !(self.position + 1..=self.position + entries).contains(&position) {
+            let what =
+                format!("a migration of {entries} entries moves position {} to {position}", self.position);
+            return Err(("shard.position", what));
+        }
+        self.position = position;
+        Ok(())
+    }
+}
+
+/// Runs the next migration task of `group`. Returns whether that changed anything.
+fn advance(group: &mut Group, source: &mut Group, limit: PageLimit) -> Result<bool, Wrong> {
+    let Some((shard, task)) = group.tasks().todo.pop() else { return Ok(false) };
+    let answer = match task.question(shard) {
+        None => None,
+        Some((_, Question::Confirm(confirm))) => {
+            let (reply, _) = source.apply(Operation::Confirm(confirm)).map_err(unreadable)?;
+            (reply == ShardReply::Done).then_some(Answered::Confirmed)
+        }
+        Some((_, Question::Pull { shard, epoch, by, after })) => {
+            let pull = ShardQuery::Pull { shard, epoch, by, after, limit };
+            let answer = source.read(&pull);
+            if let Some(freeze) = answer.needs(&pull) {
+                return Ok(source.apply(freeze).map_err(unreadable)?.1);
+            }
+            let ShardAnswer::Pulled(Pulled::Chunk(chunk)) = answer else { return Ok(false) };
+            let sizes = chunk.pairs.iter().map(|pair| pair.key.len() + pair.value.len());
+            if !is_valid_page(sizes, limit, chunk.whole.is_some()) {
+                return Err(("shard.chunk", format!("{chunk:?} does not fit {limit:?}")));
+            }
+            Some(Answered::Chunk(chunk))
+        }
+    };
+    task.command(shard, answer).map_or(Ok(false), |command| Ok(group.apply(command).map_err(unreadable)?.1))
+}
