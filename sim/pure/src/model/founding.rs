@@ -6,7 +6,8 @@
 //! arrives.
 //!
 //! The model searches for split brain: two groups that have each had a majority of their recorded data
-//! directories, and have not lost all of them.
+//! directories, and have not lost all of them. It also checks two premises: only the lowest node bootstraps, with a
+//! store ID for every node, and a node that joins cannot vote in the term in which it was admitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,9 @@ use super::{Brake, Spec};
 
 /// The oracle that checks that one initial member list bootstraps at most one group.
 pub const ONE_GROUP: &str = "raft.founding";
+
+/// The term that members report.
+const TERM: Term = Term(1);
 
 /// The initial state of a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +87,8 @@ pub struct State {
     joined: BTreeMap<Membership, BTreeMap<StoreId, bool>>,
     /// Whether a node's data directory is outside of a group that has a member with the node's number.
     has_outsider: bool,
+    /// The premise that the last step broke, if any.
+    broken: Option<&'static str>,
 }
 
 /// A transition of the model.
@@ -182,6 +188,7 @@ impl Model for Beginning {
             stores: self.nodes,
             joined: BTreeMap::new(),
             has_outsider: false,
+            broken: None,
         };
         let (first, last) = (NodeId(1), NodeId(self.nodes));
         let record = |id| (NodeId(id), MemberRecord { store: StoreId(id), address: String::new() });
@@ -195,7 +202,7 @@ impl Model for Beginning {
             Start::Late => {
                 self.meet_all(&mut state, last);
                 state.join(first, group.clone());
-                let standing = Standing::Member { store: StoreId(1), membership: group, term: Term(0) };
+                let standing = Standing::Member { store: StoreId(1), membership: group, term: TERM };
                 self.replace(&mut state, first);
                 state.answers.insert((last, first), standing);
             }
@@ -204,7 +211,7 @@ impl Model for Beginning {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        if self.brake.is_on() {
+        if state.broken.is_some() || self.brake.is_on() {
             return;
         }
         for (id, node) in &state.nodes {
@@ -237,7 +244,7 @@ impl Model for Beginning {
                 let node = &state.nodes[&asked];
                 let standing = match (&node.group, &node.founding) {
                     (Some(group), _) => {
-                        Standing::Member { store: node.store, membership: group.clone(), term: Term(0) }
+                        Standing::Member { store: node.store, membership: group.clone(), term: TERM }
                     }
                     (None, founding) => Standing::Newcomer(founding.as_ref()?.newcomer().clone()),
                 };
@@ -248,7 +255,13 @@ impl Model for Beginning {
                 let founding = state.nodes.get_mut(&asker)?.founding.as_mut()?;
                 let is_member = matches!(standing, Standing::Member { .. });
                 match founding.answered(asked, standing) {
-                    Some(place) => state.join(asker, place.membership),
+                    Some(place) => {
+                        if place.hard.term != TERM || place.hard.vote != Some(asker) {
+                            state.broken =
+                                Some("a node joins, and may vote in a term in which its old disk has voted");
+                        }
+                        state.join(asker, place.membership);
+                    }
                     None => state.has_outsider |= is_member,
                 }
             }
@@ -258,6 +271,11 @@ impl Model for Beginning {
             }
             Action::Found(id) => {
                 let place = state.nodes[&id].founding.as_ref()?.founds()?;
+                let members = [place.membership.voters.len(), place.membership.records.len()];
+                if id != NodeId(1) || members != [self.nodes as usize; 2] {
+                    state.broken =
+                        Some("a group is bootstrapped without every node, or not by the lowest one");
+                }
                 state.join(id, place.membership);
             }
             Action::Restart(id) => {
@@ -277,7 +295,7 @@ impl Model for Beginning {
     fn properties(&self) -> Vec<Property<Self>> {
         let reached = REACHED.into_iter().filter(|(name, _)| self.reaches.contains(name));
         let one_group = Property::always(ONE_GROUP, |_: &Self, state: &State| {
-            state.working_groups() < 2 && !state.has_impostor()
+            state.working_groups() < 2 && !state.has_impostor() && state.broken.is_none()
         });
         std::iter::once(one_group)
             .chain(reached.map(|(name, holds)| Property::sometimes(name, holds)))
@@ -304,6 +322,9 @@ pub(super) fn spec(model: Beginning) -> Spec<Beginning> {
         ("depth", model.depth as u64),
     ];
     let explain = |_: &Beginning, state: &State| {
+        if let Some(premise) = state.broken {
+            return premise.to_owned();
+        }
         let stores: Vec<BTreeSet<String>> = state
             .joined
             .values()

@@ -196,6 +196,28 @@ fn groups() -> Vec<Group> {
                 ..Bounds::default()
             },
             reaches: &[Reached::MembersChanged, Reached::NewVoterLeads, Reached::LeaderAfterCrash],
+            ..coarse.clone()
+        },
+        Group {
+            name: "read.rounds",
+            about: "reads arrive during a heartbeat round, while another node takes over and commits",
+            disks: fresh(3),
+            apart: 1,
+            is_led: true,
+            bounds: Bounds { term_max: 2, reads: 3, depth: 12, ..Bounds::default() },
+            reaches: &[Reached::TwoLeaders, Reached::ReadAnswered],
+            ..coarse.clone()
+        },
+        Group {
+            name: "read.members",
+            about: "reads are pending while a group of two moves to another node",
+            disks: fresh(3),
+            apart: 3,
+            learners: 1,
+            wanted: &[3],
+            is_led: true,
+            bounds: Bounds { term_max: 2, reads: 2, changes: 1, depth: 10, ..Bounds::default() },
+            reaches: &[Reached::MembersChanged, Reached::NewVoterLeads, Reached::ReadAnswered],
             ..coarse
         },
     ]
