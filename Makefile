@@ -44,6 +44,9 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
 	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..100
 	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..30
+	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..99 --check-determinism 3
+	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..40 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..20 --check-determinism 2
 	$(SIM) core --seconds 20
 	$(SIM) core --machine shard --seconds 20
 	$(SIM) mutants --check

@@ -2,6 +2,7 @@
 //!
 //! Once an invariant is violated, nothing more is recorded: the violation is the last event of the run.
 
+pub(crate) mod calls;
 mod canonical;
 mod gateway;
 mod group;
@@ -9,6 +10,7 @@ mod health;
 mod kv;
 mod ledger;
 mod lost;
+pub(crate) mod reference;
 pub(crate) mod scene;
 mod seen;
 mod spelled;
@@ -78,6 +80,10 @@ struct State {
     writes: Option<gateway::Writes>,
     /// The availability and resource oracles; only in a run of a plan.
     health: Option<Health>,
+    /// The model of `kv.model`, if that is among the checks or API clients need it.
+    reference: Option<reference::Reference>,
+    /// The record for API clients; only in a run that has them.
+    calls: Option<calls::Calls>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// Whether the run is over: later events are no part of it.
@@ -114,6 +120,8 @@ impl Watcher {
             ledger: None,
             writes: None,
             health: None,
+            reference: ids.contains(&crate::scenario::oracles::KV_MODEL).then(Default::default),
+            calls: None,
             members: (cluster.spares > 0).then(Default::default),
             is_closed: false,
         };
@@ -436,6 +444,7 @@ impl State {
         {
             return Err(violation);
         }
+        self.check_reference(node, event)?;
         match &mut self.health {
             Some(health) => health.observe(Duration::from_nanos(at_ns), node, event, &self.checks),
             None => Ok(()),

@@ -9,7 +9,7 @@ use super::group::Group;
 use super::{Watcher, canonical};
 use crate::coverage::Coverage;
 use crate::outcome::Violation;
-use crate::scenario::oracles::GATEWAY_IDEMPOTENCY;
+use crate::scenario::oracles::{GATEWAY_IDEMPOTENCY, KV_MODEL};
 use crate::scenario::places::Place;
 use crate::trace::Record;
 
@@ -55,6 +55,9 @@ impl Watcher {
             judged.insert(GATEWAY_IDEMPOTENCY.to_owned(), writes.retries);
         }
         judged.extend(state.health.iter().flat_map(|health| health.judged(&state.checks)));
+        if let Some(reference) = state.reference.as_ref().filter(|_| state.checks.contains(KV_MODEL)) {
+            judged.insert(KV_MODEL.to_owned(), reference.judged);
+        }
         // `sim.panic` checks each step, because a node that panicked takes no more steps. `sim.exit` checks each start,
         // because it looks for nodes that exited unexpectedly.
         judged.insert("sim.panic".to_owned(), state.events);

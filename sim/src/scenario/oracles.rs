@@ -53,6 +53,14 @@ pub(crate) const RESOURCE_SESSIONS: &str = "resource.sessions";
 pub(crate) const RESOURCE_DISK: &str = "resource.disk";
 pub(crate) const RESOURCE_IDLE: &str = "resource.idle";
 
+/// The oracles of `client.api` and `client.application`. By default they check only scenarios that have API clients.
+pub(crate) const API_ORACLES: [&str; 5] = [KV_MODEL, API_WRITE, API_READ, API_REFUSAL, API_STATUS];
+pub(crate) const KV_MODEL: &str = "kv.model";
+pub(crate) const API_WRITE: &str = "api.write";
+pub(crate) const API_READ: &str = "api.read";
+pub(crate) const API_REFUSAL: &str = "api.refusal";
+pub(crate) const API_STATUS: &str = "api.status";
+
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
 pub const ORACLES: &[Oracle] = &[
     Oracle { id: "raft.election_safety", about: "at most one leader per term", source: "Raft, figure 3" },
@@ -257,6 +265,31 @@ pub const ORACLES: &[Oracle] = &[
         source: "Schneider 1990",
     },
     Oracle {
+        id: KV_MODEL,
+        about: "each command changes keys, sessions and idempotency records exactly as a reference model does",
+        source: "this project's protocol, proto/kv.proto",
+    },
+    Oracle {
+        id: API_WRITE,
+        about: "a write returns the result that it has in the log, is executed at most once, and has no effect if refused",
+        source: "Raft dissertation, 6.3",
+    },
+    Oracle {
+        id: API_READ,
+        about: "a get or scan returns exactly the values that its keys had during the call; a stale one, at any earlier time",
+        source: "Herlihy and Wing 1990",
+    },
+    Oracle {
+        id: API_REFUSAL,
+        about: "size limits, the quota and the rate limit reject exactly the requests that exceed them",
+        source: "this project's error codes",
+    },
+    Oracle {
+        id: API_STATUS,
+        about: "a node's status reports the bytes, keys and sessions that its log adds up to",
+        source: "this project's API, proto/admin.proto",
+    },
+    Oracle {
         id: GATEWAY_ERROR_CODE,
         about: "a gateway's status agrees with its error code, and only a write can have an unknown outcome",
         source: "this project's API, proto/api.proto",
@@ -345,6 +378,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     let (has_configs, has_keys) = (cluster.ctrlers > 0, cluster.ctrlers == 0 || cluster.groups > 0);
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
+        id if API_ORACLES.contains(&id) => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
@@ -493,6 +527,23 @@ mod tests {
             ADMIN_BAD_START,
             include_str!("../world/admin/bad_start.rs"),
             "check_start_allows_only_the_loss_of_the_state",
+        ),
+        (
+            KV_MODEL,
+            include_str!("../observer/reference/mod.rs"),
+            "reference_rejects_missing_and_extra_writes",
+        ),
+        (
+            API_WRITE,
+            include_str!("../observer/calls/writes.rs"),
+            "writes_reject_outcomes_that_contradict_the_log",
+        ),
+        (API_READ, include_str!("../observer/calls/versions.rs"), "check_scan_rejects_wrong_pages"),
+        (API_REFUSAL, include_str!("../world/api/refusals.rs"), "failed_call_rejects_errors_without_a_cause"),
+        (
+            API_STATUS,
+            include_str!("../observer/calls/mod.rs"),
+            "check_status_rejects_sizes_that_the_log_does_not_add_up_to",
         ),
         (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.

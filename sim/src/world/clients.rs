@@ -47,10 +47,11 @@ impl Start {
         if has_watches {
             tokio::spawn(gateway::run_watches(self.progress.clone()));
         }
+        let _api_clients = world.start_api_clients(self.number, start, &self.progress);
         let work = world.work(self.number, start, self.progress);
         drop(world);
         workload::run(work, pipeline).await;
-        // The process ends when this function returns, but the watches must stay open until they have been checked.
+        // The process exits when this function returns, but the watches must stay open until they have been checked.
         if has_watches {
             std::future::pending::<()>().await;
         }
@@ -138,7 +139,7 @@ impl World {
         node
     }
 
-    fn client_options(&self, number: u64, deadline_ms: u64) -> ClientOptions {
+    pub(super) fn client_options(&self, number: u64, deadline_ms: u64) -> ClientOptions {
         // A client of a sharded store finds the groups through the controllers.
         let place = if self.plan.configuration.cluster.groups > 0 { Place::Ctrlers } else { Place::Alone };
         self.options_towards(place, number, deadline_ms)

@@ -163,6 +163,8 @@ pub(super) fn of(action: &Action) -> Injection {
             .undo(World::resume_parties),
         Action::ClientGateway { .. } => Injection::new()
             .follow_up(|world, fault, hit| Box::pin(async move { world.switch_to_gateway(&fault, &hit) })),
+        Action::ClientApi { .. } | Action::ClientApplication => Injection::new()
+            .operator(|world, fault, hit| Box::pin(async move { world.switch_to_api(fault.kind(), &hit) })),
         Action::OpsTransfer => Injection::new()
             .operator(|world, _, hit| Box::pin(async move { world.transfer_leadership(&hit).await })),
         Action::OpsMembers => Injection::new()

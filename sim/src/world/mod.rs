@@ -4,6 +4,7 @@
 //! 10.0.1.1. The phases run on madsim's main node. The scenario's other tasks run on a separate node and stop with it.
 
 mod admin;
+mod api;
 mod clients;
 mod decisions;
 mod disk_usage;

@@ -195,8 +195,9 @@ impl World {
         }
     }
 
-    fn kv_machine(&self, id: NodeId) -> KvMachine {
+    pub(super) fn kv_machine(&self, id: NodeId) -> KvMachine {
         let limits = KvLimits { sessions: self.session_limits(), ..KvLimits::default() };
+        let limits = self.limits_of(id, limits);
         KvMachine::new(limits, self.mutants.in_process(id.0))
             .expect("the scenario's bounds are the machine's")
     }
@@ -204,6 +205,7 @@ impl World {
     fn group_options(&self, node: NodeOptions) -> GroupOptions {
         let ctrlers = self.nodes_of(Place::Ctrlers).into_iter().map(|id| (id, places::address(id))).collect();
         let limits = KvLimits { sessions: self.session_limits(), ..KvLimits::default() };
+        let limits = self.limits_of(node.identity.id, limits);
         let migration = MigrationOptions {
             config_poll_ms: CONFIG_POLL_MS,
             call_timeout_ms: CALL_TIMEOUT_MS,
@@ -280,7 +282,7 @@ impl World {
 
     /// Prepares the place where a starting node leaves its replica's handle. Only in a run with a script, transfers or
     /// changes of members; otherwise returns `None`.
-    fn expect_replica<M: StateMachine>(
+    pub(super) fn expect_replica<M: StateMachine>(
         &self,
         id: NodeId,
         reached: fn(Handle<M>) -> Reached,
@@ -471,6 +473,9 @@ impl Start {
         let (asked, shutdown) = world.start_process(id, &mut self.options.replica);
         let (options, observer, ctrlers) = (self.options, watcher, None);
         let result = match Place::of(id) {
+            Place::Alone if world.api_limits().is_some() => {
+                super::api::serve(world, options, asked, volume, surroundings, observer, shutdown).await
+            }
             Place::Alone => {
                 let (machine, ready) = (world.kv_machine(id), world.expect_replica(id, Reached::Kv));
                 drop(world);

@@ -44,6 +44,7 @@ pub(crate) async fn drive(
     if world.has_gateway_clients() {
         world.watcher.track_writes();
     }
+    world.prepare_api_clients();
     world.start_nodes();
     world.spawn(world.clone().supervise(exited));
     let watcher = world.watcher.clone();

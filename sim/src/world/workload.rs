@@ -78,6 +78,7 @@ pub struct Progress {
     liveness: Mutex<VecDeque<Operation>>,
     pub(super) memory: Memory,
     pub(super) gateway: Switch,
+    pub(super) api: super::api::Switch,
     is_over: AtomicBool,
     over: Notify,
 }
@@ -90,6 +91,7 @@ impl Progress {
             liveness: Mutex::new(liveness.into()),
             memory: Memory::default(),
             gateway: Switch::default(),
+            api: Default::default(),
             is_over: AtomicBool::new(false),
             over: Notify::new(),
         }
@@ -221,6 +223,12 @@ impl Work {
     /// Runs one operation. The error says why it was not acknowledged.
     async fn once(&self, operation: &Operation) -> Result<(), String> {
         self.net.gate_of(Party::Client(self.number)).await;
+        if let Some(clients) = self.progress.api.get() {
+            self.begun.fetch_add(1, Ordering::Relaxed);
+            let result = Box::pin(clients.execute(operation)).await;
+            self.acknowledged.fetch_add(result.is_ok().into(), Ordering::Relaxed);
+            return result;
+        }
         let asked = self.question(operation);
         self.begun.fetch_add(1, Ordering::Relaxed);
         let node = format!("c{}", self.number);

@@ -56,6 +56,9 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::ClientCrash => Injection::CrashClients,
         Action::ClientPause => Injection::PauseClients,
         Action::ClientGateway { .. } => Injection::Unsupported(NO_GATEWAY_CLIENTS),
+        Action::ClientApi { .. } | Action::ClientApplication => Injection::Unsupported(
+            "their calls are checked against the log, which only the simulator observes",
+        ),
         Action::OpsTransfer => Injection::TransferLeadership,
         Action::OpsMembers => Injection::ChangeMembers,
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {

@@ -22,6 +22,7 @@ use super::entry::{Ends, Hits, Rules, catalogue, percent, profile_field, seconds
 use super::profile::{Numbers, Profile};
 use super::values::{Direction, RotStore, Shape, Stores};
 use crate::scenario::Target::{All, Client, Follower, Leader, Minority, Random};
+use crate::scenario::oracles::API_ORACLES;
 use crate::scenario::oracles::{
     ADMIN_BACKUP, ADMIN_BAD_START, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DATA_LOST, ADMIN_DRAIN,
     ADMIN_SETTINGS, ADMIN_SHUTDOWN, ADMIN_STATUS, FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED,
@@ -45,6 +46,7 @@ const NODES: Rules = Rules {
     command: None,
 };
 const CLIENTS: Rules = Rules { hits: Hits::Clients, random_targets: &[Client], ..NODES };
+const API_CLIENTS: Rules = Rules { is_opt_in: true, oracles: |_| &API_ORACLES, ..CLIENTS };
 const CONNECTIONS: Rules = Rules { hits: Hits::Parties, random_targets: &[Leader, Random, Client], ..NODES };
 const MESSAGES: Rules =
     Rules { has_direction: true, random_targets: &[All, Leader, Random, Client], ..CONNECTIONS };
@@ -416,6 +418,47 @@ catalogue! {
             Action::ClientGateway { watched_keys: 0 },
             Action::ClientGateway { watched_keys: watched_keys / 2 },
         ],
+    }
+    70: "client.api" ClientApi {
+        about: "switch the client to the whole API with awkward inputs, and set small limits on all nodes",
+        parameters: {
+            key_bytes_max: u64 in factor = Parameter {
+                key: "key_bytes_max",
+                about: "The nodes' limit for the size of a key, for the whole run.",
+                bounds: 8..=4_096,
+                default: Setting::Fixed(16),
+            };
+            value_bytes_max: u64 in delay_ms = Parameter {
+                key: "value_bytes_max",
+                about: "The nodes' limit for the size of a value, for the whole run.",
+                bounds: 16..=1_048_576,
+                default: Setting::Fixed(48),
+            };
+            session_window: u64 in jump_ms = Parameter {
+                key: "session_window",
+                about: "The number of writes that one session may have in flight, for the whole run.",
+                bounds: 1..=1_024,
+                default: Setting::Fixed(4),
+            };
+            requests_per_second: u64 in bytes_per_second = Parameter {
+                key: "requests_per_second",
+                about: "The per-client rate limit of the nodes of a standalone group, for the whole run; 0 means none.",
+                bounds: 0..=1_000,
+                default: Setting::Fixed(0),
+            };
+        },
+        ends: Ends::Immediately,
+        rules: API_CLIENTS,
+        describe: |target| format!(
+            "the whole API is used by {target}, with keys of up to {key_bytes_max} and values of up to {value_bytes_max} bytes"
+        ),
+        simpler: [Action::ClientApi { key_bytes_max, value_bytes_max, session_window, requests_per_second: 0 }],
+    }
+    71: "client.application" ClientApplication {
+        about: "switch the client to the commands of a custom state machine, which the group runs for the whole run",
+        ends: Ends::Immediately,
+        rules: Rules { requires: &[StandaloneGroup], ..API_CLIENTS },
+        describe: |target| format!("a custom state machine serves {target}"),
     }
     21: "disk.bitrot" DiskBitrot {
         about: "flip a bit in the log or the state, on at most a minority of the disks",
