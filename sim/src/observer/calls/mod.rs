@@ -178,7 +178,7 @@ impl Calls {
         // The state machine's part of a status is read afterwards, and is left out if that read fails.
         let later = self.sizes.range((place, applied)..=(place, Index(u64::MAX))).map(|(_, sizes)| *sizes);
         let fits = |sizes: Sizes| match place {
-            Place::Group(_) if status.group == 0 => true,
+            Place::Group(_) if status.config == 0 => true,
             Place::Group(_) => (sizes.keys, sizes.sessions) == (status.keys, status.sessions),
             _ => at.keys == status.keys && [0, sizes.sessions].contains(&status.sessions),
         };
@@ -277,5 +277,15 @@ mod tests {
         };
         assert!(fits(30, 2, 1) && fits(30, 2, 2));
         assert!(!fits(50, 2, 1) && !fits(30, 3, 1) && !fits(30, 2, 3));
+    }
+
+    #[test]
+    fn check_status_accepts_a_shard_node_without_the_machines_part() {
+        let calls = Calls::new(&Cluster::default(), Default::default());
+        let place = Place::Group(places::group(0));
+        let fits = |config| {
+            calls.check_status(place, &Status { group: 100, config, keys: 2, ..Status::default() }).is_ok()
+        };
+        assert!(fits(0) && !fits(1));
     }
 }
