@@ -251,7 +251,7 @@ impl Hook for SimNet {
 
     /// The node at `address`. Nodes of different groups have different numbers here, so a number names one node.
     fn node_at(&self, address: SocketAddr, place: u64) -> NodeId {
-        places::at(address).unwrap_or(NodeId(place))
+        places::at_listed(address, NodeId(place))
     }
 
     fn is_paused(&self, node: NodeId) -> bool {

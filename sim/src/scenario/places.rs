@@ -181,6 +181,17 @@ pub fn at(address: SocketAddr) -> Option<NodeId> {
     (group >= FIRST_GROUP).then(|| Place::Group(GroupId(group)).node(number))
 }
 
+/// Like [`at`], for all nodes. Controllers and unsharded groups use the same addresses, so `listed`, the ID that a member
+/// list gives for the address, decides between them. It is 0 if the caller has no ID.
+pub(crate) fn at_listed(address: SocketAddr, listed: NodeId) -> NodeId {
+    match address.ip() {
+        IpAddr::V4(ip) if ip.octets()[2] == 0 && listed.0 != 0 => {
+            Place::of(listed).node(ip.octets()[3].into())
+        }
+        _ => at(address).unwrap_or(listed),
+    }
+}
+
 /// Replaces node IDs in `text`, such as `n501`, with node names. Product code prints only the IDs.
 pub fn renamed(text: &str) -> String {
     let mut renamed = String::with_capacity(text.len());
@@ -205,6 +216,13 @@ pub fn renamed(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn at_listed_identifies_a_node_whose_address_is_listed_under_another_id() {
+        for place in [Place::Alone, Place::Ctrlers, Place::Group(GroupId(100))] {
+            assert_eq!(at_listed(address(place.node(3)), place.node(2)), place.node(3));
+        }
+    }
 
     #[test]
     fn a_node_is_known_by_its_id_its_name_and_its_address() {
