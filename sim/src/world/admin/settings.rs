@@ -187,11 +187,18 @@ impl World {
         let id = group.followers[0];
         self.expect_set(id, LOG_BYTES, &SMALL_LOG_BYTES.to_string(), true).await?;
         self.expect_set(id, APPLY_FLUSH, "1", true).await?;
-        self.request_comparison(group.leader).await;
         let log_bytes = || self.admin.journal.latest(id).log_bytes;
         let flush = Duration::from_millis(self.plan.configuration.cluster.apply_flush_ms);
-        let is_compacted =
-            self.eventually(flush + self.election_timeout_max(), || log_bytes() <= 2 * SMALL_LOG_BYTES).await;
+        let mut is_compacted = false;
+        // The flush needs a new entry, and a request that joins a periodic comparison appends none.
+        for _ in 0..2 {
+            self.request_comparison(group.leader).await;
+            let within = flush + self.election_timeout_max();
+            is_compacted = self.eventually(within, || log_bytes() <= 2 * SMALL_LOG_BYTES).await;
+            if is_compacted {
+                break;
+            }
+        }
         if let Some(process) = self.process(id) {
             self.reset_settings(&process).await;
         }
