@@ -37,16 +37,16 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/shardkv.toml --seeds 0..100 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/shard_members.toml --seeds 0..30 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/fencing.toml scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
-	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..100 --check-determinism 4
-	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..20 --check-determinism 1
-	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..40 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..12
+	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..200 --check-determinism 4
+	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..40 --check-determinism 1
+	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..80 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..24
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
-	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..100
-	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..30
-	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..99 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..40 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..20 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..200
+	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..60
+	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
+	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
 	$(SIM) core --seconds 20
 	$(SIM) core --machine shard --seconds 20
 	$(SIM) mutants --check
