@@ -53,6 +53,12 @@ class SyntaxTests(unittest.TestCase):
             (len(kinds), kinds["a/src/real/inner.rs"], kinds["a/src/both.rs"]), (4, Kind.PRODUCTION, Kind.SIMULATED)
         )
 
+    def test_submodules_of_an_explicit_path_are_beside_it(self) -> None:
+        files = {"lib.rs": b'#[path = "p/other.rs"] mod p;', "p/other.rs": b"mod inner;", "p/inner.rs": b"fn f() {}"}
+        with tempfile.TemporaryDirectory() as root:
+            mirror(files, Path(root, "a/src"))
+            self.assertIn("a/src/p/inner.rs", [file.path for file in read_crate(Path(root), "a")])
+
 
 class OperatorTests(unittest.TestCase):
     def test_bodies_are_replaced_by_values_of_the_return_type(self) -> None:

@@ -208,6 +208,8 @@ class SourceFile:
 def read_crate(root: Path, crate: str, builds: Builds = ALL_BUILDS) -> Iterator[SourceFile]:
     """Yields the modules of the library in the directory `crate`, except for test modules."""
     pending = [(Path(crate, "src/lib.rs"), builds)]
+    # A file that a `path` attribute names has its submodules beside it, like mod.rs.
+    explicit_files: set[Path] = set()
     while pending:
         path, builds = pending.pop()
         file = SourceFile(str(path), (root / path).read_bytes(), builds)
@@ -217,7 +219,7 @@ def read_crate(root: Path, crate: str, builds: Builds = ALL_BUILDS) -> Iterator[
                 f"{path}:{line}: cannot parse the file; if it compiles, update tree-sitter-rust in requirements.txt"
             )
         yield file
-        directory = path.parent if path.name in ("lib.rs", "mod.rs") else path.with_suffix("")
+        directory = path.parent if path.name in ("lib.rs", "mod.rs") or path in explicit_files else path.with_suffix("")
         for module in file.modules:
             if not file.builds_at(module.start_byte):
                 continue
@@ -230,4 +232,6 @@ def read_crate(root: Path, crate: str, builds: Builds = ALL_BUILDS) -> Iterator[
             found = next((candidate for candidate in candidates if (root / candidate).exists()), None)
             if found is None:
                 raise Failure(f"{path}: cannot find the file of module `{name}`")
+            if explicit:
+                explicit_files.add(found)
             pending.append((found, file.builds_at(module.start_byte)))
