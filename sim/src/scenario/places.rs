@@ -183,6 +183,7 @@ pub fn at(address: SocketAddr) -> Option<NodeId> {
 
 /// Like [`at`], for all nodes. Controllers and unsharded groups use the same addresses, so `listed`, the ID that a member
 /// list gives for the address, decides between them. It is 0 if the caller has no ID.
+#[cfg(madsim)]
 pub(crate) fn at_listed(address: SocketAddr, listed: NodeId) -> NodeId {
     match address.ip() {
         IpAddr::V4(ip) if ip.octets()[2] == 0 && listed.0 != 0 => {
@@ -218,6 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(madsim)]
     fn at_listed_identifies_a_node_whose_address_is_listed_under_another_id() {
         for place in [Place::Alone, Place::Ctrlers, Place::Group(GroupId(100))] {
             assert_eq!(at_listed(address(place.node(3)), place.node(2)), place.node(3));
