@@ -63,6 +63,7 @@ pub struct Caller {
     party: Option<Arc<Party>>,
     has_certificate: bool,
     forwards: bool,
+    is_http2: bool,
 }
 
 /// A caller's identity and permissions.
@@ -90,13 +91,25 @@ impl Caller {
     /// A caller within the node's own process, which has every role.
     #[doc(hidden)]
     pub fn internal() -> Self {
-        Self { party: None, has_certificate: false, forwards: false }
+        Self { party: None, has_certificate: false, forwards: false, is_http2: false }
     }
 
     /// Sets whether the caller's ID is the name in a verified certificate.
     #[doc(hidden)]
     pub fn with_certificate(self, has_certificate: bool) -> Self {
         Self { has_certificate, ..self }
+    }
+
+    /// Sets whether the caller has selected HTTP/2 in its TLS handshake.
+    #[doc(hidden)]
+    pub fn with_http2(self, is_http2: bool) -> Self {
+        Self { is_http2, ..self }
+    }
+
+    /// Whether the caller has selected HTTP/2 in its TLS handshake.
+    #[doc(hidden)]
+    pub fn is_http2(&self) -> bool {
+        self.is_http2
     }
 
     /// Sets whether the caller claims to forward the requests of other callers. The claim alone grants nothing.

@@ -209,7 +209,8 @@ impl Rules {
         };
         let stream = start.into_stream(config(&credentials.current(), protocols)?).await.map_err(refuse)?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(names::read);
-        Ok((Box::new(stream), self.secured(from, is_peer, shown)))
+        let is_http2 = is_peer || stream.get_ref().1.alpn_protocol() == Some(CLIENTS);
+        Ok((Box::new(stream), self.secured(from, is_peer, shown).with_http2(is_http2)))
     }
 }
 

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::direct::{self, Streams};
 use super::executor::Executor;
@@ -49,8 +49,14 @@ pub(super) async fn http(
     server: Arc<Server>,
 ) -> Option<BoxFuture<()>> {
     let mut shutdown = server.shutdown.signal();
+    // The flush completes the authentication. A TLS caller that has selected HTTP/2 waits for the node to send first.
+    shutdown.or(pin!(connection.flush())).await?.ok()?;
+    let state = connection.state();
+    if state.caller().is_http2() {
+        return Some(Box::pin(http2(Rewind::new(Box::new(connection)), state, server, shutdown)));
+    }
     let first = shutdown.or(pin!(first_bytes(&mut connection))).await?.ok()?;
-    let (state, is_http1) = (connection.state(), is_http1(&first));
+    let is_http1 = is_http1(&first);
     let handshake = if is_http1 { connection.take_handshake() } else { None };
     let mut stream = Rewind::new(Box::new(connection));
     stream.unread(&first);

@@ -310,6 +310,32 @@ mod tests {
         }
     }
 
+    /// Reports that the caller has selected HTTP/2, as a TLS handshake with ALPN does.
+    struct SelectsHttp2;
+
+    impl Authenticator for SelectsHttp2 {
+        fn authenticate(
+            &self,
+            stream: TcpStream,
+            from: SocketAddr,
+        ) -> BoxFuture<io::Result<(BoxWire, Caller)>> {
+            Box::pin(async move { Ok((Box::new(stream) as BoxWire, Caller::trusted(from).with_http2(true))) })
+        }
+    }
+
+    #[tokio::test]
+    async fn listener_sends_first_to_a_caller_that_has_selected_http2() {
+        let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+        let listener = listener.with_authenticator(Some(Arc::new(SelectsHttp2)));
+        let address = listener.tcp.local_addr().expect("its address");
+        let never = std::future::pending();
+        tokio::spawn(serve_router(server(), listener, NodeId(1), Clock::default(), None, never));
+        let mut caller = TcpStream::connect(address).await.expect("the port is open");
+        let mut header = [0; 4];
+        caller.read_exact(&mut header).await.expect("the node sends before its handshake deadline");
+        assert_eq!(header[3], 4, "the frame type of settings");
+    }
+
     #[tokio::test]
     async fn session_streams_and_http2_come_to_one_port() {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");
