@@ -7,6 +7,7 @@ FUZZ_SEEDS ?= 0..200
 SIM ?= cargo sim-release
 
 .PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
+.PHONY: bench-failover
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -44,6 +45,7 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
 	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..200
 	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..60
+	$(SIM) fuzz scenarios/swarm/failover.toml scenarios/swarm/bad_link.toml --seeds 0..150 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
@@ -103,6 +105,9 @@ bench-shards: setup ## compare two groups with one, and time a 100 MB shard migr
 
 bench-etcd: setup ## compare eraft with etcd under the same load
 	@scripts/bench-etcd
+
+bench-failover: setup ## compare the longest put with etcd's when the leader is killed
+	@scripts/bench-etcd failover
 
 bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the cost of 10,000 watches
 	@scripts/bench-api

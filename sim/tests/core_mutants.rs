@@ -6,7 +6,7 @@ use eraft_sim::core::{CoreReport, Options, Verdict, run};
 
 /// What finds each bug first, from seed 0 on, and within how many seeds. Over many ranges of seeds something else may
 /// find it more often: that is what the catalogue names.
-const EXAM: [(MutantId, &str, u64); 36] = [
+const EXAM: [(MutantId, &str, u64); 37] = [
     (MutantId::ElectionVoteNotDurable, "raft.vote_once", 50),
     (MutantId::ElectionVoteWithoutLogCheck, "raft.leader_completeness", 100),
     (MutantId::ElectionVoteTwice, "raft.vote_once", 100),
@@ -20,6 +20,7 @@ const EXAM: [(MutantId, &str, u64); 36] = [
     (MutantId::ElectionProposalsDuringTransfer, "raft.transfer", 500),
     (MutantId::ElectionStaleTimeoutNow, "raft.pre_vote", 2000),
     (MutantId::ElectionTransferToStateless, "raft.transfer", 5000),
+    (MutantId::ElectionNoLeaderStickiness, "raft.pre_vote", 50),
     (MutantId::FoundingEmptyDiskVotes, "raft.pre_vote", 500),
     (MutantId::ReplicationCommitOldTerm, "raft.commit_current_term", 100),
     (MutantId::ReplicationQuorumOffByOne, "raft.ack_durable", 50),

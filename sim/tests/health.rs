@@ -39,6 +39,11 @@ fn availability_oracles_apply_to_most_of_the_minority_scenarios() {
 }
 
 #[test]
+fn failover_oracle_applies_to_the_failover_scenario() {
+    assert!(judged("failover", 8)["availability.failover"] > 0);
+}
+
+#[test]
 fn resource_oracles_apply_to_the_limits_scenario() {
     let judged = judged("limits", 2);
     for oracle in ["flow_control", "log", "sessions", "disk", "idle"] {

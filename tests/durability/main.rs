@@ -2,6 +2,7 @@
 //! make its disk fail a sync.
 //!
 //! - [`kill`]: `kill -9` of all nodes under load, again and again.
+//! - [`failover`]: a killed leader is replaced without an election timeout.
 //! - [`acknowledged`]: no acknowledgement before the sync of what it acknowledges.
 //! - [`power`]: everything that no sync covered is lost.
 //! - [`failure`]: a failed sync ends the node.
@@ -23,6 +24,7 @@ mod common;
 mod cover;
 mod damage;
 mod disk;
+mod failover;
 mod failure;
 mod kill;
 mod ledger;

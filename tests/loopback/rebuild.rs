@@ -162,10 +162,16 @@ fn a_state_with_a_damaged_table_ends_the_node_and_is_given_up_at_the_next_start(
 #[test]
 fn the_damaged_state_of_a_group_of_one_is_refused_and_kept() {
     let mut cluster = written(1);
-    wait_for("the state is on disk", || {
-        let status = cluster.group.status(1)?;
-        (status.applied == status.commit && status.log_first > 4).then_some(())
-    });
+    let wait_for_compaction = |beyond: u64| {
+        wait_for("the state is on disk", || {
+            let status = cluster.group.status(1)?;
+            (status.applied == status.commit && status.log_first > beyond).then_some(status.commit)
+        })
+    };
+    // The damaged record must not be the last one, so the state has to be flushed at least twice.
+    let commit = wait_for_compaction(4);
+    cluster.put_all(8);
+    wait_for_compaction(commit + 1);
     cluster.end_and_flip_a_record(1);
     let log = cluster.state_files(1, "log").pop().expect("a log of the state");
     let damaged = fs::read(&log).expect("a log");

@@ -37,8 +37,10 @@ pub(crate) const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
 /// Mutants of these groups are found sooner in the swarm that puts elections and replication under pressure.
 const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
 /// Mutants that need a specific situation, each with the name of a swarm scenario that creates it often.
-const SITUATIONS: [(&str, &str); 14] = [
+const SITUATIONS: [(&str, &str); 16] = [
     ("election.timer_not_randomised", "lockstep"),
+    ("election.no_leader_stickiness", "bad_link"),
+    ("failover.reset_is_evidence", "bad_link"),
     ("kv.reply_of_another", "deposed"),
     ("disk.rename_before_sync", "snapshot"),
     // This mutant needs slow or failing disks, which the swarm of consensus does not have.

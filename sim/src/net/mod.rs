@@ -15,6 +15,8 @@
 //! - After a process crash, the operating system notifies the peers shortly afterwards, unless they are
 //!   partitioned from it. A power failure is silent until each peer times out after a random interval.
 //!   Messages sent before a crash still arrive.
+//! - A connection attempt to a crashed process is refused after one round trip. An attempt across a partition,
+//!   or to a machine without power, gets no answer.
 //! - A paused party neither sends nor receives, and messages to it are queued.
 //!
 //! Report a crash to the network *before* calling madsim's `kill`. At the end of a run, kill every node and
@@ -129,6 +131,23 @@ impl SimNet {
         self.shared.lock().reset(one, other);
     }
 
+    /// Simulates a firewall that rejects the traffic between two parties, until [`Self::stop_refusing`] is called
+    /// with `name`. Open streams are reset, and new connections are refused.
+    pub(crate) fn refuse(&self, name: &str, one: Party, other: Party) {
+        let mut state = self.shared.lock();
+        state.set_refusal(name, Some([one, other]));
+        state.reset(one, other);
+    }
+
+    pub(crate) fn stop_refusing(&self, name: &str) {
+        self.shared.lock().set_refusal(name, None);
+    }
+
+    /// Whether a firewall rejects the traffic between two parties.
+    pub(crate) fn is_refusing(&self, one: Party, other: Party) -> bool {
+        self.shared.lock().is_refusing(one, other)
+    }
+
     /// Simulates a firewall that drops the state of all open streams between two parties. No more messages
     /// pass on them, and each end notices only when its kernel times out.
     pub fn forget(&self, one: Party, other: Party) {
@@ -216,6 +235,18 @@ impl SimNet {
         Err(format!("{} -> {}: {why}", name(route.from), name(route.to)))
     }
 
+    async fn probe(self, route: Route) -> bool {
+        self.gate_of(route.from).await;
+        let round_trip = self.shared.lock().probe_time(route);
+        sleep(round_trip).await;
+        let reach = self.shared.lock().reach(route);
+        match reach {
+            Reach::Open => false,
+            Reach::Refused => true,
+            Reach::Silent => std::future::pending().await,
+        }
+    }
+
     /// Waits while `party` is paused.
     pub async fn gate_of(&self, party: Party) {
         poll_fn(|context| {
@@ -233,6 +264,10 @@ impl SimNet {
 impl Hook for SimNet {
     fn connect(&self, route: Route) -> BoxFuture<Result<(), String>> {
         Box::pin(self.clone().connect_to(route))
+    }
+
+    fn is_refused(&self, route: Route) -> BoxFuture<bool> {
+        Box::pin(self.clone().probe(route))
     }
 
     fn outbound(&self, route: Route, frames: Frames) -> Frames {

@@ -54,6 +54,7 @@ pub(super) struct Link {
     pub(super) config: LinkConfig,
     pub(super) messages: u64,
     pub(super) connects: u64,
+    pub(super) probes: u64,
     streams: u64,
 }
 
@@ -132,6 +133,8 @@ pub(super) struct State {
     link_places: BTreeMap<Route, usize>,
     link_configs: BTreeMap<(Party, Party), LinkConfig>,
     partitions: BTreeMap<String, Partition>,
+    /// The pairs of parties that refuse each other's connections, by the name of the fault.
+    refusals: BTreeMap<String, [Party; 2]>,
     conditions: BTreeMap<Party, Condition>,
 }
 
@@ -149,6 +152,7 @@ impl State {
             link_places: BTreeMap::new(),
             link_configs: BTreeMap::new(),
             partitions: BTreeMap::new(),
+            refusals: BTreeMap::new(),
             conditions: BTreeMap::new(),
         }
     }
@@ -169,7 +173,7 @@ impl State {
             half[1..].copy_from_slice(&number.to_le_bytes());
         }
         let number = xxh3_64(&key);
-        self.links.push(Link { route, number, config, messages: 0, connects: 0, streams: 0 });
+        self.links.push(Link { route, number, config, messages: 0, connects: 0, probes: 0, streams: 0 });
         self.link_places.insert(route, self.links.len() - 1);
         self.links.len() - 1
     }
@@ -203,6 +207,18 @@ impl State {
 
     pub(super) fn is_cut(&self, from: Party, to: Party) -> bool {
         self.partitions.values().any(|partition| partition.cuts(from, to))
+    }
+
+    pub(super) fn is_refusing(&self, one: Party, other: Party) -> bool {
+        self.refusals.values().any(|ends| *ends == [one, other] || *ends == [other, one])
+    }
+
+    /// Starts or (with `None`) ends the refusal of that name.
+    pub(super) fn set_refusal(&mut self, name: &str, ends: Option<[Party; 2]>) {
+        match ends {
+            Some(ends) => self.refusals.insert(name.to_owned(), ends),
+            None => self.refusals.remove(name),
+        };
     }
 
     pub(super) fn death(&self, party: Party) -> Option<Death> {

@@ -322,6 +322,7 @@ impl State {
         let Route { from, to, .. } = route;
         match self.death(to) {
             _ if self.is_cut(from, to) || self.is_cut(to, from) => Reach::Silent,
+            _ if self.is_refusing(from, to) => Reach::Refused,
             None => Reach::Open,
             Some(Death::Process) => Reach::Refused,
             Some(Death::Power) => Reach::Silent,
@@ -337,6 +338,15 @@ impl State {
         let latency = link.config.latency;
         let round_trip = latency.sample(&mut draw) + latency.sample(&mut draw);
         (round_trip, self.config.notice.connect_timeout.sample(&mut draw))
+    }
+
+    /// Samples the round trip of a connection attempt that only tests whether the port is open.
+    pub(super) fn probe_time(&mut self, route: Route) -> Duration {
+        let place = self.link(route);
+        let link = &mut self.links[place];
+        link.probes += 1;
+        let mut draw = self.draws.draw("probe", link.number, link.probes);
+        link.config.latency.sample(&mut draw) + link.config.latency.sample(&mut draw)
     }
 
     /// Counts an attempt to connect that failed.

@@ -198,7 +198,7 @@ impl Watcher {
         let mut state = self.lock();
         state.views.insert(node, NodeView::default());
         if let Some(health) = &mut state.health {
-            health.down(node);
+            health.down(node, self.time.elapsed());
         }
     }
 
@@ -319,6 +319,10 @@ impl Observer for Watcher {
             drop(state);
             self.violated.notify_one();
         }
+    }
+
+    fn leader_suspected(&self, node: NodeId, leader: NodeId) {
+        self.note(&places::name(node), "leader.suspected", &places::name(leader));
     }
 
     fn wants_inputs(&self) -> bool {

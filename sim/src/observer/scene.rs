@@ -239,6 +239,16 @@ pub(crate) fn note(scene: &mut Scene, at: u64, lane: &str, kind: &str, text: &st
             }
             scene.lose_writes(at, node);
         }
+        (node, "leader.suspected") => {
+            scene.happened(
+                at,
+                node,
+                "timeout",
+                &format!("suspects that its leader {text} is down"),
+                0,
+                (0, 0),
+            );
+        }
         (node, "node.start") => {
             scene.happened(at, node, "up", "starts", 0, (0, 0));
             scene.finish(at, &format!("{node} down"), "");

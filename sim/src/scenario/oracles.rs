@@ -45,6 +45,8 @@ pub(crate) const GATEWAY_WATCH_LIVENESS: &str = "gateway.watch_liveness";
 pub(crate) const AVAILABILITY_LEADER: &str = "availability.leader";
 pub(crate) const AVAILABILITY_CLIENTS: &str = "availability.clients";
 pub(crate) const AVAILABILITY_CATCH_UP: &str = "availability.catch_up";
+/// Checks only scenarios that name it.
+pub(crate) const AVAILABILITY_FAILOVER: &str = "availability.failover";
 
 /// The oracles of resource usage. `resource.idle` extends a run, so it checks only scenarios that name it.
 pub(crate) const RESOURCE_FLOW_CONTROL: &str = "resource.flow_control";
@@ -325,6 +327,11 @@ pub const ORACLES: &[Oracle] = &[
         source: "Raft, 5.5",
     },
     Oracle {
+        id: AVAILABILITY_FAILOVER,
+        about: "when a leader's process is killed in a healthy group, a successor commits without an election timeout",
+        source: "this project's docs/internals/DESIGN_RAFT.md",
+    },
+    Oracle {
         id: RESOURCE_FLOW_CONTROL,
         about: "a leader keeps its limits on appends, proposals and reads, and sends no needless snapshot",
         source: "this project's settings",
@@ -381,6 +388,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         id if API_ORACLES.contains(&id) => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE => false,
+        AVAILABILITY_FAILOVER => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
         id if id.starts_with("admin.") => false,
         id if id.starts_with("ctrler.") => has_configs,

@@ -70,6 +70,8 @@ pub(super) fn of(action: &Action) -> Injection {
                 }
             })
         }
+        Action::NetRefuse => Injection::once(|world, fired| world.refuse_link(fired))
+            .undo(|world, fired| world.net.stop_refusing(&fired.fault.id)),
         // `World::fault` hands these to the network, which waits for the message.
         Action::NetLoseOne { .. } | Action::NetDuplicateOne { .. } | Action::NetReorderOne { .. } => {
             Injection::new()
@@ -333,6 +335,16 @@ impl World {
     /// Stops the targets until the fault ends. Returns whether any of them was running.
     fn stop_nodes(&self, fired: &Fired, end: End) -> bool {
         fired.nodes().filter(|id| self.stop(*id, end, Some(&fired.fault.id))).count() > 0
+    }
+
+    /// Makes one link of the first target refuse connections: the link to its leader, or else to another member.
+    fn refuse_link(&self, fired: &Fired) -> bool {
+        let Some(target) = fired.nodes().next() else { return false };
+        let mut others = self.nodes_of(Place::of(target));
+        others.retain(|node| *node != target);
+        let Some(other) = self.leader_of(&others).or(others.first().copied()) else { return false };
+        self.net.refuse(&fired.fault.id, Party::Node(target), Party::Node(other));
+        true
     }
 
     /// Resumes the targets, except those that another fault still pauses.

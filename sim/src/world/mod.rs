@@ -330,7 +330,7 @@ impl World {
     /// The links that a partition blocks now.
     fn cut_links(&self) -> Vec<(Party, Party)> {
         let mut links = self.pairs(&self.node_parties());
-        links.retain(|(from, to)| self.net.is_cut(*from, *to));
+        links.retain(|(from, to)| self.net.is_cut(*from, *to) || self.net.is_refusing(*from, *to));
         links
     }
 

@@ -76,6 +76,8 @@ pub(super) struct Connection {
     line: Line,
     /// Whether the task is in the middle of a connection attempt.
     is_opening: Arc<AtomicBool>,
+    /// See [`Self::is_down`].
+    is_down: Arc<AtomicBool>,
     surroundings: Surroundings,
     mutants: Mutants,
 }
@@ -97,6 +99,7 @@ impl Connection {
         let connect_timeout = Duration::from_millis(options.attempt_ms);
         let mutants = options.mutants;
         let (line, is_opening) = (Line::default(), Arc::new(AtomicBool::new(false)));
+        let is_down = Arc::new(AtomicBool::new(false));
         let task = Task {
             route,
             address,
@@ -108,6 +111,7 @@ impl Connection {
             queue,
             line: line.clone(),
             is_opening: is_opening.clone(),
+            is_down: is_down.clone(),
         };
         // Without a runtime no task is started, and the connection behaves as if its task had stopped.
         #[cfg(not(madsim))]
@@ -117,7 +121,7 @@ impl Connection {
         if can_begin {
             tokio::spawn(task.run());
         }
-        Self { node, address, requests, line, is_opening, surroundings, mutants }
+        Self { node, address, requests, line, is_opening, is_down, surroundings, mutants }
     }
 
     /// The ID by which the link hook identifies the node.
@@ -133,6 +137,12 @@ impl Connection {
     /// Whether a connection attempt is in progress. In that case there may be no node at the address.
     pub(super) fn is_opening(&self) -> bool {
         self.is_opening.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last stream was closed from the other side, or the last connection attempt failed before its timeout.
+    /// Both happen when the node's process has died.
+    pub(super) fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::Relaxed)
     }
 
     /// The address of the node.
@@ -212,6 +222,7 @@ struct Task {
     queue: mpsc::Receiver<Order>,
     line: Line,
     is_opening: Arc<AtomicBool>,
+    is_down: Arc<AtomicBool>,
 }
 
 impl Task {
@@ -227,7 +238,11 @@ impl Task {
                 },
             };
             self.is_opening.store(true, Ordering::Relaxed);
+            let timeout_at = self.surroundings.clock.now().after(self.connect_timeout);
             let opened = self.open().await;
+            let is_down =
+                matches!(opened, Err(Lost::NotSent(_))) && self.surroundings.clock.now() < timeout_at;
+            self.is_down.store(is_down, Ordering::Relaxed);
             self.is_opening.store(false, Ordering::Relaxed);
             match opened {
                 Ok(stream) => next = self.converse(first, stream).await,
@@ -328,6 +343,9 @@ impl Task {
         is_alone: bool,
         replies: &mut Frames,
     ) -> Result<(), String> {
+        if sent == Some(Err(())) {
+            self.is_down.store(true, Ordering::Relaxed);
+        }
         match sent {
             Some(Ok(())) => Ok(()),
             // The node closed the stream, and its reason, such as a cluster ID mismatch, should arrive next. With
@@ -373,6 +391,9 @@ impl Task {
                 biased;
                 reply = replies.next() => {
                     line.hear(clock.now());
+                    if !matches!(reply, Some(Ok(_))) {
+                        self.is_down.store(true, Ordering::Relaxed);
+                    }
                     let reply = match reply {
                         Some(Ok(frame)) => joiner.join(frame),
                         Some(Err(reason)) => break reason,

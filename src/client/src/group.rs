@@ -9,6 +9,7 @@
 //! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot.
 
 mod attempts;
+mod failover;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

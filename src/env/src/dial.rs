@@ -6,7 +6,7 @@ use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
 use super::BoxFuture;
-use super::link::Link;
+use super::link::{Link, Route};
 #[cfg(not(madsim))]
 use super::names::name_of;
 use super::names::written;
@@ -48,6 +48,21 @@ impl Link {
             });
         }
         Box::pin(async move { endpoint(address)?.connect().await.map_err(|error| unopened(&error)) })
+    }
+
+    /// Whether the host at `address` actively refuses a TCP connection, as it does if no process listens on the port.
+    /// Nothing is sent, so the result does not depend on TLS or on the peer's version. The caller must set a timeout.
+    #[doc(hidden)]
+    #[cfg(not(madsim))]
+    pub fn is_refused(&self, _: Route, address: SocketAddr) -> BoxFuture<bool> {
+        Box::pin(real::is_refused(address))
+    }
+
+    /// Whether the receiver of `route` actively refuses a connection. The caller must set a timeout.
+    #[doc(hidden)]
+    #[cfg(madsim)]
+    pub fn is_refused(&self, route: Route, _: SocketAddr) -> BoxFuture<bool> {
+        self.0.is_refused(route)
     }
 }
 
@@ -128,6 +143,16 @@ mod real {
         let uri = format!("http://{}", written(address)).parse::<Uri>().map_err(io::Error::other)?;
         let stream = Connector::new(address, None, Resolver::system()).tcp.call(uri).await;
         stream.map(TokioIo::into_inner).map_err(|error| io::Error::other(unopened(&error).reason))
+    }
+
+    /// Whether a plain TCP connection to `address` fails with `ECONNREFUSED`.
+    pub async fn is_refused(address: SocketAddr) -> bool {
+        let Ok(uri) = format!("http://{}", written(address)).parse::<Uri>() else { return false };
+        let Err(error) = Connector::new(address, None, Resolver::system()).tcp.call(uri).await else {
+            return false;
+        };
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        cause.is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
     }
 
     /// Opens TCP connections and optionally secures them with TLS.
@@ -215,6 +240,17 @@ mod tests {
         drop(listener);
         let refused = connect(named("127.0.0.1")).await.unwrap_err().to_string();
         assert!(refused.starts_with("Connection refused"), "{refused}");
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn is_refused_only_once_the_port_is_closed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let named = dialable(&format!("localhost:{}", address.port()).parse().unwrap())[0];
+        assert!(!real::is_refused(address).await && !real::is_refused(named).await);
+        drop(listener);
+        assert!(real::is_refused(address).await);
     }
 
     /// The name server answers one lookup, after the first connection attempt was abandoned, and is silent afterwards.

@@ -150,6 +150,10 @@ mod simulated {
     pub trait Hook: Send + Sync + 'static {
         /// Resolves when a connection attempt completes, with `Ok` or the reason why it was refused.
         fn connect(&self, route: Route) -> BoxFuture<Result<(), String>>;
+        /// Resolves with whether a connection attempt is actively refused. Never resolves if the host is silent.
+        fn is_refused(&self, _route: Route) -> BoxFuture<bool> {
+            Box::pin(std::future::ready(false))
+        }
         /// Passes on the frames of a stream on the sender's side, with the simulator's faults.
         fn outbound(&self, route: Route, frames: Frames) -> Frames;
         /// Passes on the frames of a stream on the receiver's side, with the simulator's faults.

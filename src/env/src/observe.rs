@@ -109,6 +109,9 @@ pub trait Observer: Send + Sync + 'static {
     /// Called when `node` has served a request for `shard`. `operation` is its name, as in [`Measured::Request`].
     fn served(&self, _node: NodeId, _shard: ShardId, _operation: &'static str) {}
 
+    /// Called when `node` has evidence that its `leader` is down, and starts a fast failover.
+    fn leader_suspected(&self, _node: NodeId, _leader: NodeId) {}
+
     /// Adds the observer's statistics to its node's status.
     fn describe(&self, _status: &mut Status) {}
 
@@ -156,6 +159,10 @@ impl<O: Observer + ?Sized> Observer for Arc<O> {
 
     fn served(&self, node: NodeId, shard: ShardId, operation: &'static str) {
         (**self).served(node, shard, operation);
+    }
+
+    fn leader_suspected(&self, node: NodeId, leader: NodeId) {
+        (**self).leader_suspected(node, leader);
     }
 
     fn describe(&self, status: &mut Status) {
@@ -211,6 +218,11 @@ impl<A: Observer, B: Observer> Observer for Both<A, B> {
     fn served(&self, node: NodeId, shard: ShardId, operation: &'static str) {
         self.0.served(node, shard, operation);
         self.1.served(node, shard, operation);
+    }
+
+    fn leader_suspected(&self, node: NodeId, leader: NodeId) {
+        self.0.leader_suspected(node, leader);
+        self.1.leader_suspected(node, leader);
     }
 
     fn describe(&self, status: &mut Status) {

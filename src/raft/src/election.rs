@@ -106,9 +106,12 @@ impl Raft {
 
     /// Handles a PreVote request from `from` for `term`.
     pub(super) fn pre_vote(&mut self, from: NodeId, term: Term, last: Position, out: &mut Vec<Effect>) {
-        let granted = term > self.hard.term
-            && !self.has_leader_besides(from)
-            && last.is_up_to_date_with(self.log.last());
+        let hears_leader = mutate!(self.config.mutants, self.has_leader_besides(from),
+            ElectionNoLeaderStickiness => false);
+        let granted = term > self.hard.term && !hears_leader && last.is_up_to_date_with(self.log.last());
+        if granted {
+            self.yield_to(from, last);
+        }
         // A grant carries the requested term. A rejection carries this node's current term.
         let term = if granted { term } else { self.hard.term };
         let message = Message { term, body: Body::PreVoteReply { granted } };
@@ -220,6 +223,7 @@ impl Raft {
             transfer: None,
         });
         self.leader = Some(self.config.id);
+        self.is_failing_over = false;
         out.push(Effect::Arm(Timer::Election));
         out.push(Effect::Arm(Timer::Heartbeat));
         self.append_own(vec![Payload::Noop], out);

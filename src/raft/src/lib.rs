@@ -33,6 +33,9 @@
 //! (CheckQuorum). This stops a partitioned leader from accepting proposals that it can never commit. A leader
 //! also steps down if its disk stalls.
 //!
+//! A follower need not wait for the timeout if it has evidence that its leader's process has died
+//! ([`Raft::suspect_leader`]).
+//!
 //! # Replication
 //!
 //! AppendEntries carries the position just before its entries. A follower whose log lacks that position
@@ -94,6 +97,7 @@
 mod change;
 mod effect;
 mod election;
+mod failover;
 pub mod founding;
 mod log;
 mod membership;

@@ -115,6 +115,8 @@ pub struct Raft {
     /// The leader of this term, as long as its heartbeats keep arriving. While it is set, this node votes for
     /// no other node, except during a leadership transfer.
     pub(super) leader: Option<NodeId>,
+    /// Set from [`Raft::suspect_leader`] until this node knows a leader again.
+    pub(super) is_failing_over: bool,
     pub(super) writes: Writes,
     /// The oldest in-flight write at this leader's last quorum check, and the number of election timeouts for
     /// which it had been the oldest. `None` unless a majority without this node was ahead of it.
@@ -152,6 +154,7 @@ impl Raft {
             applying: applied,
             role: Role::Follower,
             leader: None,
+            is_failing_over: false,
             store: StoreId(0),
             is_removed: false,
         }
@@ -286,6 +289,7 @@ impl Raft {
         let was_following = matches!(self.role, Role::Follower);
         self.role = Role::Follower;
         self.leader = leader;
+        self.is_failing_over &= leader.is_none();
         if term > self.hard.term {
             self.hard = HardState { term, vote: None };
             self.persist(None, None, Vec::new(), out);

@@ -59,6 +59,14 @@ enum Command {
     Timeout(u64),
     /// The heartbeat timer fires.
     Heartbeat(u64),
+    /// A node has evidence, true or false, that the leader of a term is down: `suspect 2 leader=1 term=1`.
+    Suspect {
+        node: u64,
+        #[arg(key)]
+        leader: u64,
+        #[arg(key)]
+        term: u64,
+    },
     /// Clients propose.
     Propose { node: u64, commands: Vec<String> },
     /// A client reads.
@@ -190,6 +198,7 @@ impl goldenscript::Runner for Runner {
             Command::Disk { node, term, vote, ref log } => cluster.disk(node, term, vote, log)?,
             Command::Timeout(node) => cluster.election_timeout(node)?,
             Command::Heartbeat(node) => cluster.heartbeat_timeout(node)?,
+            Command::Suspect { node, leader, term } => cluster.suspect(node, leader, term)?,
             Command::Propose { node, ref commands } => cluster.propose(node, commands)?,
             Command::Read { node, id } => cluster.read(node, id)?,
             Command::Transfer { node, to } => cluster.transfer(node, to)?,
@@ -245,6 +254,8 @@ scripts! {
     election_vote_ignored
     election_check_quorum
     election_stuck_high_term
+    failover_needs_own_evidence
+    failover_crossing_pre_votes
     persist_vote_before_reply
     persist_ack_before_reply
     persist_leader_counts_itself_last

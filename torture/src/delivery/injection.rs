@@ -29,6 +29,7 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::NetPartition { shape, clients } => Injection::Partition { shape, clients },
         Action::NetReset => Injection::ResetConnections,
         Action::NetForgotten => Injection::BlackholeConnections,
+        Action::NetRefuse => Injection::Unsupported("the proxy accepts every connection"),
         Action::NodeKill => Injection::Kill,
         Action::NodeRestart => Injection::Restart,
         Action::NodeCrash | Action::NodeCrashAll => Injection::PowerLoss { is_torn: false },

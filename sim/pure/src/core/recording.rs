@@ -147,6 +147,7 @@ fn narrate_event(story: &mut Story, number: u64, id: NodeId, event: &Event) {
     let text = match event {
         Event::ElectionTimeout => format!("{id}'s election timer fires"),
         Event::HeartbeatTimeout => format!("{id}'s heartbeat timer fires"),
+        Event::Suspect => format!("{id} suspects that its leader is down"),
         Event::Persist { writes } => format!("{id} completes {}", words::count(*writes, "disk write")),
         Event::Propose { commands, .. } => {
             format!("a client proposes {} to {id}", words::count(commands.len(), "command"))
@@ -170,12 +171,18 @@ fn narrate_event(story: &mut Story, number: u64, id: NodeId, event: &Event) {
     };
     let is_input = !matches!(
         event,
-        Event::Flush | Event::Crash { .. } | Event::Start | Event::ReplaceDisk | Event::Rejoin { .. }
+        Event::Suspect
+            | Event::Flush
+            | Event::Crash { .. }
+            | Event::Start
+            | Event::ReplaceDisk
+            | Event::Rejoin { .. }
     );
     story.step_numbered(is_input.then_some(number), id, text);
     match event {
         Event::Crash { .. } | Event::ReplaceDisk => story.event(id, story::Event::Crash),
         Event::Start => story.event(id, story::Event::Start),
+        Event::Suspect => story.mark("timeout", Vec::new()),
         Event::Flush => story.mark("flushed", Vec::new()),
         Event::Read { .. } => story.mark("read", Vec::new()),
         Event::Transfer { .. } | Event::Change { .. } | Event::RecordDisk { .. } | Event::Rejoin { .. } => {

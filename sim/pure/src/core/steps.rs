@@ -66,6 +66,8 @@ pub enum Action {
 pub enum Event {
     ElectionTimeout,
     HeartbeatTimeout,
+    /// The node gets evidence, true or false, that its leader is down.
+    Suspect,
     /// Up to this many pending writes complete.
     Persist {
         writes: usize,
@@ -349,6 +351,10 @@ impl World {
         match event {
             Event::ElectionTimeout => self.timeout(node, Timer::Election),
             Event::HeartbeatTimeout => self.timeout(node, Timer::Heartbeat),
+            Event::Suspect => {
+                self.suspect(node);
+                Ok(())
+            }
             Event::Persist { writes: count } => self.persist(node, writes.min(*count)),
             Event::Propose { request, commands } => {
                 let commands = (*request..=u32::MAX).zip(commands);

@@ -16,6 +16,8 @@ pub enum Action {
     Persist,
     /// An election timer fires.
     ElectionTimeout,
+    /// A follower gets evidence, true or false, that its leader is down.
+    Suspect,
     /// A leader's heartbeat timer fires.
     HeartbeatTimeout,
     /// Clients propose commands.
@@ -103,8 +105,12 @@ impl Swarm {
             || weights.contains(&(Action::LoseState, 2));
         let changing = if loses { 0 } else { aside.pick(&[0, 0, 2, 8]) };
         let spares = if changing > 0 { aside.pick(&[0, 1, 2]) } else { 0 };
-        let weights =
-            weights.into_iter().chain([(Action::ReplaceDisk, replacing), (Action::Change, changing)]);
+        let suspecting = aside.pick(&[0, 0, 0, 3, 15]);
+        let weights = weights.into_iter().chain([
+            (Action::ReplaceDisk, replacing),
+            (Action::Change, changing),
+            (Action::Suspect, suspecting),
+        ]);
         let mut table = vec![Action::Deliver; SLOTS];
         let chosen = weights.flat_map(|(action, weight)| std::iter::repeat_n(action, weight));
         table.iter_mut().zip(chosen).for_each(|(slot, action)| *slot = action);

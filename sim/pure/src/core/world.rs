@@ -126,6 +126,11 @@ impl World {
                 if most > 0 { self.persist(node, count) } else { Ok(()) }
             }
             Action::ElectionTimeout => self.timeout(node, Timer::Election),
+            Action::Suspect => {
+                // The shell may start the pre-vote immediately.
+                let campaigns = self.suspect(node) && self.dice.percent(50);
+                if campaigns { self.timeout(node, Timer::Election) } else { Ok(()) }
+            }
             Action::HeartbeatTimeout => match self.a_leader() {
                 Some(leader) => self.timeout(leader, Timer::Heartbeat),
                 None => Ok(()),
@@ -233,6 +238,17 @@ impl World {
             return Ok(());
         }
         self.step(node, Input::Timeout(timer), None)
+    }
+
+    /// Tells `node` that its leader is down, whether or not that is true. Returns false if it follows no leader.
+    pub(super) fn suspect(&mut self, node: usize) -> bool {
+        let follower = self.nodes[node].raft.as_mut().filter(|raft| !raft.is_leader());
+        let Some(raft) = follower else { return false };
+        let (Some(leader), term) = (raft.leader(), raft.hard().term) else { return false };
+        raft.suspect_leader(leader, term);
+        self.suite.leader_suspected(raft.id(), leader, term);
+        self.note_event(node, Event::Suspect);
+        true
     }
 
     pub(super) fn propose(&mut self, node: usize, count: usize) -> Result<(), Violation> {

@@ -34,7 +34,7 @@ mod state_machine_safety;
 mod transfer;
 mod vote_once;
 
-use eraft_base::types::NodeId;
+use eraft_base::types::{NodeId, Term};
 use eraft_env::observe::Event;
 use eraft_raft::{Effect, Entry, Input, Position, Raft};
 
@@ -149,6 +149,9 @@ pub trait Invariant {
     fn forget(&mut self, node: NodeId) {
         let _ = node;
     }
+
+    /// Notes that `node` was given evidence that `leader`, the leader of `term`, is down.
+    fn leader_suspected(&mut self, _node: NodeId, _leader: NodeId, _term: Term) {}
 }
 
 /// All invariants, in order.
@@ -211,6 +214,11 @@ impl Suite {
     pub fn disk_is_new(&mut self, node: NodeId) {
         self.facts.disk_is_new(node);
         self.invariants.iter_mut().for_each(|invariant| invariant.forget(node));
+    }
+
+    /// Notes a call of [`Raft::suspect_leader`] on `node`.
+    pub(crate) fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
+        self.invariants.iter_mut().for_each(|invariant| invariant.leader_suspected(node, leader, term));
     }
 
     /// Checks an event of a whole node; `at` is in simulated nanoseconds.

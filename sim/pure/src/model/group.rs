@@ -73,6 +73,9 @@ pub struct Group {
     pub brake: Brake,
 }
 
+/// The name of the model in which followers may suspect their leader at any time.
+pub(super) const FAILOVER: &str = "failover";
+
 /// A number that is larger than the writes of any step.
 const WRITES_MAX: usize = 4;
 
@@ -134,6 +137,17 @@ impl Group {
         let has_vote = |voter, term| state.network.iter().any(|packet| packet.is_vote(voter, id, term));
         ghost.judge(&state.nodes, at, before, has_vote);
         state.ghost = Shared::new(ghost);
+    }
+
+    /// Tells a follower that its leader is down.
+    fn suspect(&self, state: &mut State, id: NodeId) {
+        let at = id.0 as usize - 1;
+        let mut node = Node::clone(&state.nodes[at]);
+        let Some(raft) = &mut node.raft else { return };
+        let Some(leader) = raft.leader() else { return };
+        raft.suspect_leader(leader, raft.hard().term);
+        state.acted = state.acted.max(at + 1);
+        state.nodes[at] = Shared::new(node);
     }
 
     /// Completes the next write of a node.
@@ -211,6 +225,9 @@ impl Group {
         let Some(raft) = &node.raft else { return };
         if node.writes() > 0 {
             may(id, Event::Persist);
+        }
+        if self.name == FAILOVER && raft.leader().is_some_and(|leader| leader != id) {
+            may(id, Event::Suspect);
         }
         if raft.is_leader() {
             let asked = [
@@ -309,6 +326,7 @@ impl Model for Group {
                 self.step(&mut state, id, input);
             }
             Event::Persist => self.persist(&mut state, id),
+            Event::Suspect => self.suspect(&mut state, id),
             Event::Election(answering) => {
                 self.step(&mut state, id, Input::Timeout(Timer::Election));
                 match answering {
@@ -380,6 +398,7 @@ impl Model for Group {
             Event::Election(Answering::All) => {
                 format!("{node}'s election timer fires, and it asks everybody")
             }
+            Event::Suspect => format!("{node} suspects that its leader is down"),
             Event::Heartbeat => format!("{node}'s heartbeat timer fires"),
             Event::Propose => format!("{node} is given a proposal"),
             Event::Read => format!("{node} is asked to read"),

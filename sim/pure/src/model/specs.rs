@@ -4,7 +4,7 @@ use eraft_base::mutants::Mutants;
 
 use super::bounds::Bounds;
 use super::founding::{self, Beginning};
-use super::group::{Grain, Group};
+use super::group::{FAILOVER, Grain, Group};
 use super::reached::Reached;
 use super::sessions::{self, Sessions};
 use super::shards::{self, Shards};
@@ -196,6 +196,16 @@ fn groups() -> Vec<Group> {
                 ..Bounds::default()
             },
             reaches: &[Reached::MembersChanged, Reached::NewVoterLeads, Reached::LeaderAfterCrash],
+            ..coarse.clone()
+        },
+        Group {
+            name: FAILOVER,
+            about: "followers suspect a leader that is alive, and that takes a proposal and a read",
+            disks: fresh(3),
+            apart: 3,
+            is_led: true,
+            bounds: Bounds { term_max: 2, proposals: 1, reads: 1, depth: 9, ..Bounds::default() },
+            reaches: &[Reached::TwoLeaders, Reached::ProposalCommitted, Reached::ReadAnswered],
             ..coarse.clone()
         },
         Group {

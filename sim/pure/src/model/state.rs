@@ -67,6 +67,8 @@ pub enum Event {
     /// The node's election timer fires. In a coarse model, the given peers reply to its PreVote request in
     /// the same step.
     Election(Answering),
+    /// The node gets evidence, true or false, that its leader is down.
+    Suspect,
     /// Its heartbeat timer fires.
     Heartbeat,
     /// A client proposes.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eraft::replica::Options;
 
+use crate::net::NoticeConfig;
 use crate::schedule::Configuration;
 
 /// The maximum latency of the network and of a disk is the minimum plus this multiple of the jitter.
@@ -22,6 +23,10 @@ const ATTEMPT_MS_MAX: u64 = 1_000;
 const BACKOFF_MS_MAX: u64 = 250;
 /// A session table of this size never fills up in a run.
 const AMPLE_SESSIONS: u64 = 1_000;
+/// A failover may take this many heartbeat intervals for the candidates' turns, and this many rounds for a restart, new
+/// connections, a split vote, the election and the first commit.
+const FAILOVER_HEARTBEATS: u32 = 4;
+const FAILOVER_ROUNDS: u32 = 10;
 
 /// The time bounds of one run.
 #[derive(Clone, Debug)]
@@ -40,6 +45,13 @@ pub(super) struct Bounds {
     pub install: Duration,
     /// The time after which a leader has abandoned a leadership transfer.
     pub transfer: Duration,
+    /// The time for which no election timer of a connected follower or its leader can expire, even if all messages are
+    /// lost from now on.
+    pub patience: Duration,
+    /// The time in which a healthy group replaces a killed leader. `None` if an election timeout could be as fast.
+    pub failover: Option<Duration>,
+    /// The longest pause between two attempts to connect to a peer.
+    pub backoff: Duration,
     /// The time in which a leader serves an operation. `None` if it may shed load or reject sessions.
     pub operation: Option<Duration>,
     /// The time that a client loses on a node that does not respond.
@@ -83,6 +95,10 @@ impl Bounds {
         // Each side may wait for its silence timer, a connection attempt and its backoff, one side after the other.
         let options = Options::default();
         let redial = ms(options.connect_timeout_ms + 2 * options.reconnect_backoff_ms.1);
+        let patience = election.saturating_sub(reply_gap + write);
+        let failover = NoticeConfig::default().process_death.max
+            + FAILOVER_HEARTBEATS * ms(cluster.heartbeat_ms)
+            + FAILOVER_ROUNDS * round;
         Self {
             is_timely,
             reply_gap,
@@ -91,6 +107,9 @@ impl Bounds {
             round,
             install: 2 * QUEUED_WRITES * write,
             transfer: 4 * election,
+            patience,
+            failover: (failover < patience).then_some(failover),
+            backoff: ms(options.reconnect_backoff_ms.1),
             operation: has_headroom.then(|| 3 * request),
             detour: attempt + ms(BACKOFF_MS_MAX),
             deadline: ms(workload.deadline_ms),

@@ -46,15 +46,24 @@ pub(super) struct Disturbances {
     /// From this time on, nothing counts as healthy.
     excused_from: Duration,
     is_fault_phase: bool,
+    /// The number of faults and exits so far.
+    count: u64,
 }
 
 impl Disturbances {
     pub(super) fn new(excused_from: Duration) -> Self {
-        Self { spans: BTreeMap::new(), running: BTreeSet::new(), excused_from, is_fault_phase: true }
+        Self {
+            spans: BTreeMap::new(),
+            running: BTreeSet::new(),
+            excused_from,
+            is_fault_phase: true,
+            count: 0,
+        }
     }
 
     /// Records a fault that lasts until `end`, or until the fault phase ends, and whose effects outlast it by `aftermath`.
     pub(super) fn add(&mut self, subject: Subject, end: Duration, aftermath: Duration) {
+        self.count += 1;
         self.extend(subject, end, aftermath).is_fault = true;
     }
 
@@ -71,6 +80,7 @@ impl Disturbances {
     }
 
     pub(super) fn disturb_permanently(&mut self, subject: Subject) {
+        self.count += 1;
         let span = self.extend(subject, NEVER, Duration::ZERO);
         (span.is_permanent, span.is_fault) = (true, true);
     }
@@ -81,6 +91,7 @@ impl Disturbances {
     }
 
     pub(super) fn stopped(&mut self, node: NodeId) {
+        self.count += 1;
         self.running.remove(&node);
     }
 
@@ -90,6 +101,16 @@ impl Disturbances {
         for span in self.spans.values_mut().filter(|span| !span.is_permanent) {
             span.until = span.until.min(now + span.aftermath);
         }
+    }
+
+    /// Returns a mark for [`Self::is_quiet_since`].
+    pub(super) fn mark(&self) -> u64 {
+        self.count
+    }
+
+    /// Whether no fault has started and no node has exited since `mark` was taken.
+    pub(super) fn is_quiet_since(&self, mark: u64, now: Duration) -> bool {
+        self.count == mark && now < self.excused_from
     }
 
     pub(super) fn is_fault_phase(&self) -> bool {

@@ -78,7 +78,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         K::NodeKill | K::NodeRestart | K::NodeCrash | K::NodeCrashAll | K::NodePause => Impact::Targets,
         K::DiskTorn | K::DiskSlow | K::DiskStall | K::DiskFull | K::DiskIoError => Impact::Targets,
         K::ClientCrash | K::ClientPause => Impact::Targets,
-        K::NetPartition => Impact::Links,
+        K::NetPartition | K::NetRefuse => Impact::Links,
         K::DiskBitrot | K::DiskReplaced => Impact::TargetsPermanently,
         K::ClientGateway => Impact::ClientsPermanently,
         K::OpsOtherList | K::OpsNoMount | K::OpsOtherGroup | K::OpsOtherCluster | K::OpsRecover => {

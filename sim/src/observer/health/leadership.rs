@@ -4,6 +4,8 @@
 //! regularly for long enough that neither side will reopen a stream. It is *healthy* once it has also caught up. A
 //! leader is *protected* while it forms a majority with its healthy followers. A protected leader must stay leader,
 //! unless an election was set in motion while it was not protected, or it has handed over its leadership.
+//!
+//! A connection reset makes its targets unhealthy, but it excuses no election until a timer can have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,6 +60,15 @@ impl Follower {
     }
 }
 
+/// The nodes that were healthy before a connection reset. They must support their leader as if they still were.
+#[derive(Debug)]
+struct Grace {
+    nodes: BTreeSet<NodeId>,
+    until: Duration,
+    /// Any fault after this mark of the disturbances ends the grace period.
+    mark: u64,
+}
+
 /// The leader of a group's latest term.
 #[derive(Debug)]
 struct Tenure {
@@ -65,6 +76,7 @@ struct Tenure {
     term: Term,
     members: Membership,
     followers: BTreeMap<NodeId, Follower>,
+    grace: Option<Grace>,
 }
 
 impl Tenure {
@@ -81,12 +93,25 @@ impl Tenure {
 
     /// Whether the leader has been protected, by the same followers, from `since` until `now`.
     fn is_protected(&self, since: Duration, now: Duration, disturbances: &Disturbances) -> bool {
-        let is_healthy = |node: &&NodeId| self.is_healthy(**node, since, now, disturbances);
-        let has_majority =
-            |voters: &BTreeSet<NodeId>| 2 * voters.iter().filter(is_healthy).count() > voters.len();
+        self.has_quorum(|node| self.is_healthy(node, since, now, disturbances))
+    }
+
+    /// Whether `node` has no reason to give up on the leader.
+    fn is_loyal(&self, node: NodeId, now: Duration, disturbances: &Disturbances) -> bool {
+        let is_in_grace = |grace: &Grace| {
+            now < grace.until && disturbances.is_quiet_since(grace.mark, now) && grace.nodes.contains(&node)
+        };
+        self.grace.as_ref().is_some_and(is_in_grace) || self.is_healthy(node, now, now, disturbances)
+    }
+
+    /// Whether the nodes that `counts` include the leader and a majority.
+    fn has_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        let has_majority = |voters: &BTreeSet<NodeId>| {
+            2 * voters.iter().filter(|node| counts(**node)).count() > voters.len()
+        };
         let Membership { voters, outgoing, .. } = &self.members;
         voters.contains(&self.leader)
-            && is_healthy(&&self.leader)
+            && counts(self.leader)
             && has_majority(voters)
             && (outgoing.is_empty() || has_majority(outgoing))
     }
@@ -120,6 +145,44 @@ impl Leadership {
         tenure.is_protected(since, now, disturbances).then_some(tenure.leader)
     }
 
+    /// The voters that are healthy now.
+    pub(super) fn healthy_voters(&self, now: Duration, disturbances: &Disturbances) -> BTreeSet<NodeId> {
+        let is_healthy = |node: &NodeId| {
+            self.tenure.as_ref().is_some_and(|tenure| tenure.is_healthy(*node, now, now, disturbances))
+        };
+        self.voters().filter(is_healthy).collect()
+    }
+
+    /// Records a connection reset, before which `nodes` were healthy. They must support the leader `until` then.
+    pub(super) fn reset(&mut self, nodes: BTreeSet<NodeId>, until: Duration, disturbances: &Disturbances) {
+        if let Some(tenure) = &mut self.tenure {
+            tenure.grace = Some(Grace { nodes, until, mark: disturbances.mark() });
+        }
+    }
+
+    /// Returns the term of `node` if it is a protected leader, its group can do without it, and all voters and the links
+    /// between them have been healthy from `since` until `now`.
+    pub(super) fn replaceable_leader(
+        &self,
+        node: NodeId,
+        since: Duration,
+        now: Duration,
+        disturbances: &Disturbances,
+    ) -> Option<Term> {
+        let tenure = self.secure_tenure(now, disturbances).filter(|tenure| tenure.leader == node)?;
+        let Membership { voters, outgoing, .. } = &tenure.members;
+        let is_linked = |one: NodeId, other: NodeId| {
+            disturbances
+                .healthy_since(Party::Node(one), Party::Node(other), now)
+                .is_some_and(|at| at <= since)
+        };
+        let is_healthy = |one: &NodeId| {
+            tenure.is_healthy(*one, since, now, disturbances)
+                && voters.iter().all(|other| is_linked(*one, *other))
+        };
+        (voters.len() > 2 && outgoing.is_empty() && voters.iter().all(is_healthy)).then_some(tenure.term)
+    }
+
     /// The voters of the current leader.
     pub(super) fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.tenure.iter().flat_map(|tenure| &tenure.members.voters).copied()
@@ -133,7 +196,8 @@ impl Leadership {
     /// Returns the current tenure if it must not end now.
     fn secure_tenure(&self, now: Duration, disturbances: &Disturbances) -> Option<&Tenure> {
         let is_secure = |tenure: &&Tenure| {
-            self.excused_term <= tenure.term && tenure.is_protected(now, now, disturbances)
+            self.excused_term <= tenure.term
+                && tenure.has_quorum(|node| tenure.is_loyal(node, now, disturbances))
         };
         self.tenure.as_ref().filter(is_secure)
     }
@@ -175,6 +239,7 @@ impl Leadership {
             term,
             members: raft.membership().clone(),
             followers: BTreeMap::new(),
+            grace: None,
         });
         if tenure.leader != node {
             return Ok(());
@@ -225,7 +290,7 @@ impl Leadership {
         disturbances: &Disturbances,
     ) -> bool {
         let Some(tenure) = self.secure_tenure(now, disturbances) else { return true };
-        if tenure.is_healthy(voter, now, now, disturbances) {
+        if tenure.is_loyal(voter, now, disturbances) {
             return false;
         }
         // The candidate may count its votes in an earlier membership, whose majority may be smaller.
@@ -328,7 +393,7 @@ fn deposed(tenure: &Tenure, step: &Step<'_>, disturbances: &Disturbances) -> Vio
         }
         _ => "stepped down".to_owned(),
     };
-    let is_healthy = |node: &&NodeId| tenure.is_healthy(**node, step.now, step.now, disturbances);
+    let is_healthy = |node: &&NodeId| tenure.is_loyal(**node, step.now, disturbances);
     let healthy: Vec<String> = tenure.members.voters.iter().filter(is_healthy).copied().map(name).collect();
     let (leader, term, healthy) = (name(tenure.leader), tenure.term, healthy.join("+"));
     let message =

@@ -71,6 +71,23 @@ impl Fixture {
 }
 
 #[test]
+fn leadership_must_outlast_a_reset_until_a_timer_can_expire() {
+    let after_reset = |delay: Duration, has_other_fault: bool| {
+        let mut fixture = Fixture::protected();
+        let healthy = fixture.leadership.healthy_voters(fixture.now, &fixture.disturbances);
+        fixture.disturb_follower();
+        fixture.leadership.reset(healthy, fixture.now + HEARTBEAT, &fixture.disturbances);
+        if has_other_fault {
+            fixture.disturb_follower();
+        }
+        fixture.now += delay;
+        fixture.depose()
+    };
+    assert_eq!(after_reset(HEARTBEAT / 2, false).unwrap_err().oracle, "availability.leader");
+    assert!(after_reset(HEARTBEAT, false).is_ok() && after_reset(HEARTBEAT / 2, true).is_ok());
+}
+
+#[test]
 fn leadership_must_last_while_a_majority_is_healthy() {
     let violation = Fixture::protected().depose().unwrap_err();
     assert_eq!(violation.oracle, "availability.leader");

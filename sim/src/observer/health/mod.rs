@@ -6,6 +6,7 @@ mod bounds;
 mod clients;
 mod compaction;
 mod disturbances;
+mod failover;
 mod flow_control;
 mod impact;
 mod leadership;
@@ -24,9 +25,10 @@ use eraft::types::{NodeId, ShardId};
 
 use super::{State, Watcher};
 use crate::outcome::Violation;
+use crate::scenario::FaultKind;
 use crate::scenario::oracles::{
-    AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, RESOURCE_FLOW_CONTROL, RESOURCE_LOG,
-    RESOURCE_SESSIONS, occasions_key,
+    AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_LEADER,
+    RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_SESSIONS, occasions_key,
 };
 use crate::scenario::places::{self, Place};
 use crate::schedule::{FaultEvent, Plan};
@@ -35,6 +37,7 @@ pub(crate) use clients::Ticket;
 use clients::{Clients, Route};
 use compaction::Compaction;
 use disturbances::{Disturbances, Subject};
+use failover::{Exit, Failovers};
 use flow_control::FlowControl;
 pub(crate) use impact::has_fixed_settings;
 use leadership::Leadership;
@@ -47,6 +50,7 @@ pub(super) struct Health {
     disturbances: Disturbances,
     groups: BTreeMap<Place, Leadership>,
     clients: Clients,
+    failovers: Failovers,
     /// The groups that have given a shard to another group.
     former_owners: BTreeSet<Place>,
     flow_control: FlowControl,
@@ -68,6 +72,7 @@ impl Health {
             disturbances: impact::initial_disturbances(plan),
             groups: groups.into_iter().map(|(place, _)| (place, Leadership::default())).collect(),
             clients: Clients::default(),
+            failovers: Failovers::default(),
             former_owners: BTreeSet::new(),
             flow_control: FlowControl::default(),
             compaction: is_fixed.then(|| Compaction::new(configuration)),
@@ -103,6 +108,7 @@ impl Health {
                 if effects.iter().any(|effect| matches!(effect, Effect::InstallSnapshot { .. })) {
                     self.disturbances.busy(node, now, self.bounds.install);
                 }
+                enabled(self.failovers.stepped(now, raft, &self.disturbances))?;
                 enabled(self.flow_control.stepped(input, effects, raft))?;
                 if let Some(group) = self.groups.get_mut(&Place::of(node)) {
                     let (bounds, usage) = (&self.bounds, &self.usage);
@@ -121,7 +127,12 @@ impl Health {
     }
 
     /// Records that the process of `node` has exited.
-    pub(super) fn down(&mut self, node: NodeId) {
+    pub(super) fn down(&mut self, node: NodeId, now: Duration) {
+        // A follower may still be backing off from another follower for this long after both have become healthy.
+        let since = now.saturating_sub(self.bounds.backoff);
+        let group = self.groups.get(&Place::of(node));
+        let term = group.and_then(|group| group.replaceable_leader(node, since, now, &self.disturbances));
+        self.failovers.exit = term.map(|term| Exit { leader: node, term, at: now });
         self.disturbances.stopped(node);
     }
 
@@ -136,6 +147,7 @@ impl Health {
             ),
             (AVAILABILITY_CLIENTS, self.clients.judged, Some(self.clients.operations)),
             (AVAILABILITY_CATCH_UP, sum(|group| group.catch_ups), None),
+            (AVAILABILITY_FAILOVER, self.failovers.judged, None),
             (RESOURCE_FLOW_CONTROL, self.flow_control.judged, None),
             (RESOURCE_LOG, self.compaction.as_ref().map_or(0, |compaction| compaction.judged), None),
             (RESOURCE_SESSIONS, self.sessions.as_ref().map_or(0, |sessions| sessions.judged), None),
@@ -194,7 +206,14 @@ impl Watcher {
         cut: impl FnOnce() -> Vec<(Party, Party)>,
     ) {
         self.with_health(|health, now| {
-            impact::record(&mut health.disturbances, now, fault, hit, cut, &health.bounds);
+            let Health { groups, disturbances, failovers, bounds, .. } = health;
+            let reset = groups.values_mut().filter(|_| fault.kind() == FaultKind::NetReset);
+            let reset: Vec<_> = reset.map(|group| (group.healthy_voters(now, disturbances), group)).collect();
+            impact::record(disturbances, now, fault, hit, cut, bounds);
+            for (healthy, group) in reset {
+                group.reset(healthy, now + bounds.patience, disturbances);
+            }
+            failovers.fault_started(now, fault.kind(), hit, disturbances, bounds);
         });
     }
 

@@ -205,6 +205,12 @@ catalogue! {
         rules: CONNECTIONS,
         describe: |target| format!("a firewall silently drops the open connections of {target}"),
     }
+    125: "net.refuse" NetRefuse {
+        about: "reset and refuse the connections between the target and its leader, or one follower if the target leads",
+        ends: Ends::ByUndo(Required),
+        rules: Rules { random_targets: &[Follower], is_opt_in: true, ..NODES },
+        describe: |target| format!("a firewall refuses connections on one link of {target}"),
+    }
     60: "net.lose_one" NetLoseOne {
         about: "drop one particular message",
         parameters: {

@@ -87,6 +87,20 @@ catalogue! {
     ElectionTimerNotRandomised = "election"."timer_not_randomised", caught by "sim.liveness" at [Simulation],
         "Election timeouts are not randomized, so elections repeatedly end in split votes.",
         seen in "goraft/raft#13, class of baidu/braft#464";
+    ElectionNoLeaderStickiness = "election"."no_leader_stickiness", caught by "raft.pre_vote"
+        at [Unit, Core, Simulation],
+        "A node grants a pre-vote although it still hears its leader, so one follower with a bad link can \
+         depose a healthy leader.",
+        seen in "Raft dissertation, 4.2.3 and 9.6";
+
+    FailoverResetIsEvidence = "failover"."reset_is_evidence", caught by "availability.leader" at [Simulation],
+        "A follower treats a closed connection as the death of its leader, so a connection reset deposes a \
+         healthy leader.",
+        seen in "no public report known";
+    FailoverEvidenceIgnored = "failover"."evidence_ignored", caught by "availability.failover"
+        at [Simulation],
+        "A follower waits for its election timeout although its leader refuses connections.",
+        seen in "this project: a killed leader caused an outage of one election timeout";
 
     FoundingEmptyDiskVotes = "founding"."empty_disk_votes", caught by "raft.leader_completeness"
         at [Core, Simulation],

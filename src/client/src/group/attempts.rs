@@ -9,6 +9,7 @@ use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
 use super::super::{ErrorCode, Outcome, Refused};
+use super::failover::{Failover, Retry};
 use super::{Context, Group, Referral, Request};
 use eraft_base::types::{ConfigNum, NodeId};
 use eraft_env::buggify::Point;
@@ -48,6 +49,7 @@ pub struct Attempts<'a> {
     request: &'a Request<'a>,
     deadline: Moment,
     backoff_ms: u64,
+    failover: Failover,
     maybe_taken: bool,
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
@@ -62,7 +64,17 @@ impl<'a> Attempts<'a> {
     pub fn new(context: &'a Context, request: &'a Request<'a>, deadline: Moment) -> Self {
         let backoff_ms = context.options.backoff_ms.0;
         let barred_at = BTreeSet::new();
-        Self { context, request, deadline, backoff_ms, maybe_taken: false, barred_at, turn: None, last: None }
+        Self {
+            context,
+            request,
+            deadline,
+            backoff_ms,
+            failover: Failover::default(),
+            maybe_taken: false,
+            barred_at,
+            turn: None,
+            last: None,
+        }
     }
 
     pub fn has_time(&self) -> bool {
@@ -72,11 +84,19 @@ impl<'a> Attempts<'a> {
     /// Makes one attempt at `node` of `group`.
     pub async fn at(&mut self, group: &Group, node: NodeId) -> Attempt {
         let Some(connection) = group.connection(node) else { return Attempt::Again(None) };
-        let (attempt, detail) = match self.call(&connection).await {
+        let called = self.call(&connection).await;
+        let is_down = matches!(called, Err(Lost::NotSent(_) | Lost::Sent(_))) && connection.is_down();
+        let is_repeated = is_down && self.failover.note_down(connection.address());
+        let (attempt, detail) = match called {
             Ok(reply) => match self.judge(group, node, reply) {
                 (Some(done @ Attempt::Ended(Outcome::Ok(_))), _) => return done,
                 other => other,
             },
+            // Quick retries at one dead node must not discredit the client's whole list.
+            Err(Lost::NotSent(detail)) if is_repeated && node <= group.last_listed => {
+                group.turn(node);
+                (Some(Attempt::Again(None)), detail)
+            }
             Err(Lost::NotSent(detail)) => {
                 group.forget(node);
                 (Some(Attempt::Again(None)), detail)
@@ -223,7 +243,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns the next node of `group` to try, backing off first if that helps. The first redirect to a leader is
-    /// followed immediately. Later ones are delayed, because redirects can form a cycle.
+    /// followed immediately. Later ones are delayed, because redirects can form a cycle. A failover shortens the delays.
     pub async fn follow(&mut self, group: &Group, node: NodeId, referral: Option<Referral>) -> NodeId {
         let followed = referral.as_ref().and_then(|referral| group.referred(node, referral));
         if followed.is_some() {
@@ -235,10 +255,12 @@ impl<'a> Attempts<'a> {
                 self.last()
             ));
         }
-        if followed.is_none() || self.backoff_ms > self.context.options.backoff_ms.0 {
-            self.pause().await;
-        } else {
-            self.slow_down();
+        let is_first_redirect = followed.is_some() && self.backoff_ms <= self.context.options.backoff_ms.0;
+        match self.failover.retry(|| Some(group.lock().get(&followed?)?.address())) {
+            Retry::Immediately => {}
+            Retry::Soon => self.sleep().await,
+            Retry::WithBackoff if is_first_redirect => self.slow_down(),
+            Retry::WithBackoff => self.pause().await,
         }
         followed.unwrap_or_else(|| self.next(group, node))
     }
@@ -262,6 +284,11 @@ impl<'a> Attempts<'a> {
 
     /// Sleeps for the current backoff and then increases it.
     pub async fn pause(&mut self) {
+        self.sleep().await;
+        self.slow_down();
+    }
+
+    async fn sleep(&self) {
         let jitter = &self.context.jitter;
         let pause_ms = jitter
             .lock()
@@ -271,7 +298,6 @@ impl<'a> Attempts<'a> {
         let clock = self.context.clock();
         let pause = Duration::from_millis(pause_ms).min(self.deadline.since(clock.now()));
         clock.sleep(pause).await;
-        self.slow_down();
     }
 
     fn slow_down(&mut self) {

@@ -28,7 +28,7 @@ use eraft_machine::StateMachine;
 use eraft_proto::raft as pb;
 use eraft_proto::raft::founding_server::Founding;
 use eraft_proto::raft::raft_server::Raft;
-use eraft_raft::Message;
+use eraft_raft::{Body, Message};
 use eraft_storage::Volume;
 
 /// The most answers that wait on a snapshot stream; there are only two.
@@ -180,6 +180,7 @@ impl<M: StateMachine> Handle<M> {
         self.events.send(Event::PeerOpened { from }).await.map_err(|_| "the node is stopping")?;
         let mut frames = self.context.inbound(from, Channel::Peer, frames);
         let mut joiner = Joiner::default();
+        let mut close_notice = CloseNotice { events: &self.events, from, has_led: false };
         while let Some(frame) = frames.next().await {
             let Some(batch) = joiner.join(frame?)? else { continue };
             // Check the sender again if this node had no group when the stream began, or if the sender has been removed
@@ -200,6 +201,7 @@ impl<M: StateMachine> Handle<M> {
             }
             let messages = batch.messages.into_iter().map(Message::try_from).collect::<Result<Vec<_>, _>>();
             let messages = messages.map_err(|error| error.to_string())?;
+            close_notice.note(&messages);
             // Waiting here is the back-pressure, because the stream is not read meanwhile.
             let condition = batch.condition.unwrap_or_default();
             let event = Event::Messages { from, store, condition, messages };
@@ -295,6 +297,31 @@ impl Context {
     fn inbound(&self, from: NodeId, channel: Channel, frames: Payloads) -> Frames {
         let route = self.route(from, channel);
         self.surroundings.link.inbound(route, incoming(frames, |frame| frame))
+    }
+}
+
+/// Tells the driver when a leader's stream ends. This happens on drop, because gRPC cancels the call when its
+/// connection breaks.
+struct CloseNotice<'a, M: StateMachine> {
+    events: &'a mpsc::Sender<Event<M>>,
+    from: NodeId,
+    /// Whether the stream has carried a message that only leaders send.
+    has_led: bool,
+}
+
+impl<M: StateMachine> CloseNotice<'_, M> {
+    fn note(&mut self, messages: &[Message]) {
+        let leads = |message: &Message| matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
+        self.has_led = self.has_led || messages.iter().any(leads);
+    }
+}
+
+impl<M: StateMachine> Drop for CloseNotice<'_, M> {
+    fn drop(&mut self) {
+        if self.has_led {
+            // If the inbox is full, the election timeout detects the failure.
+            let _ = self.events.try_send(Event::LeaderStreamClosed { from: self.from });
+        }
     }
 }
 

@@ -175,6 +175,17 @@ impl Cluster {
         self.step(NodeId(node), Input::Timeout(Timer::Heartbeat))
     }
 
+    pub fn suspect(&mut self, node: u64, leader: u64, term: u64) -> Done {
+        let raft = self.node(node)?.raft.as_mut().ok_or_else(|| format!("n{node} is down"))?;
+        let verb = if raft.suspect_leader(NodeId(leader), Term(term)) {
+            "suspects"
+        } else {
+            "ignores evidence against"
+        };
+        self.tell(&format!("  n{node} {verb} n{leader}"));
+        Ok(())
+    }
+
     pub fn propose(&mut self, node: u64, commands: &[String]) -> Done {
         let first = self.requests + 1;
         self.requests += commands.len() as u64;

@@ -1,5 +1,7 @@
 //! The rules for terms, votes and pre-votes (Raft, sections 5.1, 5.2 and 5.4.1; dissertation, sections 4.2.3 and 9.6).
 
+use std::cmp::Reverse;
+
 use eraft_base::types::{Index, NodeId, Term};
 use eraft_raft::{Body, Effect, Entry, HardState, Input, Payload, Position, Raft, Timer};
 
@@ -83,9 +85,18 @@ impl Shadow {
         if self.hears_leader_other_than(from) {
             return false;
         }
-        (self.role, self.leader) = (RoleKind::Follower, Some(from));
+        (self.role, self.leader, self.is_failing_over) = (RoleKind::Follower, Some(from), false);
         step.resets_election_timer = true;
         true
+    }
+
+    /// Applies evidence that the leader of `term` is down, and returns whether it concerns the node's own leader.
+    pub fn suspect(&mut self, leader: NodeId, term: Term) -> bool {
+        let applies = leader != self.id && (self.leader, self.hard.term) == (Some(leader), term);
+        if applies {
+            (self.leader, self.is_failing_over) = (None, true);
+        }
+        applies
     }
 
     fn hears_leader_other_than(&self, node: NodeId) -> bool {
@@ -119,6 +130,12 @@ impl Shadow {
                 let granted = is_later && !self.hears_leader_other_than(from) && !self.is_ahead_of(last);
                 let term = if granted { message.term } else { self.hard.term };
                 step.must_send(from, term, Body::PreVoteReply { granted });
+                // In a failover, only the best of several simultaneous pre-candidates continues.
+                let rank = |log: Position, node| (log.term, log.index, Reverse(node));
+                let is_outranked = rank(last, from) > rank(self.log.last, self.id);
+                if granted && is_outranked && self.is_failing_over && self.role == RoleKind::PreCandidate {
+                    self.role = RoleKind::Follower;
+                }
             }
             Body::PreVoteReply { granted } if self.role == RoleKind::PreCandidate => {
                 let is_for_this_poll = !granted || message.term == self.hard.term.next();
@@ -217,7 +234,7 @@ impl Shadow {
             self.campaign(false, step);
         } else if quorums.is_quorum(self.granted) {
             let index = self.log.last.index.next();
-            (self.role, self.leader) = (RoleKind::Leader, Some(self.id));
+            (self.role, self.leader, self.is_failing_over) = (RoleKind::Leader, Some(self.id), false);
             self.leadership = Some(Box::new(Leadership::new(index, quorums.members.without(self.id))));
             step.write.append.push(Entry { index, term: self.hard.term, payload: Payload::Noop });
             step.resets_election_timer = true;

@@ -36,7 +36,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use eraft_base::types::NodeId;
+use eraft_base::types::{NodeId, Term};
 
 use crate::invariants::{Invariant, Kind, Step, Violation};
 use shadow::Shadow;
@@ -99,6 +99,13 @@ impl Invariant for Premises {
         checked.map_err(|broken| {
             step.violation(broken.oracle, broken.rule, format!("{}: {}", broken.rule, broken.detail))
         })
+    }
+
+    /// The node's next step shows whether the core has drawn the same conclusion.
+    fn leader_suspected(&mut self, node: NodeId, leader: NodeId, term: Term) {
+        if let Some(shadow) = self.shadows.get_mut(&node) {
+            shadow.suspect(leader, term);
+        }
     }
 
     fn judged(&self) -> u64 {

@@ -13,10 +13,10 @@ use eraft_raft::{
     Timer, WriteId,
 };
 
-use super::Checked;
 use super::election::TERM_LIMIT;
 use super::leader::STALL_CHECKS;
 use super::shadow::{RoleKind, Shadow};
+use super::{Checked, PRE_VOTE};
 use crate::core::dice::Dice;
 
 /// One in this many changes of a node's state is probed.
@@ -67,7 +67,7 @@ impl Probe {
             };
             self.feed(input)?;
         }
-        Ok(())
+        self.suspect()
     }
 
     fn feed(&mut self, input: Input) -> Checked {
@@ -76,6 +76,29 @@ impl Probe {
         self.shadow.step(&input, &self.effects, &self.raft)?;
         self.inputs.push(input);
         Ok(())
+    }
+
+    /// Gives the node evidence against its leader or another node, in a term near its own. If the node accepts
+    /// it, its pre-vote crosses that of a rival.
+    fn suspect(&mut self) -> Checked {
+        let leader = self.shadow.leader.filter(|_| self.dice.percent(80)).unwrap_or_else(|| self.peer());
+        let term = Term(self.near(self.shadow.hard.term.0));
+        let (accepted, expected) =
+            (self.raft.suspect_leader(leader, term), self.shadow.suspect(leader, term));
+        require!(
+            accepted == expected,
+            PRE_VOTE,
+            "evidence must count against exactly the node's own leader",
+            "accepted: {accepted}, for {leader} in term {term}"
+        );
+        if !accepted {
+            return Ok(());
+        }
+        self.feed(Input::Timeout(Timer::Election))?;
+        let own = self.shadow.log.last;
+        let body = Body::PreVote { last: Position { index: Index(self.near(own.index.0)), ..own } };
+        let from = self.peer();
+        self.feed(Input::Message { from, message: Message { term: term.next(), body } })
     }
 
     /// The members acknowledge entries that the leader's disk does not write. One member may only answer heartbeats, and

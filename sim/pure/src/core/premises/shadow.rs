@@ -36,8 +36,10 @@ pub(super) struct Shadow {
     pub id: NodeId,
     pub hard: HardState,
     pub role: RoleKind,
-    /// The leader from which the node has heard since its last election timeout.
+    /// The leader from which the node has heard since its last election timeout or suspicion.
     pub leader: Option<NodeId>,
+    /// Whether the node has suspected its leader, and has not known a leader since.
+    pub is_failing_over: bool,
     pub commit: Index,
     pub applied: Index,
     pub log: ShadowLog,
@@ -93,6 +95,7 @@ impl Shadow {
             hard: raft.hard(),
             role: RoleKind::Follower,
             leader: None,
+            is_failing_over: false,
             commit: applied.max(log.base.index),
             applied,
             log,

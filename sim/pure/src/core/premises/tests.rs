@@ -82,6 +82,17 @@ fn pre_vote_must_be_answered_and_must_not_reset_the_election_timer() {
 }
 
 #[test]
+fn pre_vote_is_granted_against_a_leader_only_after_a_suspicion() {
+    let heartbeat = Message { term: Term(1), body: Body::Heartbeat { commit: Index(0), round: 0 } };
+    let mut bench = Bench::follower().after([Input::Message { from: NodeId(3), message: heartbeat }]);
+    let request = || from_second(2, Body::PreVote { last: Position::default() });
+    assert!(bench.0.suspect_leader(NodeId(3), Term(1)));
+    assert_eq!(bench.clone().step(request(), |_| {}), Some("wrong known leader"));
+    assert!(bench.1.suspect(NodeId(3), Term(1)));
+    assert_eq!(bench.step(request(), |_| {}), None);
+}
+
+#[test]
 fn vote_must_wait_for_its_own_write() {
     let request = from_second(1, Body::Vote { last: Position::default(), transfer: false });
     let wait_for_the_term_only = |effects: &mut Vec<Effect>| {

@@ -144,6 +144,7 @@ pub struct Metrics {
     entry_bytes: Counter,
     elections: Counter,
     leader_changes: Counter,
+    fast_failovers: Counter,
     applied: Counter,
     applied_empty: Counter,
     snapshots_sent: Counter,
@@ -206,6 +207,10 @@ impl Metrics {
         };
         let elections = counter("raft_elections", "Elections in which this node was a candidate");
         let leader_changes = counter("raft_leader_changes", "Leader changes seen by this node");
+        let fast_failovers = counter(
+            "raft_fast_failovers",
+            "Times that this node found its leader down before the election timeout",
+        );
         let applied = counter("raft_entries_applied", "Log entries applied");
         let applied_empty = counter(
             "raft_empty_entries_applied",
@@ -285,6 +290,7 @@ impl Metrics {
             entry_bytes,
             elections,
             leader_changes,
+            fast_failovers,
             applied,
             applied_empty,
             snapshots_sent,
@@ -453,6 +459,10 @@ impl Observer for Metrics {
             Event::SnapshotInstalled { .. } => drop(self.snapshots_installed.inc()),
             Event::Opened { .. } | Event::ReadServed { .. } | Event::Stopped { .. } => {}
         }
+    }
+
+    fn leader_suspected(&self, _: NodeId, _: NodeId) {
+        self.fast_failovers.inc();
     }
 
     fn wants_times(&self) -> bool {

@@ -7,13 +7,13 @@ use super::log_writer::LogWrite;
 use super::peers::has_entries;
 use super::reads::Read;
 use super::timers::Alarm;
-use super::{Driver, fence, state_stores};
+use super::{Driver, failover, fence, state_stores};
 use crate::replica::members::{Change, ChangeError};
 use crate::replica::options::Tuning;
 use crate::replica::snapshots::{SendError, Staged};
 use crate::replica::sum::MARK;
 use eraft_base::mutants::mutate;
-use eraft_base::types::{Index, NodeId, StoreId};
+use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::buggify::Point;
 use eraft_env::observe::Event as Observed;
 use eraft_env::timers::Moment;
@@ -46,11 +46,19 @@ impl<M: StateMachine> Driver<M> {
     }
 
     pub(super) fn handle(&mut self, event: Event<M>) {
+        let Some(event) = self.failover.hold(event, &self.timers) else { return };
         match event {
             Event::Identities(_) | Event::Fenced => {} // The async callers handle these, because they write to disk.
             Event::PeerOpened { from } => {
                 self.peers.stream_opened(from);
                 self.snapshot_sender.peer_reconnected(from);
+            }
+            Event::LeaderStreamClosed { from } => self.probe_leader(from),
+            Event::LeaderProbed { leader, term, is_refused } => {
+                if is_refused {
+                    self.suspect_leader(leader, term, "refuses connections");
+                }
+                self.failover.probe_dismissed(&mut self.timers);
             }
             Event::Messages { from, store, condition, messages } => {
                 self.receive(from, store, condition, messages)
@@ -106,6 +114,9 @@ impl<M: StateMachine> Driver<M> {
             if is_log_full && has_entries(&message) {
                 continue; // The leader treats the message as lost and resends the entries.
             }
+            if failover::is_resignation(&message, self.raft.hard().term) && self.raft.knows(from, store) {
+                self.suspect_leader(from, self.raft.hard().term, "has restarted or stepped down");
+            }
             // The store ID is checked for each message, because the previous message may have changed the records.
             if !message.body.is_counted() || self.raft.knows(from, store) {
                 let regression =
@@ -113,6 +124,47 @@ impl<M: StateMachine> Driver<M> {
                 self.step_if_some(regression);
                 self.step(Input::Message { from, message });
             }
+        }
+    }
+
+    /// Checks whether the process of `peer` has died, if this node follows it.
+    fn probe_leader(&mut self, peer: NodeId) {
+        let (term, is_followed) = (self.raft.hard().term, self.raft.leader() == Some(peer));
+        let Some(address) = self.peers.address_of(peer).filter(|_| is_followed) else { return };
+        let probe = failover::probe(peer, address, &self.context);
+        self.inbox.spawn(async move { Event::LeaderProbed { leader: peer, term, is_refused: probe.await } });
+        self.failover.probe_started(term, &mut self.timers, &self.context);
+    }
+
+    /// Starts a fast failover if this node still follows `leader` in `term`.
+    fn suspect_leader(&mut self, leader: NodeId, term: Term, evidence: &str) {
+        if self.raft.suspect_leader(leader, term) {
+            tracing::info!(
+                target: "eraft::node",
+                node = %self.context.id, %leader,
+                "fast failover: the leader {evidence}"
+            );
+            self.context.observer.leader_suspected(self.context.id, leader);
+            self.failover.start_election(leader, &self.raft, &mut self.timers, &self.context);
+        }
+    }
+
+    /// Called when the core has started. The only member of a group elects itself, and a former leader tells its
+    /// followers to elect a successor.
+    pub(super) fn hasten_first_election(&mut self) {
+        let mut peers = self.raft.membership().members();
+        peers.remove(&self.context.id);
+        if peers.is_empty() {
+            self.step(Input::Timeout(Timer::Election));
+        } else if let Some(message) = failover::resignation(&self.raft) {
+            peers.into_iter().for_each(|peer| self.send(peer, message.clone()));
+        }
+    }
+
+    /// Handles the client requests that no longer wait for a failover.
+    pub(super) fn release_requests(&mut self) {
+        for event in self.failover.release(&self.timers) {
+            self.handle(event);
         }
     }
 
@@ -216,6 +268,12 @@ impl<M: StateMachine> Driver<M> {
                     state_stores::delete(self.state_stores.next_name(), &self.context)
                 }
                 Alarm::RetryReads => self.reads.retry_deferred(),
+                Alarm::Campaign => {
+                    if self.failover.take_turn(&self.raft, &mut self.timers, &self.context) {
+                        self.step(Input::Timeout(Timer::Election));
+                    }
+                }
+                Alarm::ReleaseRequests => {} // The loop releases them once this alarm is no longer armed.
             }
             self.execute_effects().await?;
         }
@@ -297,6 +355,7 @@ impl<M: StateMachine> Driver<M> {
         self.proposals.record_progress(self.raft.commit(), self.raft.durable(), || self.context.now());
         let (input, effects) = (observed.as_ref(), &self.effects[first_effect..]);
         self.context.observe(&Observed::Stepped { input, effects, raft: &self.raft });
+        self.failover.stepped(&self.raft, effects, &mut self.timers, &self.context);
         if was_leader && !self.raft.is_leader() {
             for reply in self.proposals.leadership_lost() {
                 self.transfers.report_unknown(reply, self.raft.leader());

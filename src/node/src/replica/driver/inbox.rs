@@ -156,6 +156,16 @@ pub(in crate::replica) enum Event<M: StateMachine> {
     PeerOpened {
         from: NodeId,
     },
+    /// A stream on which a peer has acted as the leader has ended. All of its messages precede this event.
+    LeaderStreamClosed {
+        from: NodeId,
+    },
+    /// The probe of the leader of `term` has ended.
+    LeaderProbed {
+        leader: NodeId,
+        term: Term,
+        is_refused: bool,
+    },
     /// A peer knows identities that this node does not.
     Identities(Identities),
     /// Wakes the driver, because this node has learned of a later epoch.
@@ -242,6 +252,8 @@ impl<M: StateMachine> Event<M> {
             Event::CopyState { .. }
             | Event::Unreadable(_)
             | Event::PeerOpened { .. }
+            | Event::LeaderStreamClosed { .. }
+            | Event::LeaderProbed { .. }
             | Event::Identities(_)
             | Event::Fenced
             | Event::Messages { .. }

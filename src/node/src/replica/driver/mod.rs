@@ -19,6 +19,7 @@ mod consistency;
 mod context;
 mod effects;
 mod events;
+mod failover;
 mod fence;
 mod in_flight;
 mod inbox;
@@ -67,6 +68,7 @@ use catch_up::CatchUp;
 use compaction::Compactor;
 use consistency::ConsistencyCheck;
 use context::Context;
+use failover::Failover;
 pub(crate) use inbox::Recipient;
 pub(super) use inbox::{Answer, Event, SnapshotOrder};
 pub use inbox::{Decision, Denial, ReplicaError, TransferError};
@@ -118,6 +120,7 @@ pub(super) struct Driver<M: StateMachine> {
     reads: Reads<M>,
     members: Members,
     transfers: Transfers,
+    failover: Failover<M>,
     snapshot_receiver: SnapshotReceiver,
     snapshot_sender: SnapshotSender,
 
@@ -162,6 +165,7 @@ impl<M: StateMachine> Driver<M> {
             reads: Reads::default(),
             members: Members::new(membership_state),
             transfers: Transfers::default(),
+            failover: Failover::new(),
             snapshot_receiver: SnapshotReceiver::default(),
             snapshot_sender: SnapshotSender::new(travelled),
             consistency: ConsistencyCheck::new(condition.clone()),
@@ -203,6 +207,9 @@ impl<M: StateMachine> Driver<M> {
         let notice = self.members.state().notice(self.context.now());
         if !notice.is_empty() {
             tracing::warn!(target: "eraft::node", node = %self.context.id, "{notice}");
+        }
+        if self.members.state().fencing.fenced_by().is_none() {
+            self.hasten_first_election();
         }
         self.execute_effects().await?;
         loop {
@@ -271,6 +278,7 @@ impl<M: StateMachine> Driver<M> {
                 self.handle_batch(event).await?;
             }
             self.fire_timers().await?;
+            self.release_requests();
             self.propose_queued();
             self.execute_effects().await?;
             if self.needs_rebuild() {

@@ -1,6 +1,7 @@
 //! The connections to the other members, and the conditions that members piggyback on their Raft messages.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::context::Context;
@@ -81,6 +82,11 @@ impl Peers {
 
     pub fn conditions(&self) -> &PeerConditions {
         &self.conditions
+    }
+
+    /// The address at which this node currently tries to reach `peer`.
+    pub fn address_of(&self, peer: NodeId) -> Option<SocketAddr> {
+        self.identity.nodes.get(&peer).map(|told| self.membership_state.way_to(peer, *told))
     }
 
     /// Records that `peer` has opened a stream to this node. The new stream reports the peer's condition again.

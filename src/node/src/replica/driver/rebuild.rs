@@ -57,6 +57,7 @@ impl<M: StateMachine> Driver<M> {
         self.raft = Raft::new(config, hard, log, self.applier.applied().index, &mut self.effects);
         self.raft.set_store(store);
         self.observe_opened();
+        self.hasten_first_election();
         self.execute_effects().await
     }
 }

@@ -22,6 +22,10 @@ pub(super) enum Alarm {
     DeletePartialSnapshot,
     /// Retries the reads that were deferred by client backpressure.
     RetryReads,
+    /// This node's turn to campaign in a fast failover.
+    Campaign,
+    /// Ends the wait of the client requests that are held during a fast failover.
+    ReleaseRequests,
 }
 
 /// Holds at most one deadline for each [`Alarm`], and samples the election timeouts.
