@@ -93,6 +93,14 @@ impl Cluster {
         Ok(())
     }
 
+    /// Kills the member that serves clients at `address` with SIGKILL.
+    pub fn kill(&mut self, address: SocketAddr) -> Result<(), String> {
+        let mut members = self.addresses.iter().zip(&mut self.processes);
+        let (_, process) =
+            members.find(|(own, _)| **own == address).ok_or(format!("{address} is not a member"))?;
+        process.kill().map_err(|error| format!("killing the member at {address}: {error}"))
+    }
+
     /// The total resident memory of all members.
     pub fn resident_bytes(&self) -> Result<u64, String> {
         let of = |process: &Child| {

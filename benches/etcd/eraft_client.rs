@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft::client::{Client, ClientOptions, Outcome};
+use eraft::proto::admin::StatusRequest;
+use eraft::proto::admin::admin_client::AdminClient;
 use eraft::types::NodeId;
 
 use super::load::Store;
@@ -17,6 +19,17 @@ pub fn connect(addresses: &[SocketAddr]) -> Result<Eraft, String> {
     let nodes = (1..).map(NodeId).zip(addresses.iter().copied()).collect();
     let surroundings = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
     Ok(Eraft(Arc::new(Client::new(ClientOptions::new(nodes), surroundings, None))))
+}
+
+/// Returns the address of the node that is the leader now.
+pub async fn leader(addresses: &[SocketAddr]) -> Result<SocketAddr, String> {
+    for address in addresses {
+        let Ok(mut admin) = AdminClient::connect(format!("http://{address}")).await else { continue };
+        if admin.get_status(StatusRequest {}).await.is_ok_and(|status| status.get_ref().role == "leader") {
+            return Ok(*address);
+        }
+    }
+    Err("eraft has no leader".to_owned())
 }
 
 fn done<T>(outcome: Outcome<T>) -> Result<T, String> {

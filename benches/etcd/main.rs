@@ -1,6 +1,7 @@
 //! This store beside etcd: the same clients, sizes and operations on three processes of each in turn, on one machine.
 //! `make bench-etcd` runs it. With several `--eraft NAME=PATH` it compares binaries of this store as well.
 //! The subcommands `api` and `watches` measure the HTTP and typed gRPC APIs: `make bench-api`.
+//! The subcommand `failover` measures the longest put when the leader is killed: `make bench-failover`.
 #![cfg_attr(madsim, allow(unused))]
 
 #[cfg(not(madsim))]
@@ -11,6 +12,8 @@ mod cluster;
 mod eraft_client;
 #[cfg(not(madsim))]
 mod etcd_client;
+#[cfg(not(madsim))]
+mod failover;
 #[cfg(not(madsim))]
 mod load;
 #[cfg(not(madsim))]

@@ -12,7 +12,7 @@ use super::api::{throughput, watches};
 use super::cluster::Cluster;
 use super::load::{Data, Kind, Load, Store, fill, measure};
 use super::report::{Results, print};
-use super::{eraft_client, etcd_client};
+use super::{eraft_client, etcd_client, failover};
 
 /// Measures this store beside etcd. The first system is what the others are compared with.
 #[derive(clap::Parser)]
@@ -61,6 +61,8 @@ enum Mode {
     Api(throughput::Args),
     /// Measure the memory and idle CPU time of waiting watches.
     Watches(watches::Args),
+    /// Compare the longest put when the leader is killed with SIGKILL.
+    Failover(failover::Args),
 }
 
 /// The options for starting the nodes of a subcommand.
@@ -128,6 +130,7 @@ fn run(args: &Args) -> Result<(), String> {
         match &args.mode {
             Some(Mode::Api(args)) => throughput::run(args).await,
             Some(Mode::Watches(args)) => watches::run(args).await,
+            Some(Mode::Failover(args)) => failover::run(args).await,
             None => rounds(args).await.map(|results| print(&results)),
         }
     })
