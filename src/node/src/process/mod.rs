@@ -4,6 +4,7 @@
 
 pub mod admin;
 mod builder;
+mod drain_state;
 mod in_memory;
 pub mod logging;
 pub mod panics;

@@ -13,7 +13,7 @@ mod vitals;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
@@ -23,6 +23,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
+use super::drain_state::DrainState;
 use crate::service::health::{ANSWER_MAX, Question, Said, checks, told};
 use eraft_env::BoxFuture;
 use eraft_env::observe::Observer as _;
@@ -54,16 +55,15 @@ pub struct Watch {
     pub metrics: Arc<Metrics>,
     /// Set once the node is open.
     ask: OnceLock<Ask>,
-    is_draining: Arc<AtomicBool>,
-    is_stopping: AtomicBool,
+    drain: DrainState,
 }
 
 impl Watch {
     /// Creates the view for a node that is about to open its data in `directory`.
     pub fn new(directory: &Path) -> Arc<Self> {
         let metrics = Arc::new(Metrics::new(directory));
-        let is_draining = metrics.is_draining();
-        Arc::new(Self { metrics, ask: OnceLock::new(), is_draining, is_stopping: AtomicBool::default() })
+        let drain = DrainState { is_draining: metrics.is_draining(), is_stopping: AtomicBool::default() };
+        Arc::new(Self { metrics, ask: OnceLock::new(), drain })
     }
 
     /// Records that the node is open and that `ask` returns its status.
@@ -73,27 +73,23 @@ impl Watch {
 
     /// Records that the node is shutting down, so that clients are directed to other nodes.
     pub fn drains(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
-        self.is_draining.store(true, Ordering::Relaxed);
+        self.drain.drains();
     }
 
     /// Records that an operator has started or ended a drain. Returns whether the node was drained before. Fails if
     /// the node is shutting down.
     pub fn drained_by_operator(&self, is_drained: bool) -> Result<bool, String> {
-        if self.is_stopping.load(Ordering::Relaxed) {
-            return Err("the node is shutting down".to_owned());
-        }
-        Ok(self.is_draining.swap(is_drained, Ordering::Relaxed))
+        self.drain.drained_by_operator(is_drained)
     }
 
     /// Whether the node is drained or shutting down.
     pub fn is_drained(&self) -> bool {
-        self.is_draining.load(Ordering::Relaxed)
+        self.drain.is_drained()
     }
 
     /// Returns the shared flag that is set while the node is drained or shutting down.
     pub fn draining(&self) -> Arc<AtomicBool> {
-        self.is_draining.clone()
+        self.drain.is_draining.clone()
     }
 
     /// Returns the node's status if the node is open and responds in time.
@@ -113,7 +109,7 @@ impl Watch {
     }
 
     async fn answer(&self, question: Question, uri: &Uri, only: Option<&str>) -> Response {
-        let mut checks = checks(question, &self.said().await, self.is_draining.load(Ordering::Relaxed));
+        let mut checks = checks(question, &self.said().await, self.is_drained());
         if let Some(only) = only {
             let names: Vec<&str> = checks.iter().map(|(name, _)| *name).collect();
             if !names.contains(&only) {
