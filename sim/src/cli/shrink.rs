@@ -56,7 +56,7 @@ pub(super) struct Arguments {
     output: Option<Output>,
 }
 
-/// What shrinking did.
+/// The result of shrinking a simulated cluster's run.
 #[derive(Debug, Serialize)]
 struct Report {
     artifact: PathBuf,
@@ -69,12 +69,30 @@ struct Report {
     original_seed: u64,
     before: Size,
     after: Size,
+    #[serde(flatten)]
+    search: Search,
+    schedule: Vec<String>,
+}
+
+/// The cost of a search, and why it stopped.
+#[derive(Debug, Serialize)]
+struct Search {
     runs: u64,
     out_of_runs: bool,
     /// Whether `--seconds` elapsed, or the user pressed Ctrl-C.
     ended_early: bool,
     wall_seconds: f64,
-    schedule: Vec<String>,
+}
+
+impl Search {
+    fn summary(&self) -> String {
+        let stop_reason = match (self.ended_early, self.out_of_runs) {
+            (true, _) => "; stopped early; shrink the result again to continue",
+            (false, true) => "; stopped at --runs-max",
+            (false, false) => "",
+        };
+        format!("{} plans in {:.1} s{stop_reason}", self.runs, self.wall_seconds)
+    }
 }
 
 /// The result of shrinking a scheduler's or model's counterexample.
@@ -86,10 +104,8 @@ struct FindingReport {
     seed: Option<u64>,
     before: Steps,
     after: Steps,
-    runs: u64,
-    out_of_runs: bool,
-    ended_early: bool,
-    wall_seconds: f64,
+    #[serde(flatten)]
+    search: Search,
     schedule: Vec<String>,
 }
 
@@ -167,10 +183,12 @@ pub(super) fn execute(
         original_seed: smaller.found_by(),
         before: shrunk.before,
         after: shrunk.after,
-        runs: shrunk.runs,
-        out_of_runs: shrunk.is_out_of_runs,
-        ended_early: shrunk.is_ended,
-        wall_seconds: begun.elapsed().as_secs_f64(),
+        search: Search {
+            runs: shrunk.runs,
+            out_of_runs: shrunk.is_out_of_runs,
+            ended_early: shrunk.is_ended,
+            wall_seconds: begun.elapsed().as_secs_f64(),
+        },
         schedule: words::of_plan(&shrunk.request.plan, &shrunk.outcome.hits, found),
     };
     match Output::or_default(arguments.output) {
@@ -216,21 +234,22 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
         seed: finding.seed,
         before: Steps { steps: before },
         after: Steps { steps: after },
-        runs: shrunk.runs,
-        out_of_runs,
-        ended_early: !shrunk.is_complete && !out_of_runs,
-        wall_seconds: begun.elapsed().as_secs_f64(),
+        search: Search {
+            runs: shrunk.runs,
+            out_of_runs,
+            ended_early: !shrunk.is_complete && !out_of_runs,
+            wall_seconds: begun.elapsed().as_secs_f64(),
+        },
         schedule: explain::finding::listing(&replay),
     };
     if Output::or_default(arguments.output) == Output::Json {
         return output::json(out, &report).map(|()| 0);
     }
-    let budget = stop_reason(report.ended_early, report.out_of_runs);
     let facts = [
         ("violation", format!("{}: {}", report.violation.oracle, report.violation.message)),
         ("found by", finding.title()),
         ("steps", format!("{before} -> {after}")),
-        ("tried", format!("{} plans in {:.1} s{budget}", report.runs, report.wall_seconds)),
+        ("tried", report.search.summary()),
         ("artifact", report.artifact.display().to_string()),
         ("reproduce", replay_command(&report.artifact)),
         ("timeline", draw_command(&report.artifact)),
@@ -239,15 +258,6 @@ fn shrink_finding(arguments: &Arguments, finding: &Finding, out: &mut impl Write
     writeln!(out)?;
     report.schedule.iter().try_for_each(|line| output::line(out, line))?;
     Ok(0)
-}
-
-/// The suffix that says why a search did not finish.
-fn stop_reason(ended_early: bool, out_of_runs: bool) -> &'static str {
-    match (ended_early, out_of_runs) {
-        (true, _) => "; stopped early; shrink the result again to continue",
-        (false, true) => "; stopped at --runs-max",
-        (false, false) => "",
-    }
 }
 
 fn progress() -> ProgressBar {
@@ -272,7 +282,6 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             report.seed
         ),
     };
-    let budget = stop_reason(report.ended_early, report.out_of_runs);
     output::facts(
         out,
         &[
@@ -284,7 +293,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<(), Failure> {
             ("nodes", change(before.nodes, after.nodes)),
             ("clients", change(before.clients, after.clients)),
             ("simulated", format!("{:.3} s -> {:.3} s", before.sim_seconds, after.sim_seconds)),
-            ("tried", format!("{} plans in {:.1} s{budget}", report.runs, report.wall_seconds)),
+            ("tried", report.search.summary()),
             ("artifact", report.artifact.display().to_string()),
             ("reproduce", replay_command(&report.artifact)),
             ("timeline", draw_command(&report.artifact)),

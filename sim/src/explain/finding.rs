@@ -10,8 +10,8 @@ use super::page::Content;
 use crate::artifact::finding::Finding;
 use crate::fuzz::{replay_command, shrink_command};
 use crate::observer;
-use crate::scene::Scene;
 use crate::scene::command::About;
+use crate::scene::{IN_FLIGHT, Scene};
 
 /// The number of steps that are listed from each end of the fault-free final phase, which may have thousands.
 const SETTLING_SHOWN: usize = 12;
@@ -79,7 +79,7 @@ fn scene(replay: &Replay) -> Scene {
         };
         message.delivered.iter().for_each(|ended| draw(*ended, "delivered"));
         if message.delivered.is_empty() {
-            draw(sent + LOST_AFTER, if sent == story.now { "under way" } else { "lost" });
+            draw(sent + LOST_AFTER, if sent == story.now { IN_FLIGHT } else { "lost" });
         }
     }
     scene.flights.sort_by_key(|flight| flight.ended);

@@ -21,7 +21,7 @@ const MESSAGES_MAX: usize = 30_000;
 /// Messages that are kept until it is known which part of the run matters; of more, the last ones.
 const KEPT_MAX: usize = 300_000;
 /// The fate of a message that was still in flight when the run ended.
-const UNDER_WAY: &str = "under way";
+pub(crate) const IN_FLIGHT: &str = "in flight";
 /// The maximum number of events in a timeline.
 const EVENTS_MAX: usize = 30_000;
 /// Numbers of a state.
@@ -187,7 +187,7 @@ impl Scene {
     ) {
         let (ended, fate) = match self.is_over {
             true if sent >= self.end || fate == "duplicated" => return,
-            true => (self.end, UNDER_WAY),
+            true => (self.end, IN_FLIGHT),
             false => (ended, fate),
         };
         self.end = self.end.max(ended);
@@ -396,6 +396,6 @@ mod tests {
         scene.message((9, 14), "n1", "n2", "append", "broken", "x");
         scene.message((12, 14), "n1", "n2", "append", "broken", "after the run");
         assert_eq!((scene.flights.len(), scene.flights[0].ended, scene.end), (1, 10, 10));
-        assert_eq!(scene.kinds.word(scene.flights[0].fate), UNDER_WAY);
+        assert_eq!(scene.kinds.word(scene.flights[0].fate), IN_FLIGHT);
     }
 }

@@ -31,7 +31,7 @@ where
     std::thread::spawn(body).join().expect("the scenario panics")
 }
 
-/// A quiet network, every message 5 ms under way, with short and exact times to notice.
+/// A quiet network, with a latency of 5 ms and short, exact detection times.
 pub fn quiet() -> NetConfig {
     NetConfig {
         link: LinkConfig { latency: Spread::exactly_millis(5), ..LinkConfig::default() },

@@ -272,7 +272,7 @@ function makePainter(data, canvas) {
     painter.visible += 1;
   }
 
-  const isLost = (thing) => thing.fate !== 'delivered' && thing.fate !== 'under way';
+  const isLost = (thing) => thing.fate !== 'delivered' && thing.fate !== 'in flight';
   const colourOf = (thing) => {
     if (isLost(thing)) return colours.lost;
     return { votes: colours.vote, appends: colours.append, heartbeats: colours.beat, snapshots: colours.snapshot, requests: colours.client }[thing.family] ?? colours.soft;

@@ -60,7 +60,7 @@ function describe(data, thing) {
   const parts = [];
   if (thing.form === 'message') {
     parts.push(element('p', `${lane(thing.from)} → ${lane(thing.to)}: ${thing.text}`, 'said'));
-    const end = { delivered: 'arrived', lost: 'was lost', cut: 'was dropped by a partition', broken: 'was lost with its connection', 'under way': 'was still in flight at the end of the run,' }[thing.fate] ?? thing.fate;
+    const end = { delivered: 'arrived', lost: 'was lost', cut: 'was dropped by a partition', broken: 'was lost with its connection', 'in flight': 'was still in flight at the end of the run,' }[thing.fate] ?? thing.fate;
     parts.push(element('p', `sent ${seconds(thing.begin)}, ${end} ${seconds(thing.end)}${thing.twice ? '; duplicated' : ''}`, 'soft'));
     const columns = [{ title: `${lane(thing.from)} when sent`, lane: thing.from, at: thing.begin }];
     if (thing.fate === 'delivered') {

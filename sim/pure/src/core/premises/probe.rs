@@ -102,7 +102,7 @@ impl Probe {
     }
 
     /// The members acknowledge entries that the leader's disk does not write. One member may only answer heartbeats, and
-    /// the disk may complete one write on the way.
+    /// the disk may complete one write during the stall.
     fn stall_disk(&mut self) -> Checked {
         let (lagging, term) = (self.dice.percent(50).then(|| self.peer()), self.shadow.hard.term);
         let write_at = self.dice.below(4 * STALL_CHECKS as usize) as u32;
