@@ -51,6 +51,9 @@ pub(super) struct Arguments {
     /// Measure shrinking: shrink and render the first failing run of each mutant.
     #[arg(long, conflicts_with_all = ["check", "layer", "without"], env = "ERAFT_SHRINK")]
     shrink: bool,
+    /// With --shrink: time limit for shrinking one run, in seconds.
+    #[arg(long, value_name = "S", default_value_t = crate::shrink::SECONDS_MAX, env = "ERAFT_SHRINK_SECONDS")]
+    shrink_seconds: u64,
     /// Disable a feature of the simulation, to measure its effect on detection.
     #[arg(long, value_name = "INGREDIENT", value_enum, env = "ERAFT_WITHOUT")]
     without: Vec<IngredientWord>,
@@ -190,7 +193,7 @@ fn shrink(
         if !table.rows_of(mutant.id).any(|row| row.stage == Stage::Simulation && row.killed > 0) {
             continue;
         }
-        let Some(row) = exam.shrink(simulate, mutant)? else {
+        let Some(row) = exam.shrink_within(simulate, mutant, arguments.shrink_seconds)? else {
             lost.push(mutant.id);
             continue;
         };

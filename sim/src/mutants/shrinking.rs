@@ -41,6 +41,16 @@ impl Exam {
     /// Searches for the first run of `mutant` that fails in its swarm scenario, then shrinks and draws it. Returns
     /// `None` if no run fails.
     pub fn shrink(&self, simulate: Simulate, mutant: &Mutant) -> Result<Option<Shrinking>, ExamError> {
+        self.shrink_within(simulate, mutant, shrink::SECONDS_MAX)
+    }
+
+    /// Like [`Exam::shrink`], but stops shrinking after `seconds`.
+    pub(crate) fn shrink_within(
+        &self,
+        simulate: Simulate,
+        mutant: &Mutant,
+        seconds: u64,
+    ) -> Result<Option<Shrinking>, ExamError> {
         let begun = Instant::now();
         let source = self.scenario_of(mutant)?;
         let seeds = 0..self.seeds_max.unwrap_or(SIMULATION_SEEDS_MAX);
@@ -52,9 +62,9 @@ impl Exam {
 
         let begun = Instant::now();
         let effort = Effort { jobs: self.jobs, runs_max: shrink::RUNS_MAX };
-        let in_time = |_: u64, _: &Plan| match begun.elapsed().as_secs() {
-            0..shrink::SECONDS_MAX => ControlFlow::Continue(()),
-            _ => ControlFlow::Break(()),
+        let in_time = |_: u64, _: &Plan| match begun.elapsed().as_secs() < seconds {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
         };
         let shrunk =
             shrink::shrink(simulate, &request, &fingerprint, effort, &in_time).map_err(
@@ -138,7 +148,8 @@ pub fn summary(rows: &[Shrinking]) -> String {
 /// The rows as a section in Markdown.
 pub(super) fn markdown(rows: &[Shrinking]) -> String {
     let mut text = format!(
-        "\n## Shrinking\n\n`cargo sim mutants --shrink` shrinks each mutant's first failing run. {}\n\n\
+        "\n## Shrinking\n\n`cargo sim mutants --shrink` shrinks each mutant's first failing run, until \
+         no smaller plan fails or `--shrink-seconds` have passed. {}\n\n\
          | mutant | faults | operations | nodes | simulated time | plans tried | seconds to find, shrink, render |\n\
          |---|---|---|---|---|---|---|\n",
         summary(rows)
