@@ -6,7 +6,7 @@ use eraft_sim::core::{CoreReport, Options, Verdict, run};
 
 /// What finds each bug first, from seed 0 on, and within how many seeds. Over many ranges of seeds something else may
 /// find it more often: that is what the catalogue names.
-const EXAM: [(MutantId, &str, u64); 37] = [
+const EXAM: [(MutantId, &str, u64); 39] = [
     (MutantId::ElectionVoteNotDurable, "raft.vote_once", 50),
     (MutantId::ElectionVoteWithoutLogCheck, "raft.leader_completeness", 100),
     (MutantId::ElectionVoteTwice, "raft.vote_once", 100),
@@ -37,6 +37,8 @@ const EXAM: [(MutantId, &str, u64); 37] = [
     (MutantId::KvReadWithoutBarrier, "raft.read_index", 300),
     (MutantId::KvReadIndexBeforeOwnTermCommit, "raft.read_index", 300),
     (MutantId::KvReadByLease, "raft.read_index", 100),
+    (MutantId::KvReadJoinsRound, "raft.read_index", 1000),
+    (MutantId::KvStaleRoundEchoed, "raft.read_index", 1000),
     (MutantId::MembersInOneStep, "raft.adjacent_majorities", 500),
     (MutantId::MembersJointLeftEarly, "raft.adjacent_majorities", 500),
     (MutantId::MembersChangesOverlap, "raft.adjacent_majorities", 500),

@@ -71,6 +71,11 @@ pub(super) fn has_lease(leader: &Leader, own_id: NodeId, log: &Log, commit: Inde
     commit >= leader.opened_at && quorum::is_quorum(log.membership(), heard)
 }
 
+/// The ReadIndex round of a heartbeat.
+pub(super) fn round_of(body: &Body) -> u64 {
+    if let Body::Heartbeat { round, .. } = body { *round } else { 0 }
+}
+
 /// Admits a node with a replaced disk to its old group, with no record of its earlier votes.
 pub(super) fn rejoin_with_empty_disk(membership: Membership) -> Place {
     Place { membership, hard: HardState::default() }

@@ -268,7 +268,10 @@ impl Raft {
             },
             // Rounds are numbered per term, and the sender may be the leader of the current term by now. Round
             // 0 confirms no read.
-            Body::Heartbeat { .. } => Body::HeartbeatReply { round: 0, lacks_state: self.lacks_state() },
+            Body::Heartbeat { .. } => {
+                let round = mutate!(self.config.mutants, 0, KvStaleRoundEchoed => mutated::round_of(body));
+                Body::HeartbeatReply { round, lacks_state: self.lacks_state() }
+            }
             _ => return,
         };
         self.send_durable(from, body, out);

@@ -72,6 +72,8 @@ impl Raft {
             return out.push(Effect::Refused { id, reason: Refusal::Overloaded });
         }
         mutate!(self.config.mutants, leader.reads.waiting.push_back(id),
+            KvReadJoinsRound if !leader.reads.in_round.is_empty() =>
+                leader.reads.in_round.push((id, self.commit)),
             KvReadWithoutBarrier => return out.push(Effect::ReadReady { id, index: self.applying }),
             KvReadByLease if mutated::has_lease(leader, self.config.id, &self.log, self.commit) =>
                 return out.push(Effect::ReadReady { id, index: self.commit }));

@@ -198,6 +198,12 @@ catalogue! {
         "The log is reset to a snapshot before the snapshot is installed, so a crash between the two steps \
          loses the state.",
         seen in "class of hashicorp/raft#85: a gap between the state machine and the start of the log";
+    SnapshotOldStoreKept = "snapshot"."old_store_kept", caught by "resource.disk" at [Simulation],
+        "A node does not delete its previous state store after it installs a snapshot.",
+        seen in "no public report known";
+    SnapshotLogNeverCompacted = "snapshot"."log_never_compacted", caught by "resource.log" at [Simulation],
+        "A node does not compact its log when the log exceeds its size limit.",
+        seen in "no public report known";
 
     DiskTornTailAccepted = "disk"."torn_tail_accepted", caught by "kv.durability" at [Unit],
         "Recovery does not truncate a torn record at the end of the write-ahead log, so later writes are \
@@ -260,6 +266,14 @@ catalogue! {
         "A leader skips ReadIndex if it has heard from a quorum since its last quorum check. This lease is \
          unsafe when clocks drift.",
         seen in "tikv/tikv#964, sofastack/sofa-jraft#34";
+    KvReadJoinsRound = "kv"."read_joins_round", caught by "raft.read_index" at [Core],
+        "A read joins a heartbeat round that is already in flight, so replies that were sent before the read \
+         arrived confirm it.",
+        seen in "no public report known";
+    KvStaleRoundEchoed = "kv"."stale_round_echoed", caught by "raft.read_index" at [Core],
+        "A follower answers a heartbeat of an earlier term with that heartbeat's round, which can confirm a \
+         later read if the sender has been re-elected.",
+        seen in "this project: a reply to an old heartbeat allowed a stale read";
 
     AsyncCancelledAnswersAnother = "async"."cancelled_answers_another", caught by "kv.linearizable"
         at [Simulation],

@@ -44,7 +44,9 @@ impl Compactor {
             return None;
         }
         let is_eager = context.forces(Point::EagerCompaction);
-        if log.bytes() <= context.options.log_bytes_max && !is_eager {
+        let is_too_large = mutate!(context.mutants, log.bytes() > context.options.log_bytes_max,
+            SnapshotLogNeverCompacted => false);
+        if !is_too_large && !is_eager {
             return None;
         }
         let target = log.last_to_drop(if is_eager { 0 } else { context.options.log_bytes_max / 2 });

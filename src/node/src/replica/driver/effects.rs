@@ -112,7 +112,8 @@ impl<M: StateMachine> Driver<M> {
         self.applier.replace_state(staged.store, &base.membership, &mut self.timers)?;
         self.consistency.state_replaced(self.raft.is_leader(), &self.context);
         self.snapshot_sender.release();
-        state_stores::delete(previous, &self.context);
+        mutate!(self.context.mutants, state_stores::delete(previous, &self.context),
+            SnapshotOldStoreKept => drop(previous));
         let (applied, replica_hash) = (self.applier.applied(), self.applier.replica_hash());
         self.context.observe(&Observed::SnapshotInstalled { applied, replica_hash });
         self.applier.notify_waiters();
