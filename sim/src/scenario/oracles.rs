@@ -33,6 +33,7 @@ pub(crate) const ADMIN_STATUS: &str = "admin.status";
 pub(crate) const ADMIN_COMPARE: &str = "admin.compare";
 pub(crate) const ADMIN_CATCH_UP: &str = "admin.catch_up";
 pub(crate) const ADMIN_BAD_START: &str = "admin.bad_start";
+pub(crate) const ADMIN_RUNBOOK: &str = "admin.runbook";
 pub(crate) const ADMIN_DATA_LOST: &str = "admin.data_lost";
 
 /// The oracles of `client.gateway`. They check only scenarios that have gateway clients.
@@ -240,6 +241,11 @@ pub const ORACLES: &[Oracle] = &[
         id: ADMIN_BAD_START,
         about: "a node refuses a data directory that is not its own or has a damaged log, and survives the loss of its state",
         source: "this project's docs/operate/TROUBLESHOOTING.md",
+    },
+    Oracle {
+        id: ADMIN_RUNBOOK,
+        about: "each step of a procedure has its documented effect or error, and inspect finds exactly the problems that exist",
+        source: "this project's docs/operate/",
     },
     Oracle {
         id: ADMIN_DATA_LOST,
@@ -525,6 +531,11 @@ mod tests {
             ADMIN_CATCH_UP,
             include_str!("../world/admin/drill.rs"),
             "check_caught_up_names_a_member_that_stays_behind",
+        ),
+        (
+            ADMIN_RUNBOOK,
+            include_str!("../world/admin/runbooks/expect.rs"),
+            "runbook_checks_reject_other_results_and_missing_findings",
         ),
         (
             ADMIN_DATA_LOST,

@@ -191,6 +191,7 @@ pub(super) fn of(action: &Action) -> Injection {
         | Action::OpsCompare
         | Action::OpsOldDisk
         | Action::OpsBadStart
+        | Action::OpsRunbook
         | Action::OpsReplace => Injection::new().operator(|world, fault, hit| {
             world.administer(&fault, &hit);
             Box::pin(std::future::ready(()))

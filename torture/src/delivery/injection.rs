@@ -74,6 +74,7 @@ pub(crate) fn of(action: &Action) -> Injection {
         | Action::OpsReplace
         | Action::OpsOldDisk
         | Action::OpsBadStart
+        | Action::OpsRunbook
         | Action::OpsDataLost => {
             Injection::Unsupported("its oracle needs the simulator's view of every node")
         }

@@ -626,6 +626,12 @@ catalogue! {
         rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_BAD_START], ..ADMIN },
         describe: |target| format!("an isolated node is started on a defective copy of the disk of {target}"),
     }
+    80: "ops.runbook" OpsRunbook {
+        about: "follow one procedure of the manual, with typical mistakes, on separate clusters",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[crate::scenario::oracles::ADMIN_RUNBOOK], ..CLUSTER_WIDE },
+        describe: |_| "an operator follows a runbook on separate clusters".to_owned(),
+    }
     32: "ops.other_list" OpsOtherList {
         about: "restart the node with a wrong node list: an extra node, a wrong address or a different order",
         ends: Ends::Immediately,

@@ -40,7 +40,8 @@ const KEEP: Duration = Duration::from_millis(800);
 /// Creates the directory for the backups of a run, if its plan has any. Call this outside the runtime, whose random
 /// numbers would give concurrent runs of a seed the same name.
 pub(in crate::world) fn directory(plan: &Plan) -> Result<Option<TempDir>, RunError> {
-    let has_backups = plan.faults.iter().any(|fault| fault.kind() == FaultKind::OpsBackup);
+    let has_backups =
+        plan.faults.iter().any(|fault| matches!(fault.kind(), FaultKind::OpsBackup | FaultKind::OpsRunbook));
     has_backups.then(|| TempDir::with_prefix("eraft-sim-")).transpose().map_err(|error| {
         RunError::Internal(format!("cannot create a temporary directory for backups: {error}; check TMPDIR"))
     })
@@ -48,7 +49,7 @@ pub(in crate::world) fn directory(plan: &Plan) -> Result<Option<TempDir>, RunErr
 
 /// The backup files of a run.
 pub(super) struct Backups {
-    root: PathBuf,
+    pub root: PathBuf,
     /// The latest backup in the directory of incremental backups. Locked while an operator uses that directory.
     latest: Mutex<Option<PathBuf>>,
 }
@@ -59,7 +60,7 @@ impl Backups {
     }
 
     /// Removes the name of the temporary directory from a message, because a violation must be the same in every replay.
-    fn anonymized(&self, message: &str) -> String {
+    pub(super) fn anonymized(&self, message: &str) -> String {
         message.replace(&*self.root.to_string_lossy(), "DIR")
     }
 }

@@ -38,7 +38,7 @@ const DRILLS: [(FaultKind, &str); 8] = [
 
 /// Whether faults of this kind are administrative operations.
 pub(super) fn is_administrative(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::OpsDataLost | FaultKind::OpsBadStart)
+    matches!(kind, FaultKind::OpsDataLost | FaultKind::OpsBadStart | FaultKind::OpsRunbook)
         || DRILLS.iter().any(|(known, _)| *known == kind)
 }
 

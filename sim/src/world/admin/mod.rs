@@ -18,6 +18,7 @@ mod isolated;
 mod journal;
 mod process;
 mod restore;
+mod runbooks;
 mod settings;
 mod shutdown;
 mod status;
@@ -121,6 +122,7 @@ impl World {
                 FaultKind::OpsInspect => Box::pin(self.clone().inspect_cluster(order)),
                 FaultKind::OpsOldDisk => Box::pin(self.clone().restore_old_disk(order)),
                 FaultKind::OpsReplace => Box::pin(self.clone().replace_member_disk(order)),
+                FaultKind::OpsRunbook => Box::pin(self.clone().follow_runbook(order)),
                 FaultKind::OpsSettings => Box::pin(self.clone().change_settings(order)),
                 FaultKind::OpsShutdown => Box::pin(self.clone().shut_down_for_a_while(order)),
                 other => unreachable!("{other} is not run by the operator"),
