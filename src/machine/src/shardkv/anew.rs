@@ -65,7 +65,9 @@ fn as_of(later: &Config, me: GroupId, num: ConfigNum, held: Option<&Config>) -> 
         // must still hand it over.
         match held.and_then(|held| last_had(held.placement(shard)?, me)) {
             Some(mine) if now.source != Some(mine) && (now.owner, now.epoch) != (Some(me), mine.epoch) => {
-                Placement { owner: Some(SOMEBODY), epoch: num, source: Some(mine), pinned: false }
+                // After a config without groups, the next owner can be this group again.
+                let owner = if now.owner == Some(me) { me } else { SOMEBODY };
+                Placement { owner: Some(owner), epoch: num, source: Some(mine), pinned: false }
             }
             _ => now,
         }

@@ -89,3 +89,22 @@ fn a_joined_group_without_shards_goes_on_if_its_operator_says_so() {
         assert_eq!(followed.world.groups[&GroupId(2)].held(), []);
     }
 }
+
+/// The copy dates from a config without groups, and the next config gives the shard back to the group.
+#[test]
+fn data_lost_group_catches_up_from_a_copy_made_while_no_group_was_joined() {
+    let mut followed = Followed::new(2, 1);
+    followed.join(1);
+    followed.settle();
+    followed.change(Of::Leave(ctrlerpb::GroupIds { groups: vec![1] }));
+    while followed.follow(1) {}
+    let copy = followed.world.group(1).clone();
+    followed.join(1);
+    followed.join(2);
+    followed.change(Of::Move(ctrlerpb::Move { shard: 0, group: 2 }));
+    followed.settle();
+    *followed.world.group(1) = copy;
+    followed.data_lost = Some(1);
+    while followed.follow(1) {}
+    assert_eq!(followed.world.group(1).state(0), [ShardState::BePulling]);
+}
