@@ -20,6 +20,8 @@ pub const GROUPS_MAX: u64 = 100;
 const PORT: u16 = 7000;
 /// Controller IDs start after this number.
 const CTRLERS: u64 = 500;
+/// The third byte of the controllers' IP addresses. A standalone group has 0, and a shard group has its ID.
+const CTRLERS_SUBNET: u8 = 5;
 /// A group's node IDs start after its group ID multiplied by this number.
 const PER_GROUP: u64 = 10;
 
@@ -167,7 +169,7 @@ pub fn client_of(name: &str) -> Option<u64> {
 pub fn address(node: NodeId) -> SocketAddr {
     let (group, number) = match Place::of(node) {
         Place::Alone => (0, node.0),
-        Place::Ctrlers => (0, node.0 - CTRLERS),
+        Place::Ctrlers => (CTRLERS_SUBNET.into(), node.0 - CTRLERS),
         Place::Group(group) => (group.0, node.0 % PER_GROUP),
     };
     // Clients are at 10.0.1.x, and groups have ids from 100 on.
@@ -181,14 +183,14 @@ pub fn at(address: SocketAddr) -> Option<NodeId> {
     (group >= FIRST_GROUP).then(|| Place::Group(GroupId(group)).node(number))
 }
 
-/// Like [`at`], for all nodes. Controllers and unsharded groups use the same addresses, so `listed`, the ID that a member
-/// list gives for the address, decides between them. It is 0 if the caller has no ID.
+/// Like [`at`], for all nodes. `listed` is the ID that the caller's member list gives for the address, which may be wrong or
+/// just a position in that list. It is 0 if the caller has no ID, and then only shard group nodes are identified.
 #[cfg(madsim)]
 pub(crate) fn at_listed(address: SocketAddr, listed: NodeId) -> NodeId {
-    match address.ip() {
-        IpAddr::V4(ip) if ip.octets()[2] == 0 && listed.0 != 0 => {
-            Place::of(listed).node(ip.octets()[3].into())
-        }
+    let IpAddr::V4(ip) = address.ip() else { return listed };
+    match ip.octets() {
+        [_, _, 0, number] if listed.0 != 0 => Place::Alone.node(number.into()),
+        [_, _, CTRLERS_SUBNET, number] if listed.0 != 0 => Place::Ctrlers.node(number.into()),
         _ => at(address).unwrap_or(listed),
     }
 }
@@ -226,6 +228,14 @@ mod tests {
         }
     }
 
+    /// A shard node's gateway numbers the controllers from 1.
+    #[test]
+    #[cfg(madsim)]
+    fn at_listed_identifies_a_controller_that_is_listed_by_its_position() {
+        let controller = Place::Ctrlers.node(2);
+        assert_eq!(at_listed(address(controller), NodeId(2)), controller);
+    }
+
     #[test]
     fn a_node_is_known_by_its_id_its_name_and_its_address() {
         let places = [Place::Alone, Place::Ctrlers, Place::Group(GroupId(100)), Place::Group(GroupId(199))];
@@ -236,7 +246,7 @@ mod tests {
                 assert_eq!(Place::of(node), place);
                 assert_eq!(node_of(&name(node)), Some(node));
                 assert_eq!(at(address(node)), Some(node).filter(|_| matches!(place, Place::Group(_))));
-                assert!(place == Place::Alone || addresses.insert(address(node)), "{}", name(node));
+                assert!(addresses.insert(address(node)), "{}", name(node));
             }
         }
         assert_eq!(name(Place::Group(GroupId(101)).node(2)), "g101n2");
