@@ -24,6 +24,11 @@ pub(crate) const FENCING_FOREIGN: &str = "fencing.foreign";
 pub(crate) const FENCING_SUPERSEDED: &str = "fencing.superseded";
 pub(crate) const FENCING_HANDOVER: &str = "fencing.handover";
 
+/// The oracles of the membership drills. Each checks only scenarios that have its fault.
+pub(crate) const MEMBERSHIP_ADMISSION: &str = "membership.admission";
+pub(crate) const MEMBERSHIP_CHANGES: &str = "membership.changes";
+pub(crate) const MEMBERSHIP_IDENTITY: &str = "membership.identity";
+
 /// The oracles of administrative operations, such as `ops.backup`. Each checks only scenarios that have its fault.
 pub(crate) const ADMIN_BACKUP: &str = "admin.backup";
 pub(crate) const ADMIN_SHUTDOWN: &str = "admin.shutdown";
@@ -201,6 +206,21 @@ pub const ORACLES: &[Oracle] = &[
         id: FENCING_HANDOVER,
         about: "only the epoch of a group that the controllers record receives or hands over shards",
         source: "this project's recovery epochs",
+    },
+    Oracle {
+        id: MEMBERSHIP_ADMISSION,
+        about: "a node bootstraps only when all peers agree, and admits only well-formed streams from its own group",
+        source: "this project's docs/internals/DESIGN_MEMBERSHIP.md",
+    },
+    Oracle {
+        id: MEMBERSHIP_CHANGES,
+        about: "a leader accepts exactly the membership changes that keep its quorum, and replaces only silent stores",
+        source: "this project's docs/internals/DESIGN_MEMBERSHIP.md",
+    },
+    Oracle {
+        id: MEMBERSHIP_IDENTITY,
+        about: "a group uses only features that all members support, and only a later epoch replaces or fences it",
+        source: "this project's docs/operate/RECOVERY.md",
     },
     Oracle {
         id: ADMIN_BACKUP,
@@ -396,6 +416,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         RESOURCE_IDLE => false,
         AVAILABILITY_FAILOVER => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
+        id if id.starts_with("membership.") => false,
         id if id.starts_with("admin.") => false,
         id if id.starts_with("ctrler.") => has_configs,
         id if id.starts_with("shard.") => has_configs && has_keys,
@@ -450,6 +471,21 @@ mod tests {
             "kv.replicas_equal",
             include_str!("../world/stored.rs"),
             "a_state_that_is_not_what_its_record_says_is_noticed",
+        ),
+        (
+            MEMBERSHIP_ADMISSION,
+            include_str!("../world/membership/admission.rs"),
+            "verdict_depends_on_the_evidence_in_the_hello",
+        ),
+        (
+            MEMBERSHIP_CHANGES,
+            include_str!("../world/membership/changes.rs"),
+            "members_after_a_change_need_an_able_majority_unless_it_is_forced",
+        ),
+        (
+            MEMBERSHIP_IDENTITY,
+            include_str!("../world/membership/registry.rs"),
+            "record_accepts_another_group_only_after_a_release",
         ),
         (
             GATEWAY_ERROR_CODE,

@@ -173,6 +173,10 @@ pub(super) fn of(action: &Action) -> Injection {
             .operator(|world, fault, _| Box::pin(async move { world.change_members(&fault).await })),
         Action::OpsRecover => Injection::new()
             .operator(|world, fault, hit| Box::pin(async move { world.recover(&fault, &hit) })),
+        Action::OpsAdmissionDrills | Action::OpsMemberDrills | Action::OpsIdentityDrills => Injection::new()
+            .follow_up(|world, fault, _| {
+                Box::pin(async move { world.start_membership_drills(fault.kind()) })
+            }),
         Action::OpsOtherList => Injection::mistake(Mistake::OtherList),
         Action::OpsNoMount => Injection::mistake(Mistake::NoMount),
         Action::OpsOtherGroup => Injection::mistake(Mistake::OtherGroup).follow_up(|world, fault, hit| {

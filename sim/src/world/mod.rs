@@ -15,6 +15,7 @@ mod idle;
 mod injection;
 mod judge;
 mod members;
+mod membership;
 mod mistakes;
 mod nodes;
 mod operators;
@@ -112,6 +113,7 @@ pub struct World {
     steward: Mutex<Option<ops::Steward>>,
     admin: admin::Admin,
     recovery: Mutex<Option<recovery::Recovery>>,
+    membership_drills: membership::MembershipDrills,
     gateways: gateway::Gateways,
 }
 
@@ -241,6 +243,7 @@ impl World {
             steward: Mutex::default(),
             admin: admin::Admin::new(&request.plan, backups),
             recovery: Mutex::default(),
+            membership_drills: membership::MembershipDrills::default(),
             gateways: gateway::Gateways::default(),
             plan: request.plan.clone(),
         })

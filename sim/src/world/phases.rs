@@ -116,6 +116,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     world.run_drills(&healthy.concat()).await;
     steward.abort();
     world.check_old_members().await;
+    world.await_membership_drills().await;
     no_leak(&world, &healthy.concat()).await;
     world.check_idle(&healthy.concat()).await;
     world.check_stored_states();

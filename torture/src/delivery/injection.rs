@@ -78,6 +78,9 @@ pub(crate) fn of(action: &Action) -> Injection {
         | Action::OpsDataLost => {
             Injection::Unsupported("its oracle needs the simulator's view of every node")
         }
+        Action::OpsAdmissionDrills | Action::OpsMemberDrills | Action::OpsIdentityDrills => {
+            Injection::Unsupported("its scripted peers exist only in the simulator")
+        }
         Action::OpsOtherList
         | Action::OpsNoMount
         | Action::OpsOtherGroup

@@ -28,6 +28,7 @@ use crate::scenario::oracles::{
     ADMIN_SETTINGS, ADMIN_SHUTDOWN, ADMIN_STATUS, FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED,
     GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
 };
+use crate::scenario::oracles::{MEMBERSHIP_ADMISSION, MEMBERSHIP_CHANGES, MEMBERSHIP_IDENTITY};
 use crate::scenario::parameters::Indexed;
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
 use crate::scenario::reader::{ScenarioError, Section};
@@ -565,6 +566,24 @@ catalogue! {
             ..PLACEMENT
         },
         describe: |command| format!("an operator runs: {command}"),
+    }
+    110: "ops.admission_drills" OpsAdmissionDrills {
+        about: "test bootstrap and the admission of peers, on isolated nodes with scripted peers",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[MEMBERSHIP_ADMISSION], ..CLUSTER_WIDE },
+        describe: |_| "the admission drills run on isolated nodes".to_owned(),
+    }
+    111: "ops.member_drills" OpsMemberDrills {
+        about: "test membership changes and disk replacement, on isolated nodes with scripted peers",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[MEMBERSHIP_CHANGES], ..CLUSTER_WIDE },
+        describe: |_| "the membership drills run on isolated nodes".to_owned(),
+    }
+    112: "ops.identity_drills" OpsIdentityDrills {
+        about: "test upgrades, fencing and the controllers' registry, on isolated nodes with scripted peers",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[MEMBERSHIP_IDENTITY], ..CLUSTER_WIDE },
+        describe: |_| "the identity drills run on isolated nodes".to_owned(),
     }
     40: "ops.backup" OpsBackup {
         about: "save a full or incremental backup, verify it, and restore it into a new cluster",
