@@ -36,6 +36,8 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/deposed.toml scenarios/swarm/lockstep.toml scenarios/swarm/clocks.toml scenarios/swarm/power.toml --seeds 0..10
 	$(SIM) fuzz scenarios/swarm/ctrler.toml --seeds 0..100 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/shardkv.toml --seeds 0..100 --check-determinism 10
+	$(SIM) fuzz scenarios/swarm/shard_live.toml scenarios/swarm/shard_handover.toml --seeds 0..24 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/shard_live_lost.toml --seeds 0..20
 	$(SIM) fuzz scenarios/swarm/shard_members.toml --seeds 0..30 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/fencing.toml scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
 	$(SIM) fuzz scenarios/swarm/admission_drills.toml scenarios/swarm/member_drills.toml scenarios/swarm/identity_drills.toml --seeds 0..60 --check-determinism 2

@@ -47,7 +47,7 @@ fn a_model_that_reaches_nothing_is_no_pass() {
 /// A planted bug, in which model it is found, with which other bounds, and by which oracle.
 type Exam = (MutantId, &'static str, &'static [(&'static str, u8)], &'static str);
 
-const EXAM: [Exam; 31] = [
+const EXAM: [Exam; 34] = [
     (MutantId::ElectionVoteNotDurable, "election", &[], "raft.election_safety"),
     (MutantId::ElectionVoteTwice, "election", NO_CRASH, "raft.election_safety"),
     (MutantId::ElectionStaleVoteCounted, "election", NO_CRASH, "raft.quorum"),
@@ -79,6 +79,9 @@ const EXAM: [Exam; 31] = [
     (MutantId::ShardkvNeverDeletes, "shards.move", &[], "shard.gc"),
     (MutantId::ShardkvWriteWhileBePulling, "shards.move", &[], "shard.single_owner"),
     (MutantId::ShardkvPullWhileServed, "shards.move", &[], "shard.single_owner"),
+    (MutantId::ShardkvLiveWriteLost, "shards.live", &[], "shard.no_loss"),
+    (MutantId::ShardkvLiveStaleChunk, "shards.live", &[], "shard.no_loss"),
+    (MutantId::ShardkvLiveSessionsEarly, "shards.live", &[], "kv.exactly_once"),
 ];
 
 /// Most bugs need no crash, and without crashes there are fewer states to visit.

@@ -6,7 +6,7 @@ use eraft_sim::core::{Options, Verdict};
 use eraft_sim::shards::{ShardsReport, run};
 
 /// What finds each bug first, from seed 0 on, and within how many seeds; the catalogue names what finds it most often.
-const EXAM: [(MutantId, &str, u64); 15] = [
+const EXAM: [(MutantId, &str, u64); 19] = [
     (MutantId::CtrlerHashOrder, "ctrler.deterministic", 100),
     (MutantId::CtrlerMovesTooMany, "ctrler.minimal", 100),
     (MutantId::CtrlerLeaveDropsShard, "ctrler.balanced", 100),
@@ -22,6 +22,10 @@ const EXAM: [(MutantId, &str, u64); 15] = [
     (MutantId::ShardkvWriteWhileBePulling, "shard.single_owner", 100),
     (MutantId::ShardkvPullWhileServed, "shard.refused", 100),
     (MutantId::ShardkvUnaffectedBlocked, "sim.liveness", 100),
+    (MutantId::ShardkvLiveWriteLost, "shard.no_loss", 100),
+    (MutantId::ShardkvLiveDeleteLost, "shard.no_loss", 400),
+    (MutantId::ShardkvLiveStaleChunk, "shard.no_loss", 100),
+    (MutantId::ShardkvLiveSessionsEarly, "shard.no_loss", 100),
 ];
 
 fn examine(seed: u64, seeds_max: u64, mutants: Mutants) -> ShardsReport {

@@ -32,7 +32,7 @@ use crate::process::{NodeBuilder, NodeParts, RunError, StartError, admin, drain_
 use crate::replica::{Options, Service};
 use crate::service::Served;
 use crate::service::node::{Asked, NodeError};
-use crate::service::shardkv::{self, GroupOptions, MigrationOptions};
+use crate::service::shardkv::{self, GroupOptions, LiveMigration, MigrationOptions};
 use crate::types::{GroupId, NodeId};
 
 /// The data directory if the user gives none.
@@ -114,6 +114,14 @@ pub(super) struct ServeShard {
     /// Rate limit for incoming shard migrations, in bytes per second across all shards [default: 64MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     pull_bytes_per_second_max: Option<usize>,
+    /// Share of the time, from 1 to 100, in which a shard migration copies or deletes data while clients are being served
+    /// [default: 25].
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
+    migration_duty_percent: Option<u32>,
+    /// Disable live migration. A shard that this group sends or receives is then unavailable for its whole copy, and the
+    /// copy is not paced.
+    #[arg(long, default_value_t = false)]
+    no_live_migration: bool,
     /// Interval for polling the controllers for a new shard config. The group is also notified immediately by any
     /// controller that has one [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = positive_ms)]
@@ -246,10 +254,12 @@ impl ServeShard {
         migration.look_ms = self.shard_poll.unwrap_or(migration.look_ms);
         migration.check().map_err(Failure::usage)?;
         let data_lost = self.data_lost;
+        let duty_percent = self.migration_duty_percent.unwrap_or(LiveMigration::DUTY_PERCENT);
+        let live_migration = LiveMigration::new(!self.no_live_migration, duty_percent).into();
         let serve_group = move |parts: NodeParts<ShardMachine>| {
             let NodeParts { options: node, asked, volume, surroundings, observer, ready, shutdown } = parts;
             let options = GroupOptions { node, limits, ctrlers, migration };
-            let asked = Asked { data_lost, ..asked };
+            let asked = Asked { data_lost, live_migration, ..asked };
             shardkv::serve_at(asked, options, volume, surroundings, observer, Some(ready), shutdown)
         };
         self.node.run(Service::Shard(self.gid), output, serve_group).await

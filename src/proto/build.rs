@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .fold(tonic_build::configure(), |builder, name| builder.type_attribute(name, "#[derive(Eq, Hash)]"))
         .bytes(["."])
         .boxed(".eraft.kv.v1.Mutation.operation.write")
+        .boxed(".eraft.shardkv.v1.Chunk.live")
         .file_descriptor_set_path(&path)
         .skip_protoc_run()
         .compile_protos(&protos, &["proto"])?;

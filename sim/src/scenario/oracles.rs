@@ -53,6 +53,7 @@ pub(crate) const AVAILABILITY_CLIENTS: &str = "availability.clients";
 pub(crate) const AVAILABILITY_CATCH_UP: &str = "availability.catch_up";
 /// Checks only scenarios that name it.
 pub(crate) const AVAILABILITY_FAILOVER: &str = "availability.failover";
+pub(crate) const AVAILABILITY_HANDOVER: &str = "availability.handover";
 
 /// The oracles of resource usage. `resource.idle` extends a run, so it checks only scenarios that name it.
 pub(crate) const RESOURCE_FLOW_CONTROL: &str = "resource.flow_control";
@@ -358,6 +359,11 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's docs/internals/DESIGN_RAFT.md",
     },
     Oracle {
+        id: AVAILABILITY_HANDOVER,
+        about: "without faults, a migrating shard is frozen only briefly, after its bulk has been copied",
+        source: "pre-copy migration: downtime does not depend on the size of the data",
+    },
+    Oracle {
         id: RESOURCE_FLOW_CONTROL,
         about: "a leader keeps its limits on appends, proposals and reads, and sends no needless snapshot",
         source: "this project's settings",
@@ -415,6 +421,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE => false,
         AVAILABILITY_FAILOVER => false,
+        AVAILABILITY_HANDOVER => has_configs && has_keys,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
         id if id.starts_with("membership.") => false,
         id if id.starts_with("admin.") => false,
@@ -511,6 +518,11 @@ mod tests {
             AVAILABILITY_CATCH_UP,
             include_str!("../observer/health/leadership_tests.rs"),
             "catch_up_requires_a_healthy_follower_to_reply_and_to_apply",
+        ),
+        (
+            AVAILABILITY_HANDOVER,
+            include_str!("../observer/health/handover.rs"),
+            "handover_rejects_a_long_freeze_and_a_bulk_copy_during_the_freeze",
         ),
         (
             RESOURCE_FLOW_CONTROL,

@@ -40,6 +40,7 @@ pub fn about(place: Place, command: &Bytes) -> About {
     match operation {
         Operation::Client(_) => About::default(),
         Operation::Freeze(freeze) => shard(freeze.shard),
+        Operation::Track(track) => shard(track.shard),
         Operation::Insert(insert) => shard(insert.shard),
         Operation::Confirm(confirm) => shard(confirm.shard),
         Operation::Told(confirmed) => shard(confirmed.shard),
@@ -94,6 +95,10 @@ fn of_shards(command: &Bytes) -> Option<String> {
         Operation::Freeze(freeze) => {
             let by = freeze.by.unwrap_or_default();
             format!("freeze shard {} of epoch {}, which g{} pulls", freeze.shard, freeze.epoch, by.group)
+        }
+        Operation::Track(track) => {
+            let by = track.by.unwrap_or_default();
+            format!("track the changes of shard {} of epoch {} for g{}", track.shard, track.epoch, by.group)
         }
         Operation::Insert(insert) => {
             let chunk = insert.chunk.unwrap_or_default();
@@ -220,7 +225,7 @@ mod tests {
                 None,
             ),
             (
-                Operation::Adopt(shardkv::Adopt { config, oldest: 1, until_pulled: true }),
+                Operation::Adopt(shardkv::Adopt { config, oldest: 1, until_pulled: true, live: true }),
                 "adopt config 5",
                 vec![0, 1],
                 Some(5),

@@ -132,6 +132,7 @@ fn handover_step(payload: &Payload) -> Option<String> {
     let Payload::Command(command) = payload else { return None };
     match Command::decode(command.clone()).ok()?.operation? {
         Operation::Freeze(freeze) => Some(format!("began to hand over shard {}", freeze.shard)),
+        Operation::Track(track) => Some(format!("began to send shard {}", track.shard)),
         Operation::Insert(insert) => Some(format!("received data of shard {}", insert.shard)),
         Operation::Confirm(confirm) => Some(format!("confirmed the handover of shard {}", confirm.shard)),
         _ => None,

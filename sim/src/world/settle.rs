@@ -64,7 +64,10 @@ impl World {
         let found = by_shard(store.keys().map(|key| &key[..]));
         // A store without any data proves nothing, so it does not count as a check.
         self.judged("shard.no_leak", u64::from(!found.is_empty()));
-        leaked(&places::name(node), &owned, found)
+        let name = places::name(node);
+        let has_journal = store.keys().any(|key| crate::invariants::shards::is_journal(key));
+        leaked(&name, &owned, found)
+            .or_else(|| has_journal.then(|| format!("{name} keeps the journal of a finished copy")))
     }
 }
 

@@ -140,12 +140,13 @@ let heat = location.hash === "#requests" ? "requests" : "bytes"; // what the col
 /** Formats a per-minute request count as a per-second rate. */
 const perSecond = (requests) => `${short(requests / 60)} requests/s`;
 
-function shardState({ group, state, from, bytes: here, of_bytes: whole }) {
+function shardState({ group, state, from, bytes: here, of_bytes: whole, copied_bytes: copied }) {
   if (group == null) return "unassigned";
   if (state == null) return "its group is not responding";
   if (state === "Serving") return "serving";
-  if (state === "Leaving") return `served by group ${from} until the migration starts`;
-  const part = whole ? `, ${Math.min(100, Math.floor(100 * here / whole))} % copied` : "";
+  const progress = (done, total) => total ? `, ${Math.min(100, Math.floor(100 * done / total))} % copied` : "";
+  if (state === "Leaving") return `served by group ${from} while it migrates${progress(copied ?? 0, here)}`;
+  const part = progress(here, whole);
   return state === "Pulling" ? `migrating from group ${from}, unavailable${part}` : `serving; group ${from} has not deleted its old copy yet`;
 }
 
@@ -309,7 +310,7 @@ function askToMove(number) {
   const shard = view.shards[number];
   const group = Number(byId("target").value);
   ask(`Move shard ${number} from group ${shard.group} to group ${group}?`,
-    `The shard is unavailable while its data (${bytes(shard.of_bytes ?? shard.bytes)}) is copied. It will be pinned to group ${group}.`,
+    `The shard is served while its data (${bytes(shard.of_bytes ?? shard.bytes)}) is copied. It will be pinned to group ${group}.`,
     "Move", { move: { shard: number, group } });
 }
 

@@ -68,6 +68,8 @@ pub(super) struct Shard {
     requests: u64,
     /// How large it is at the group that it comes from.
     of_bytes: Option<u64>,
+    /// How much of it the new owner has copied.
+    copied_bytes: Option<u64>,
     pinned: bool,
 }
 
@@ -154,6 +156,7 @@ pub(super) fn shards(found: &ClusterStatus) -> Vec<Shard> {
             bytes: here.map_or(0, |here| here.bytes),
             requests: requests.get(&shard).copied().unwrap_or_default(),
             of_bytes: of(from, shard, &["BePulling"]).map(|there| there.bytes),
+            copied_bytes: of(placement.owner, shard, &["Pulling"]).map(|here| here.bytes),
             pinned: placement.pinned,
         }
     };

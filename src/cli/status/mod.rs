@@ -74,7 +74,10 @@ impl StatusArgs {
             .chain(split_brain(report.nodes))
             .for_each(|notice| note(&notice));
         match self.list_shards {
-            true => output.rows(&SHARDS_HEADER, report.nodes.iter().flat_map(shard_rows).collect()),
+            true => output.rows(
+                &SHARDS_HEADER,
+                report.nodes.iter().flat_map(|node| shard_rows(node, report.nodes)).collect(),
+            ),
             false => Ok(()),
         }
     }

@@ -59,22 +59,38 @@ pub(super) fn notice(node: &Node) -> Option<String> {
     (!notices.is_empty()).then(|| format!("{}: {}", node.name(), notices.join("; ")))
 }
 
-/// Returns a row for each shard of the node's group, if the node is the leader.
-pub(super) fn shard_rows(node: &Node) -> Vec<Vec<String>> {
+/// Returns a row for each shard of the node's group, if the node is the leader. A shard that is being copied also shows
+/// its size at the source, which is one of `all`.
+pub(super) fn shard_rows(node: &Node, all: &[Node]) -> Vec<Vec<String>> {
     let leader = node.status().filter(|status| status.role == "leader");
     let Some((group, status)) = node.group.zip(leader) else { return Vec::new() };
     let row = |shard: &ShardStatus| {
+        let leaders = all.iter().filter_map(Node::status).filter(|status| status.role == "leader");
         vec![
             group.to_string(),
             shard.shard.to_string(),
             shard.state.clone(),
             shard.epoch.to_string(),
             shard.keys.to_string(),
-            ByteSize(shard.bytes).to_string(),
+            size(shard, leaders.flat_map(|status| &status.shards)),
             shard.requests.to_string(),
         ]
     };
     status.shards.iter().map(row).collect()
+}
+
+/// Formats the size of `shard`, as `12.0 MiB of 96.0 MiB` if it is being copied from one of `others`.
+fn size<'a>(shard: &ShardStatus, others: impl Iterator<Item = &'a ShardStatus>) -> String {
+    let is_source = |other: &&ShardStatus| {
+        shard.state == "Pulling"
+            && other.shard == shard.shard
+            && other.epoch < shard.epoch
+            && ["Leaving", "BePulling"].contains(&other.state.as_str())
+    };
+    match others.filter(is_source).max_by_key(|other| other.epoch) {
+        Some(source) => format!("{} of {}", ByteSize(shard.bytes), ByteSize(source.bytes)),
+        None => ByteSize(shard.bytes).to_string(),
+    }
 }
 
 /// Formats shards as `0-4`, or as `0-3, Pulling 4` if some are migrating.
@@ -93,6 +109,19 @@ fn shards_by_state(shards: &[ShardStatus]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn size_shows_the_progress_of_a_copy() {
+        let copy = |shard, epoch, state: &str, bytes| ShardStatus {
+            shard,
+            epoch,
+            state: state.to_owned(),
+            bytes,
+            ..ShardStatus::default()
+        };
+        let all = [copy(3, 1, "Leaving", 96), copy(3, 2, "Pulling", 12), copy(4, 2, "Pulling", 5)];
+        assert_eq!(all.each_ref().map(|shard| size(shard, all.iter())), ["96 B", "12 B of 96 B", "5 B"]);
+    }
 
     #[test]
     fn shards_that_do_not_serve_are_named_with_their_state() {

@@ -6,9 +6,10 @@
 //!   after a restore from a backup, the config has a lower number and possibly a different number of shards.
 //! - Each shard has its own session, which migrates with it. An operation keeps its sequence number across attempts at
 //!   the old and the new owner, so it takes effect at most once.
-//! - A migrating shard is served by its old owner until the new owner starts to pull it, so a request that reaches the
-//!   new owner too early is retried at the old one. While the shard is being pulled, its operations wait until their
-//!   deadline. Other shards are not affected.
+//! - A migrating shard is served by its old owner until the new owner has copied most of it, so a request that reaches
+//!   the new owner too early is retried at the old one. If the old owner is itself still receiving the shard, the request
+//!   goes to that group's source. While the shard is frozen, its operations poll the new owner until their deadline. Other
+//!   shards are not affected.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,7 +19,7 @@ use super::ctrler::ConfigCache;
 use super::group::{Attempt, Attempts, Context, Group, Request, Router};
 use super::members::named_members;
 use super::session::Session;
-use super::{Outcome, Refused, read_or_mutate};
+use super::{Outcome, Refused, Which, read_or_mutate};
 use crate::history::Operation;
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId, NodeId, ShardId};
@@ -26,6 +27,12 @@ use eraft_env::buggify::Point;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::{Config, Placement};
 use eraft_proto::kv as pb;
+
+/// A handover normally takes less than this. For so long, a request is retried at short intervals instead of backing off.
+const HANDOVER: Duration = Duration::from_millis(100);
+
+/// During a handover, a request pauses for the time that it has already waited, divided by this.
+const HANDOVER_PAUSE_DIVISOR: u32 = 4;
 
 pub(super) struct Shards {
     context: Arc<Context>,
@@ -40,6 +47,8 @@ struct Known {
     sessions: BTreeMap<ShardId, Arc<Session>>,
     /// What is known of the groups that had the shards before their owners, each with the epoch of the owner.
     lasts: BTreeMap<ShardId, (ConfigNum, Last)>,
+    /// The configs that assigned the shards to those groups, as far as they were needed.
+    earlier: BTreeMap<ShardId, Arc<Config>>,
 }
 
 /// A group that had a shard before its owner.
@@ -49,6 +58,8 @@ enum Last {
     MayServe,
     /// It has let the shard go, and will never serve it again in this epoch.
     HasLetGo,
+    /// It has not received the shard yet, so its own source is asked first.
+    IsPulling,
 }
 
 /// The group that is asked for a shard.
@@ -58,6 +69,8 @@ struct Asked {
     epoch: ConfigNum,
     /// Whether it is not the owner, but the group that had the shard before.
     is_last: bool,
+    /// Whether it is even the group before that one.
+    is_earlier: bool,
 }
 
 impl Shards {
@@ -179,10 +192,62 @@ impl Shards {
     fn asked(&self, config: &Config, shard: ShardId, last_takes: bool) -> Result<Asked, String> {
         let Placement { owner, epoch, source, .. } = config.placement(shard).copied().unwrap_or_default();
         let owner = owner.ok_or_else(|| format!("shard {shard} is not assigned to any group"))?;
-        let may_serve = last_takes && self.lock().lasts.get(&shard) == Some(&(epoch, Last::MayServe));
+        let state = self.lock().lasts.get(&shard).copied().filter(|(of, _)| last_takes && *of == epoch);
+        if state == Some((epoch, Last::IsPulling))
+            && let Some((id, addresses)) = self.earlier_owner(config, shard)
+        {
+            let group = self.group_at(config, id, &addresses);
+            return Ok(Asked { group, epoch, is_last: true, is_earlier: true });
+        }
+        let may_serve = state == Some((epoch, Last::MayServe));
         let last =
             source.map(|source| source.group).filter(|last| may_serve && config.addresses(*last).is_some());
-        Ok(Asked { group: self.group(config, last.unwrap_or(owner))?, epoch, is_last: last.is_some() })
+        let group = self.group(config, last.unwrap_or(owner))?;
+        Ok(Asked { group, epoch, is_last: last.is_some(), is_earlier: false })
+    }
+
+    /// The source of the previous owner of `shard`, if the config that names it has been fetched.
+    fn earlier_owner(&self, config: &Config, shard: ShardId) -> Option<(GroupId, Addresses)> {
+        let since = config.placement(shard)?.source?.epoch;
+        let earlier = self.lock().earlier.get(&shard).filter(|earlier| earlier.num == since)?.clone();
+        let id = earlier.placement(shard)?.source?.group;
+        Some((id, config.addresses(id).or(earlier.addresses(id))?.clone()))
+    }
+
+    /// Turns to the source of the previous owner of `shard`, which has not received the shard yet. Returns whether there
+    /// is such a group.
+    async fn turn_to_earlier(&self, config: &Config, shard: ShardId, deadline: Moment) -> bool {
+        let Placement { epoch, source, .. } = config.placement(shard).copied().unwrap_or_default();
+        let since = source.map(|source| source.epoch).unwrap_or_default();
+        if self.lock().earlier.get(&shard).is_none_or(|earlier| earlier.num != since) {
+            let clock = self.context.clock();
+            let within =
+                Duration::from_millis(self.context.options.attempt_ms).min(deadline.since(clock.now()));
+            if let Some(Outcome::Ok(found)) =
+                clock.timeout(within, self.configs.ctrlers().query(Which::Num(since))).await
+            {
+                self.lock().earlier.extend(found.config.map(|earlier| (shard, Arc::new(earlier))));
+            }
+        }
+        let turns = self.earlier_owner(config, shard).is_some();
+        if turns {
+            self.lock().lasts.insert(shard, (epoch, Last::IsPulling));
+        }
+        turns
+    }
+
+    /// Pauses briefly for a shard that no group serves at the moment. `since` is the time of the request's first such
+    /// pause. Returns false without pausing once the request has waited for longer than a handover takes.
+    async fn await_handover(&self, since: &mut Option<Moment>, deadline: Moment) -> bool {
+        let clock = self.context.clock();
+        let now = clock.now();
+        let waited = now.since(*since.get_or_insert(now));
+        if waited >= HANDOVER {
+            return false;
+        }
+        let least = Duration::from_millis(self.context.options.backoff_ms.0.max(1));
+        clock.sleep(least.max(waited / HANDOVER_PAUSE_DIVISOR).min(deadline.since(now))).await;
+        true
     }
 
     /// Turns to the group that had `shard` before, if there is one that may still serve it. Returns whether there is.
@@ -210,19 +275,24 @@ impl Shards {
     /// Connects to the group `id`.
     fn group(&self, config: &Config, id: GroupId) -> Result<Arc<Group>, String> {
         let addresses = config.addresses(id).ok_or_else(|| format!("group {id} has no addresses"))?;
+        Ok(self.group_at(config, id, addresses))
+    }
+
+    /// Connects to the group `id` at `addresses`, and disconnects from the other groups that `config` does not list.
+    fn group_at(&self, config: &Config, id: GroupId, addresses: &Addresses) -> Arc<Group> {
         let is_forgotten = self.context.surroundings.buggify.forces(Point::ForgottenGroup);
         if let Some((known, group)) = self.lock().groups.get(&id)
             && known == addresses
             && !is_forgotten
         {
-            return Ok(group.clone());
+            return group.clone();
         }
         let members = named_members(addresses, &self.context.surroundings.link);
         let group = Arc::new(Group::new(self.context.clone(), &members));
         let mut known = self.lock();
         known.groups.retain(|group, _| config.addresses(*group).is_some());
         known.groups.insert(id, (addresses.clone(), group.clone()));
-        Ok(group)
+        group
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -245,12 +315,14 @@ impl Router for Shards {
         let mut unanswered = 0;
         // False once every node of the shard's previous owner has permanently rejected this request.
         let mut last_takes = true;
+        let mut frozen_since = None;
+        let mut polled: Option<(Arc<Group>, NodeId)> = None;
         while attempts.has_time() {
             if config.placement(shard).is_none() {
                 attempts.note(format!("there is no shard {shard}"));
                 return attempts.turned_down();
             }
-            let Asked { group, epoch, is_last } = match self.asked(&config, shard, last_takes) {
+            let Asked { group, epoch, is_last, is_earlier } = match self.asked(&config, shard, last_takes) {
                 Ok(asked) => asked,
                 Err(detail) => {
                     attempts.note(detail);
@@ -260,7 +332,8 @@ impl Router for Shards {
                 }
             };
             let first = group.first_for(request);
-            let node = next.take().unwrap_or(first);
+            let again = polled.take().filter(|(polled, _)| Arc::ptr_eq(polled, &group)).map(|(_, node)| node);
+            let node = next.take().or(again).unwrap_or(first);
             match attempts.at(&group, node).await {
                 Attempt::Ended(outcome) if !attempts.is_barred(&group) => return outcome,
                 // None of the group's nodes ever takes this request. Perhaps others are at its addresses.
@@ -276,8 +349,19 @@ impl Router for Shards {
                 Attempt::Again(Some(referral)) if is_last => {
                     next = Some(attempts.follow(&group, node, Some(referral)).await);
                 }
-                Attempt::Elsewhere(theirs) if is_last && theirs >= epoch => {
+                Attempt::Elsewhere(theirs) if is_last && !is_earlier && theirs >= epoch => {
                     self.turn_to_owner(shard, Some(epoch))
+                }
+                // The shard was reassigned before this group had received it, or the group before it has just frozen it.
+                Attempt::Elsewhere(_) | Attempt::NotArrived if is_last => {
+                    if !is_earlier && self.turn_to_earlier(&config, shard, deadline).await {
+                        continue;
+                    }
+                    self.turn_to_owner(shard, None);
+                    if !self.await_handover(&mut frozen_since, deadline).await {
+                        attempts.pause().await;
+                        config = self.newer_than(&config, deadline).await;
+                    }
                 }
                 // It does not serve the shard now. It may later, if its nodes elect a leader, or if they are behind. Or the
                 // config is behind, and the group is at other addresses.
@@ -318,8 +402,13 @@ impl Router for Shards {
                 }
                 // The owner has not got the shard yet, or does not even know that it is the owner.
                 Attempt::Elsewhere(_) | Attempt::NotArrived => {
-                    if !(last_takes && self.turn_to_last(&config, shard)) {
-                        attempts.pause().await;
+                    if last_takes && self.turn_to_last(&config, shard) {
+                        continue;
+                    }
+                    // Asking the same node again saves a redirect, which would back off.
+                    match self.await_handover(&mut frozen_since, deadline).await {
+                        true => polled = Some((group, node)),
+                        false => attempts.pause().await,
                     }
                 }
                 Attempt::OtherShard => {

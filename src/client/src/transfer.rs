@@ -24,7 +24,8 @@ pub struct Handover {
 
 impl Client {
     /// Pulls the next chunk of `shard` from any member of this group, which is the source of `handover`.
-    /// A chunk has at most `pairs_max` pairs, unless that is 0.
+    /// A chunk has at most `pairs_max` pairs, unless that is 0. Also returns the number of client requests that the
+    /// answering node has served.
     #[doc(hidden)]
     pub async fn pull(
         &self,
@@ -32,7 +33,8 @@ impl Client {
         handover: Handover,
         after: &[u8],
         pairs_max: u64,
-    ) -> Outcome<pb::pulled::What> {
+        live: Option<pb::LivePull>,
+    ) -> Outcome<(pb::pulled::What, u64)> {
         let Handover { source, by, sender, expected } = handover;
         let pull = pb::Pull {
             shard: shard.0,
@@ -42,14 +44,15 @@ impl Client {
             pairs_max,
             sender: Some(sender),
             expected,
+            live,
         };
         self.ask_source(request::Operation::Pull(pull)).await.and_then(|done| match done.result {
-            Some(done::Result::Pulled(pb::Pulled { what: Some(what) })) => {
+            Some(done::Result::Pulled(pb::Pulled { what: Some(what), client_requests })) => {
                 if let pb::pulled::What::NotYet(_) = &what {
                     let group = self.one_group().0;
                     group.turn(group.first()); // this member is behind, so ask another one next time
                 }
-                Outcome::Ok(what)
+                Outcome::Ok((what, client_requests))
             }
             other => unexpected(&other),
         })

@@ -78,6 +78,10 @@ points! {
     OldMember = "shards.old_member",
         "A group stops serving outgoing shards as soon as it adopts a config, as it does when a member runs \
          an older version.";
+    OldProtocol = "shards.old_protocol",
+        "A shard is frozen for the whole of its copy, as it is when a member does not support live migration.";
+    RepeatedChunk = "shards.repeated_chunk",
+        "The first chunk of a live copy is proposed again after each later one, as if it had been delayed.";
     StaleRoute = "router.stale_config",
         "A client keeps routing with its cached config although the config is out of date.";
     ForgottenGroup = "router.forgotten_group",

@@ -112,14 +112,19 @@ impl NoLoss {
         }
     }
 
-    /// Checks a deletion: it may remove only the data that it names, and only after the new owner has it.
+    /// Checks a deletion: it may remove only the data that it names, and only after the new owner has it. An incomplete
+    /// copy may be deleted too, while its source has all of the data.
     fn deletes(&mut self, step: &Step<'_>, delete: &pb::Delete) -> Result<(), String> {
         let shard = ShardId(delete.shard);
         let removed = step.batch.writes.iter().filter(|(_, value)| value.is_none());
         for key in removed.filter_map(|(key, _)| DataKey::of(key)) {
             self.judged += 1;
             let tenure = step.before.of(key.shard).iter().find(|tenure| tenure.born == key.born);
-            if key.shard != shard || key.born != delete.born || !tenure.is_some_and(is_deleting) {
+            let is_spare = |tenure: &pb::Tenure| {
+                let source = tenure.source.and_then(|source| step.tenure(shard, &source));
+                is_deleting(tenure) || (!is_here(tenure) && source.is_some_and(is_here))
+            };
+            if key.shard != shard || key.born != delete.born || !tenure.is_some_and(is_spare) {
                 return Err(format!(
                     "g{} deletes a key of shard {} born in config {}, told to delete shard {shard} born in config {}",
                     step.group, key.shard, key.born, delete.born

@@ -32,6 +32,8 @@ pub struct Known {
     pub adopted: ConfigNum,
     /// Its tenures of each shard, oldest first.
     pub tenures: BTreeMap<ShardId, Vec<pb::Tenure>>,
+    /// The number of entries in each journal, by its key.
+    journals: BTreeMap<Vec<u8>, u64>,
     /// The last entry that was looked at.
     seen: Index,
     /// Whether its shards are at rest, arriving or leaving.
@@ -125,6 +127,12 @@ impl Known {
         self.placement
     }
 
+    /// Whether a shard of this group has changed since another group began to copy it.
+    #[doc(hidden)] // shared with the simulator
+    pub fn has_changed_during_copy(&self) -> bool {
+        self.journals.values().any(|entries| *entries > 0)
+    }
+
     fn write(&mut self, batch: &Batch) {
         for (key, value) in &batch.writes {
             if key == ADOPTED_KEY {
@@ -133,6 +141,11 @@ impl Known {
             } else if let Some(shard) = shard_of_tenures(key) {
                 let tenures = value.as_deref().and_then(|value| pb::Tenures::decode(value).ok());
                 self.tenures.insert(shard, tenures.unwrap_or_default().tenures);
+            } else if key.starts_with(b"m/") {
+                match value.as_deref().and_then(|value| pb::Journal::decode(value).ok()) {
+                    Some(journal) => self.journals.insert(key.clone(), journal.entries),
+                    None => self.journals.remove(key),
+                };
             }
         }
         let tenures = || self.tenures.values().flatten();
@@ -147,6 +160,12 @@ impl Known {
 fn shard_of_tenures(key: &[u8]) -> Option<ShardId> {
     let shard = key.strip_prefix(TENURES_PREFIX)?.try_into().map(u16::from_be_bytes).ok()?;
     Some(ShardId(u64::from(shard)))
+}
+
+/// Whether a key of the state store belongs to the journal of a live copy.
+#[doc(hidden)] // shared with the simulator
+pub fn is_journal(key: &[u8]) -> bool {
+    key.starts_with(b"m/") || key.starts_with(b"x/")
 }
 
 /// Whether all data of the tenure has arrived.

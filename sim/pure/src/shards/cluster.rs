@@ -6,7 +6,9 @@ use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{CtrlerAnswer, CtrlerQuery};
 use eraft_machine::kv::KvReply;
-use eraft_machine::shardkv::{Answered, Follow, Pulled, Question, ShardAnswer, ShardQuery, ShardReply};
+use eraft_machine::shardkv::{
+    Answered, Follow, LIVE_START, Pulled, Question, ShardAnswer, ShardQuery, ShardReply,
+};
 use eraft_machine::view::PageLimit;
 use eraft_proto::ctrler::{self as pb, change::Change as Of};
 use eraft_proto::kv::RefusedReason;
@@ -100,6 +102,7 @@ impl Cluster {
         let touched = match &operation {
             Operation::Adopt(_) => None,
             Operation::Freeze(freeze) => Some(freeze.shard),
+            Operation::Track(track) => Some(track.shard),
             Operation::Insert(insert) => Some(insert.shard),
             Operation::Confirm(confirm) => Some(confirm.shard),
             Operation::Told(confirmed) => Some(confirmed.shard),
@@ -172,7 +175,7 @@ impl Cluster {
 
     /// Handles a request from another group in the group at index `source`, and returns the reply and whether
     /// anything was written. A pull is answered from the stale state `behind`, if given. If the shard is
-    /// still being served in that state, the leader freezes it and then replies.
+    /// still being served in that state, the leader freezes it or seals its journal, and then replies.
     pub fn answer(
         &mut self,
         source: usize,
@@ -187,6 +190,9 @@ impl Cluster {
             }
             Question::Pull { shard, epoch, by, after } => {
                 let limit = PageLimit { pairs_max, bytes_max: usize::MAX };
+                let is_live =
+                    [source, place_of(by.group)].iter().all(|place| self.seen[*place].group.is_live);
+                let after = if is_live && after.is_empty() { LIVE_START.to_vec() } else { after };
                 let pull = ShardQuery::Pull { shard, epoch, by, after, limit };
                 let group = &self.seen[source].group;
                 let mut answer = group.read_at(behind.unwrap_or(&group.map), &pull);
@@ -228,6 +234,7 @@ impl Cluster {
                 Follow::Ask(query) => answer = self.ask(&query, behind)?,
                 Follow::Adopt(mut adopt) => {
                     adopt.until_pulled = group.until_pulled && follower.may_serve_until_pulled(past);
+                    adopt.live = adopt.until_pulled && group.is_live;
                     return Ok(Some(Operation::Adopt(adopt)));
                 }
             }

@@ -34,6 +34,8 @@ pub struct Group {
     pub index: u64,
     /// Whether all members support serving a shard until its new owner pulls it.
     pub until_pulled: bool,
+    /// Whether all members support live migration.
+    pub(crate) is_live: bool,
     machine: ShardMachine,
 }
 
@@ -46,7 +48,7 @@ impl Group {
 
     pub(super) fn with_limits(id: GroupId, limits: KvLimits, mutants: Mutants) -> Self {
         let machine = ShardMachine::new(id, limits, mutants).expect("these limits are valid");
-        Self { id, map: Map::new(), index: 0, until_pulled: true, machine }
+        Self { id, map: Map::new(), index: 0, until_pulled: true, is_live: false, machine }
     }
 
     /// Commits and applies an entry. Returns the reply, and whether anything was written; an error if the state cannot

@@ -18,6 +18,7 @@ use eraft_machine::shardkv::{Held, ShardState};
 
 use super::clients::Wrong;
 use super::group::{Group, is_served, is_whole};
+use crate::invariants::shards::is_journal;
 
 /// A group, with its most recently observed state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -216,6 +217,12 @@ pub fn settled(all: &[Seen], config: &Config) -> Result<(), Wrong> {
             }
         }
         stored(seen)?;
+        if seen.group.map.keys().any(|key| is_journal(key)) {
+            return Err((
+                "shard.gc",
+                format!("group {} keeps the journal of a finished copy", seen.group.id),
+            ));
+        }
     }
     for (shard, placement) in config.placements() {
         let is_served = all.iter().any(|seen| seen.of(shard).any(|held| is_served(held.state)));

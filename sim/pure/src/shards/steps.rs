@@ -31,6 +31,9 @@ pub struct Setup {
     pub(super) pairs_max: u32,
     pub(super) per_source_max: u32,
     pub(super) history_configs: u32,
+    /// A bit for each group that supports live migration, from the lowest.
+    #[serde(default)]
+    pub(super) live_groups: u64,
 }
 
 /// The action of a step. Groups and clients are numbered from 1. `stale` selects the lagging controller replica.
@@ -136,6 +139,7 @@ impl Setup {
             pairs_max: swarm.pairs_max as u32,
             per_source_max: swarm.per_source_max as u32,
             history_configs: swarm.history_configs as u32,
+            live_groups: swarm.live_groups,
         }
     }
 
@@ -146,6 +150,7 @@ impl Setup {
         (swarm.groups, swarm.shards, swarm.clients) = (self.groups, self.shards, self.clients);
         (swarm.pairs_max, swarm.per_source_max) = (self.pairs_max as usize, self.per_source_max as usize);
         swarm.history_configs = self.history_configs.into();
+        swarm.live_groups = self.live_groups;
         World::with(swarm, dice, mutants)
     }
 

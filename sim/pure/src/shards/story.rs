@@ -31,7 +31,7 @@ pub(crate) fn lanes(groups: u64, clients: u64) -> Vec<String> {
 }
 
 pub(super) fn begin(setup: &Setup) -> Story {
-    let Setup { groups, shards, clients, pairs_max, per_source_max, history_configs } = *setup;
+    let Setup { groups, shards, clients, pairs_max, per_source_max, history_configs, .. } = *setup;
     let text = format!(
         "{}, none of which has joined, and {}; pairs_max = {pairs_max}; per_source_max = {per_source_max}; \
          history_configs = {history_configs}",
@@ -87,6 +87,7 @@ fn entry(operation: &Operation) -> (&'static str, Option<u64>, String) {
         }
         Operation::Client(client) => ("Client", client.shard, "a client command for".to_owned()),
         Operation::Freeze(freeze) => ("Freeze", freeze.shard, "the freeze of".to_owned()),
+        Operation::Track(track) => ("Track", track.shard, "a journal seal of".to_owned()),
         Operation::Insert(insert) => {
             let chunk = insert.chunk.as_ref();
             let which = if chunk.is_some_and(|chunk| chunk.whole.is_some()) { "the last" } else { "a" };

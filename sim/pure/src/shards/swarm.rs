@@ -57,6 +57,8 @@ pub(super) struct Swarm {
     /// The percentage of configurations adopted while all members of the group support serving a shard until
     /// it is pulled.
     pub until_pulled_percent: usize,
+    /// A bit for each group that supports live migration, from the lowest.
+    pub live_groups: u64,
     table: Vec<Action>,
 }
 
@@ -91,6 +93,8 @@ impl Swarm {
             per_source_max: dice.pick(&[1, 2, 8]),
             history_configs: dice.pick(&[0, 0, 2, 100]),
             until_pulled_percent: dice.pick(&[0, 50, 100, 100]),
+            // A separate generator, so that a seed has the same actions with either protocol.
+            live_groups: Dice::new(dice.clone().below(1 << 30) as u64).pick(&[0, 0b1101, 0b1111, 0b1111]),
             table,
         }
     }

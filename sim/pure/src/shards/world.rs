@@ -77,9 +77,14 @@ impl World {
 
     pub fn with(swarm: Swarm, dice: Dice, mutants: Mutants) -> Self {
         let worker = Worker { under_way: BTreeSet::new(), behind: None, is_up: true };
+        let mut cluster =
+            Cluster::new(swarm.groups, swarm.shards, swarm.history_configs, mutants).with_premises();
+        for (place, seen) in cluster.seen.iter_mut().enumerate() {
+            seen.group.is_live = swarm.live_groups >> place & 1 == 1;
+        }
         Self {
             stats: Stats::default(),
-            cluster: Cluster::new(swarm.groups, swarm.shards, swarm.history_configs, mutants).with_premises(),
+            cluster,
             workers: vec![worker; swarm.groups as usize],
             mail: VecDeque::new(),
             known: BTreeMap::new(),

@@ -31,6 +31,8 @@ const HARMLESS_POINTS: &[Point] = &[
     Point::RepeatedConfirm,
     Point::LateConfig,
     Point::OldMember,
+    Point::OldProtocol,
+    Point::RepeatedChunk,
     Point::BootstrapWithoutId,
 ];
 
@@ -98,6 +100,23 @@ pub(crate) fn has_fixed_settings(plan: &Plan) -> bool {
 /// Whether a node's wall clock may be ahead of the true time.
 pub(super) fn has_clock_faults(plan: &Plan) -> bool {
     plan.faults.iter().any(|fault| matches!(fault.kind(), FaultKind::ClockSkew | FaultKind::ClockJump))
+}
+
+/// Returns the time until which nothing in the plan can prolong the freeze of a migrating shard.
+pub(super) fn handovers_undisturbed_until(plan: &Plan) -> Duration {
+    use FaultKind as K;
+    let is_harmless = |id: &String| {
+        let mut points =
+            HARMLESS_POINTS.iter().filter(|point| ![Point::LostChunk, Point::OldProtocol].contains(point));
+        points.any(|point| point.id() == id)
+    };
+    if !plan.steps.is_empty() || !plan.configuration.buggify.keys().all(is_harmless) {
+        return Duration::ZERO;
+    }
+    let disturbs = |fault: &&FaultEvent| {
+        !matches!(fault.kind(), K::OpsJoin | K::OpsLeave | K::OpsMove | K::OpsUnpin | K::OpsRollback)
+    };
+    plan.faults.iter().filter(disturbs).map(|fault| Duration::from_millis(fault.at_ms)).min().unwrap_or(NEVER)
 }
 
 /// Returns the disturbances that follow from the plan alone.

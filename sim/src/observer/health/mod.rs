@@ -8,6 +8,7 @@ mod compaction;
 mod disturbances;
 mod failover;
 mod flow_control;
+mod handover;
 mod impact;
 mod leadership;
 mod sessions;
@@ -27,8 +28,8 @@ use super::{State, Watcher};
 use crate::outcome::Violation;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::{
-    AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_LEADER,
-    RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_SESSIONS, occasions_key,
+    AVAILABILITY_CATCH_UP, AVAILABILITY_CLIENTS, AVAILABILITY_FAILOVER, AVAILABILITY_HANDOVER,
+    AVAILABILITY_LEADER, RESOURCE_FLOW_CONTROL, RESOURCE_LOG, RESOURCE_SESSIONS, occasions_key,
 };
 use crate::scenario::places::{self, Place};
 use crate::schedule::{FaultEvent, Plan};
@@ -39,6 +40,7 @@ use compaction::Compaction;
 use disturbances::{Disturbances, Subject};
 use failover::{Exit, Failovers};
 use flow_control::FlowControl;
+use handover::Handovers;
 pub(crate) use impact::has_fixed_settings;
 use leadership::Leadership;
 use sessions::Sessions;
@@ -54,6 +56,7 @@ pub(super) struct Health {
     /// The groups that have given a shard to another group.
     former_owners: BTreeSet<Place>,
     flow_control: FlowControl,
+    handovers: Handovers,
     /// `None` if the settings may change during the run.
     compaction: Option<Compaction>,
     sessions: Option<Sessions>,
@@ -75,6 +78,7 @@ impl Health {
             failovers: Failovers::default(),
             former_owners: BTreeSet::new(),
             flow_control: FlowControl::default(),
+            handovers: Handovers::new(impact::handovers_undisturbed_until(plan), &Bounds::new(configuration)),
             compaction: is_fixed.then(|| Compaction::new(configuration)),
             sessions: is_fixed.then(|| Sessions::new(&configuration.cluster, true_epoch)),
             usage: BTreeMap::new(),
@@ -117,6 +121,9 @@ impl Health {
                 }
             }
             Event::Applied { entry, batch, .. } => {
+                if self.disturbances.is_fault_phase() {
+                    enabled(self.handovers.applied(now, Place::of(node), entry, batch))?;
+                }
                 if let Some(sessions) = &mut self.sessions {
                     enabled(sessions.applied(now, Place::of(node), entry, batch))?;
                 }
@@ -148,6 +155,7 @@ impl Health {
             (AVAILABILITY_CLIENTS, self.clients.judged, Some(self.clients.operations)),
             (AVAILABILITY_CATCH_UP, sum(|group| group.catch_ups), None),
             (AVAILABILITY_FAILOVER, self.failovers.judged, None),
+            (AVAILABILITY_HANDOVER, self.handovers.judged, None),
             (RESOURCE_FLOW_CONTROL, self.flow_control.judged, None),
             (RESOURCE_LOG, self.compaction.as_ref().map_or(0, |compaction| compaction.judged), None),
             (RESOURCE_SESSIONS, self.sessions.as_ref().map_or(0, |sessions| sessions.judged), None),

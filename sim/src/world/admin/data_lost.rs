@@ -64,7 +64,9 @@ impl World {
         };
         // The controllers can tell the empty group from the lost one only if they have recorded its identity.
         let is_registered = self.identities_of(first).of_group().id != 0 && self.knows_of_recovery(first);
-        let lost = self.watcher.shards().get(&group).and_then(|known| lost_shards(&known.tenures));
+        // The next owner keeps what it has copied, and a deletion cannot stand for the return of an old value.
+        let known = self.watcher.shards().remove(&group).filter(|known| !known.has_changed_during_copy());
+        let lost = known.and_then(|known| lost_shards(&known.tenures));
         let is_possible = is_registered && config.groups.contains_key(&group) && !self.has_lost_a_group();
         let Some(lost) = lost.filter(|_| is_possible && !self.may_have_outsiders()) else { return false };
 

@@ -399,6 +399,23 @@ catalogue! {
         "A group adopts no new config while any shard is migrating, so one unavailable source blocks all \
          later migrations.",
         seen in "eRaft, kophy/6.824#3";
+    ShardkvLiveWriteLost = "shardkv"."live_write_lost", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "A value that is written while its shard is being copied is not sent to the new owner again.",
+        seen in "a hazard of every pre-copy migration; no public report known";
+    ShardkvLiveDeleteLost = "shardkv"."live_delete_lost", caught by "shard.no_loss"
+        at [Unit, Core, Simulation],
+        "A key that is deleted while its shard is being copied reappears at the new owner.",
+        seen in "a hazard of every pre-copy migration; no public report known";
+    ShardkvLiveStaleChunk = "shardkv"."live_stale_chunk", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "The new owner inserts a delayed or duplicated chunk, which overwrites newer values.",
+        seen in "a hazard of every pre-copy migration; no public report known";
+    ShardkvLiveSessionsEarly = "shardkv"."live_sessions_early", caught by "shard.no_loss"
+        at [Unit, Core, Model, Simulation],
+        "Client sessions are copied only with the bulk of a shard, so the new owner lacks the replies to \
+         later requests.",
+        seen in "a hazard of every pre-copy migration; no public report known";
 
     RoomStaysShort = "room"."stays_short", caught by "sim.script" at [Simulation],
         "A group that ran low on disk space continues to reject writes after space is freed.",

@@ -210,3 +210,27 @@ async fn config_fetch_moves_on_from_a_silent_controller() {
     shards.newer_than(&stale, shards.context.deadline_within(20)).await;
     assert_eq!(shards.configs.ctrlers().one_group().0.first(), NodeId(2));
 }
+
+/// The shard went from group 100 to 101 and then to 102, and the latest config no longer lists group 100.
+#[tokio::test]
+async fn send_finds_the_source_of_a_previous_owner_that_is_still_pulling() {
+    let nodes = [
+        start_node(|_| got("100")).await,
+        start_node(|_| refused(RefusedReason::RefusedElsewhere, "still pulling", 2)).await,
+        start_node(|_| refused(RefusedReason::RefusedNotArrived, "not here yet", 3)).await,
+    ];
+    let addresses = nodes.map(|address| address.to_string().parse().expect("an address"));
+    let mut groups: BTreeMap<GroupId, Addresses> = (100..).map(GroupId).zip(addresses).collect();
+    let earlier = pulled_from(GroupId(100), config(2, 1, GroupId(101), &groups));
+    groups.remove(&GroupId(100));
+    let mut latest = config(3, 1, GroupId(102), &groups);
+    latest.shards[0].source = Some(Source { group: GroupId(101), epoch: ConfigNum(2) });
+    let ctrler = start_node(move |request| {
+        let Some(request::Operation::Query(query)) = &request.operation else { panic!("{request:?}") };
+        let is_earlier = query.which == Some(eraft_proto::ctrler::query::Which::Num(2));
+        let config = Some(if is_earlier { &earlier } else { &latest }.into());
+        answered(done::Result::Query(Answer { config, latest: 3, oldest: 1, ..Answer::default() }))
+    });
+    let client = Client::sharded(options(ctrler.await), surroundings(), None);
+    assert_eq!(get(&client, 0).await, "100");
+}

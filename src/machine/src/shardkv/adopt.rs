@@ -62,6 +62,9 @@ impl ShardMachine {
             if adopt.until_pulled {
                 tenures.serve_until_pulled(&before);
             }
+            if adopt.live {
+                tenures.serve_while_reachable(&before, self.group, placement);
+            }
             tenures.locate(&config);
             save_tenures(shard, &before, &tenures, &mut changes);
         }

@@ -108,6 +108,9 @@ impl ShardMachine {
                 "this group is not pulling the shard, or has not stored the previous chunk yet".to_owned(),
             ));
         };
+        if let Some(chunk) = Self::salvage(view, shard, by, here, after)? {
+            return Ok(Pulled::Chunk(chunk));
+        }
         // The sessions may have arrived without their table, whose key sorts after theirs.
         let prefix = data_prefix(shard, by.epoch);
         let (key, table) = table_of(count_open(&Within::new(view, &prefix))?);

@@ -1,10 +1,12 @@
 //! The chunks in which a shard's data is migrated, with their size limits and checksums.
 //!
-//! Invariants: the keys of a chunk ascend, and all are greater than the key after which the chunk begins. The checksum
-//! covers every byte of the chunk, its shard, and the tenure that it is for.
+//! Invariants: except in a live copy, the keys of a chunk ascend, and all are greater than the key after which the chunk
+//! begins. The checksum covers every byte of the chunk, its shard, and the tenure that it is for.
 
+use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::live::encode_cursor;
 use super::migrate::TenureId;
 use crate::Content;
 use crate::view::{PageLimit, Pair};
@@ -27,12 +29,38 @@ pub(super) fn pack(
     pairs: Vec<Pair>,
     whole: Option<(Content, u64)>,
 ) -> pb::Chunk {
+    build(shard, by, after, pairs, None, whole)
+}
+
+/// Packs the chunk of a live copy that follows `cursor`.
+pub(super) fn pack_live(
+    shard: ShardId,
+    by: TenureId,
+    cursor: &pb::CopyCursor,
+    pairs: Vec<Pair>,
+    live: pb::LiveChunk,
+    whole: Option<(Content, u64)>,
+) -> pb::Chunk {
+    // Before the first chunk, the next owner does not know whether the copy will be live, and has no cursor.
+    let after = if *cursor == pb::CopyCursor::default() { Vec::new() } else { encode_cursor(cursor) };
+    build(shard, by, &after, pairs, Some(Box::new(live)), whole)
+}
+
+fn build(
+    shard: ShardId,
+    by: TenureId,
+    after: &[u8],
+    pairs: Vec<Pair>,
+    live: Option<Box<pb::LiveChunk>>,
+    whole: Option<(Content, u64)>,
+) -> pb::Chunk {
     let pair = |(key, value): Pair| pb::Pair { key: key.into(), value: value.into() };
     let mut chunk = pb::Chunk {
         after: after.to_vec().into(),
         pairs: pairs.into_iter().map(pair).collect(),
         whole: whole.map(|(content, position)| pb::Whole { content: Some(content.into()), position }),
         checksum: 0,
+        live,
     };
     chunk.checksum = checksum(shard, by, &chunk);
     chunk
@@ -42,6 +70,9 @@ pub(super) fn pack(
 pub(super) fn check(shard: ShardId, by: TenureId, chunk: &pb::Chunk) -> Result<(), &'static str> {
     if chunk.checksum != checksum(shard, by, chunk) {
         return Err("the chunk's checksum does not match");
+    }
+    if chunk.live.is_some() {
+        return Ok(());
     }
     let keys = std::iter::once(&chunk.after).chain(chunk.pairs.iter().map(|pair| &pair.key));
     if !keys.is_sorted_by(|left, right| left < right) {
@@ -73,6 +104,9 @@ fn checksum(shard: ShardId, by: TenureId, chunk: &pb::Chunk) -> u64 {
         for part in [content.hash, content.keys, content.bytes, whole.position] {
             number(&mut hasher, part);
         }
+    }
+    if let Some(live) = &chunk.live {
+        hasher.update(&live.encode_to_vec());
     }
     hasher.digest()
 }

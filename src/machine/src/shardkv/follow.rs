@@ -157,7 +157,7 @@ const OTHERS: &str = "--ctrlers names another cluster, or the controllers have l
 /// immediately freezes the shards that the group loses, which members of every version support.
 pub fn adopt(config: &Config, oldest: ConfigNum) -> pb::Adopt {
     let config = proto::ctrler::Config::from(config).encode_to_vec().into();
-    pb::Adopt { config, oldest: oldest.0, until_pulled: false }
+    pb::Adopt { config, oldest: oldest.0, until_pulled: false, live: false }
 }
 
 #[cfg(test)]

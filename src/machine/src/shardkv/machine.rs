@@ -10,6 +10,7 @@
 use prost::Message as _;
 
 use super::chunk::check;
+use super::live::{Journal, clearing};
 use super::migrate::{ChunkSummary, NotServed, Stage, TenureId, Tenures};
 use super::query::{ShardAnswer, ShardQuery};
 use super::record::{Adopted, damaged, data_prefix, load_adopted, load_tenures, save_tenures};
@@ -28,6 +29,9 @@ pub const DELETE_PAIRS_MAX: usize = 1 << 10;
 
 /// A deletion step ends once it has read this many bytes.
 pub const DELETE_BYTES_MAX: usize = 1 << 20;
+
+pub(super) const DELETE_LIMIT: PageLimit =
+    PageLimit { pairs_max: DELETE_PAIRS_MAX, bytes_max: DELETE_BYTES_MAX };
 
 /// The error for a key that belongs to another shard. Do not change it: clients recognize it by its text, which is also
 /// part of the replicated state.
@@ -53,14 +57,16 @@ pub enum ShardReply {
     NotServed {
         /// The reason.
         why: NotServed,
-        /// The config that this group has adopted.
+        /// The config that this group has adopted. If the group is still pulling the shard, the last one that assigned
+        /// the shard to it.
         config: ConfigNum,
     },
     /// The reply to a proposed config: the config that is adopted after this entry.
     Adopted(ConfigNum),
     /// The reply to a chunk: whether this entry has added it.
     Inserted(bool),
-    /// The reply to any other migration step: the step was completed by this entry or an earlier one.
+    /// The reply to any other migration step: the step was completed by this entry or an earlier one. For the
+    /// last chunk of a live copy, it means that the checksums differ and the copy restarts.
     Done,
     /// Nothing was done, for this reason.
     Refused(String),
@@ -95,7 +101,9 @@ impl ShardMachine {
         let before = tenures.clone();
         let tenure = match tenures.served(true, self.mutants) {
             Ok(tenure) => tenure,
-            Err(why) => return Ok(ShardReply::NotServed { why, config: adopted.config }),
+            Err(why) => {
+                return Ok(ShardReply::NotServed { why, config: tenures.reported_config(adopted.config) });
+            }
         };
         let (born, position) = (tenure.born, tenure.position(at.index.0));
         let prefix = data_prefix(shard, born);
@@ -106,6 +114,11 @@ impl ShardMachine {
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.content = tenure.content.after(delta);
             tenure.user_keys = tenure.user_keys.saturating_add_signed(users);
+            if tenure.stage == Stage::Leaving
+                && let Some(journal) = Journal::load(view, shard, born)?
+            {
+                journal.record(view, &writes, tenure.content.keys, self.mutants, batch)?;
+            }
         }
         batch.extend_within(&prefix, writes);
         save_tenures(shard, &before, &tenures, batch);
@@ -126,6 +139,9 @@ impl ShardMachine {
         let born = ConfigNum(insert.born);
         if let Err(detail) = check(shard, TenureId { group: self.group, epoch: born }, chunk) {
             return Ok(ShardReply::Refused(detail.to_owned()));
+        }
+        if let Some(live) = &chunk.live {
+            return self.insert_live(view, at.index, (shard, born), (chunk, live), batch);
         }
         let before = load_tenures(view, shard)?;
         let mut tenures = before.clone();
@@ -154,7 +170,7 @@ impl ShardMachine {
         })
     }
 
-    /// Deletes the first of the remaining pairs of a shard, after the confirmation.
+    /// Deletes the first of the remaining pairs of a shard, after the confirmation or before a live copy restarts.
     fn delete(
         &self,
         view: &dyn View,
@@ -164,19 +180,32 @@ impl ShardMachine {
         let Some(shard) = known(delete.shard, &load_adopted(view)?) else { return Ok(unknown_shard()) };
         let born = ConfigNum(delete.born);
         let before = load_tenures(view, shard)?;
+        let mut tenures = before.clone();
+        if let Some(tenure) = tenures.0.get_mut(&born)
+            && let Stage::Pulling(after) = &tenure.stage
+            && let Some(cursor) = clearing(after)
+        {
+            Self::clear(view, shard, tenure, cursor, batch)?;
+            save_tenures(shard, &before, &tenures, batch);
+        }
         let Some(tenure) = before.0.get(&born).filter(|tenure| tenure.stage == Stage::Deleting) else {
             return Ok(ShardReply::Done);
         };
+        // The journal goes first, because the tenure is forgotten with the last of its data.
+        if let Some(journal) = Journal::load(view, shard, born)?
+            && !journal.delete(view, batch)?
+        {
+            return Ok(ShardReply::Done);
+        }
         let prefix = mutate!(self.mutants, data_prefix(shard, born),
             ShardkvDeleteReturned => super::record::shard_prefix(shard));
         let within = Within::new(view, &prefix);
-        let limit = PageLimit { pairs_max: DELETE_PAIRS_MAX, bytes_max: DELETE_BYTES_MAX };
         let everything = KeyRange::all();
         let range = match &tenure.deleted_to[..] {
             [] => everything,
             deleted_to => everything.after(deleted_to),
         };
-        let (pairs, all) = collect(&within, range, limit)?;
+        let (pairs, all) = collect(&within, range, DELETE_LIMIT)?;
         let last = pairs.last().map(|(key, _)| key.clone());
         let mut writes = Batch::new();
         for (key, _) in pairs {
@@ -187,7 +216,6 @@ impl ShardMachine {
         if all && content != Content::default() {
             return Err(damaged(&prefix, "the deleted shard data does not match its recorded checksum"));
         }
-        let mut tenures = before.clone();
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.user_keys = tenure.user_keys.saturating_sub(users_in(&writes));
         }
@@ -214,6 +242,12 @@ impl ShardMachine {
         if let Err(detail) = change(&mut tenures, &adopted) {
             return Ok(ShardReply::Refused(format!("shard {shard}: {detail}")));
         }
+        // An empty shard is forgotten without a deletion step. Its journal has no entries, but has a state.
+        for born in before.0.keys().filter(|born| !tenures.0.contains_key(born)) {
+            if let Some(journal) = Journal::load(view, shard, *born)? {
+                journal.delete(view, batch)?;
+            }
+        }
         save_tenures(shard, &before, &tenures, batch);
         Ok(ShardReply::Done)
     }
@@ -238,6 +272,7 @@ impl StateMachine for ShardMachine {
                     None => Err("nobody pulls".to_owned()),
                 })?
             }
+            Some(To::Track(track)) => self.track(view, track, &mut batch)?,
             Some(To::Insert(insert)) => self.insert(view, at, insert, &mut batch)?,
             Some(To::Confirm(confirm)) => {
                 self.change(view, confirm.shard, &mut batch, |tenures, adopted| match confirm.by {
@@ -278,7 +313,7 @@ pub(super) fn known(shard: u64, adopted: &Adopted) -> Option<ShardId> {
     (shard < adopted.shards as u64).then_some(ShardId(shard))
 }
 
-fn unknown_shard() -> ShardReply {
+pub(super) fn unknown_shard() -> ShardReply {
     ShardReply::Refused("there is no such shard".to_owned())
 }
 

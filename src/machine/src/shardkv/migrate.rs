@@ -13,7 +13,7 @@
 //!      │ a later config gives the shard to another group      │
 //!      │                          ▼                          ▼
 //!      │                       Leaving ◀─────────────────────┘
-//!      │                          │ the other group begins to pull
+//!      │                          │ the other group asks for the last changes
 //!      ▼                          ▼
 //!   Pulling ──────────────────▶ BePulling ──── confirm ───▶ Deleting ──▶ forgotten
 //! ```
@@ -24,7 +24,9 @@
 //!
 //! A shard may be assigned back while it is `Leaving`. A new tenure is then `Pulling` alongside the old one, which
 //! keeps serving until the intermediate owner starts to pull, because that group may never run. If the shard is
-//! assigned to a third group, clients can no longer find the first one, and the config freezes the data.
+//! assigned to a third group, clients find the first one through the previous config. After one more assignment they
+//! cannot, so that config freezes the data. A tenure that has ended before its live copy (`live/`) is complete goes from
+//! `Pulling` to `Leaving`.
 //!
 //! Invariants:
 //! - a tenure is served only if its data is complete and not frozen. Groups adopt configs in order, and a tenure's data
@@ -32,7 +34,7 @@
 //! - a tenure's successor is set once and never changes; only the successor gets its data;
 //! - data is frozen from a log entry until the confirmation. Every replica that has applied that entry holds the same
 //!   data and may send it, and no other replica does. The entry is either the config that ends the tenure or is
-//!   triggered by the successor's first request;
+//!   triggered by a request of the successor;
 //! - data is deleted only after the confirmation, and a tenure's record is removed only when all its data is deleted
 //!   and its own source has confirmed, so no copy is leaked;
 //! - shards are independent: an unavailable source delays only its own shards (eRaft adopted no further config until
@@ -97,11 +99,11 @@ pub struct Tenure {
 /// The migration stage of a tenure's data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// The data is being pulled, and has been received up to this key.
+    /// The data is being pulled, and has been received up to this key, or up to this opaque cursor of a live copy.
     Pulling(Vec<u8>),
     /// All of the data is here. Once the tenure has ended, it is frozen.
     Here,
-    /// All of the data is here. The tenure has ended and its successor has yet to begin to pull, so the shard is served.
+    /// All of the data is here. The tenure has ended and its successor has not had it frozen, so the shard is served.
     Leaving,
     /// The successor has the data, and the copy here is being deleted.
     Deleting,
@@ -127,7 +129,7 @@ pub enum ShardState {
     GCing,
     /// The shard is served.
     Serving,
-    /// The shard was assigned to another group, and is served here until that group starts to pull it.
+    /// The shard was assigned to another group, and is served here until that group has copied most of it.
     Leaving,
     /// The data is frozen until the next owner has it.
     BePulling,
@@ -191,6 +193,13 @@ impl Tenure {
             self.frozen = self.position(index);
             self.stage = Stage::Here;
         }
+    }
+
+    /// Whether the tenure has a successor, and clients that use `placement` can find it at group `me`. They try the
+    /// owner, the previous owner, and the group from which the previous owner is still pulling.
+    pub(super) fn is_reachable(&self, me: GroupId, placement: &Placement) -> bool {
+        let (Next::Group(next), Some(owner)) = (self.next, placement.owner) else { return false };
+        owner == me || placement.source.is_some_and(|source| source.group == me || next == source.into())
     }
 
     /// True if nothing of the tenure's data is left here or at its source, so that it can be forgotten.
@@ -318,6 +327,28 @@ impl Tenures {
             && matches!(tenure.next, Next::Group(_))
         {
             tenure.stage = Stage::Leaving;
+        }
+    }
+
+    /// Called after a config is adopted. Undoes the freeze of a tenure that was leaving `before`, if clients can still
+    /// find it.
+    pub(super) fn serve_while_reachable(&mut self, before: &Self, me: GroupId, placement: &Placement) {
+        for old in
+            before.0.values().filter(|old| old.stage == Stage::Leaving && old.is_reachable(me, placement))
+        {
+            self.0.insert(old.born, old.clone());
+        }
+    }
+
+    /// The config to report with a refusal, at a group that has adopted `adopted`. While the group is still pulling a
+    /// shard that has been reassigned, this is the last config in which it was the owner. Clients then know that the
+    /// group has not handed the shard over yet.
+    pub(super) fn reported_config(&self, adopted: ConfigNum) -> ConfigNum {
+        match self.last() {
+            Some(Tenure { stage: Stage::Pulling(_), next: Next::Group(next), .. }) => {
+                ConfigNum(next.epoch.0.saturating_sub(1))
+            }
+            _ => adopted,
         }
     }
 

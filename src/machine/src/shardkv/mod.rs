@@ -1,9 +1,10 @@
 //! The sharded store. Each group serves some shards of the key space, and migrates shards while it serves the others.
 //!
 //! A config ([`crate::ctrler::Config`]) assigns each shard to a group. A group adopts configs in order, each
-//! as soon as it has adopted the previous one, and then migrates **per shard** (`migrate.rs`). The old owner serves the
-//! shard until the new owner requests its data, and then freezes it. The new owner pulls and inserts the data chunk by
-//! chunk, and serves the shard once the last chunk is committed. The old owner then confirms the handover, deletes its
+//! as soon as it has adopted the previous one, and then migrates **per shard** (`migrate.rs`). The new owner pulls and
+//! inserts the data chunk by chunk. The old owner keeps serving the shard meanwhile, and freezes it for the last changes
+//! (`live/`), or at the first pull if a member of either group does not support that. The new owner serves the shard
+//! once the last chunk is committed. The old owner then confirms the handover, deletes its
 //! copy in small batches, and removes its record. Every step goes through the logs of the two groups, so crashes,
 //! leader changes, and lost or duplicated messages only delay a migration.
 //!
@@ -20,6 +21,8 @@
 //! | `c` | the adopted config |
 //! | `h/` shard | [`proto::shardkv::Tenures`](eraft_proto::shardkv::Tenures) |
 //! | `d/` shard, born, then a key of [`crate::kv`] | that shard's values, sessions and table |
+//! | `m/` shard, born | [`proto::shardkv::Journal`](eraft_proto::shardkv::Journal), while that data is copied live |
+//! | `x/` shard, born, … | the entries of that journal |
 //!
 //! In these keys the shard takes 2 bytes and its data epoch (`born`, the config that brought the data here) takes 8,
 //! both big endian. One shard's data from one epoch is therefore exactly one key range. Deleting that range affects
@@ -35,6 +38,7 @@ mod adopt;
 mod anew;
 mod chunk;
 mod follow;
+mod live;
 mod machine;
 mod migrate;
 mod old_names;
@@ -60,6 +64,8 @@ pub mod testing;
 pub use chunk::BEHIND_ALL;
 pub use chunk::CHUNK_LIMIT;
 pub use follow::{Follow, Follower, adopt, follow};
+#[doc(hidden)]
+pub use live::{LIVE_START, SIZE_ONLY, decode_cursor, encode_cursor};
 #[doc(hidden)]
 pub use machine::OTHER_SHARD;
 pub use machine::{DELETE_BYTES_MAX, DELETE_PAIRS_MAX, ShardMachine, ShardReply};

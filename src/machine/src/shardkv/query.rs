@@ -1,6 +1,7 @@
 //! Read-only queries of a shard group's state, and their results.
 
 use super::chunk::pack;
+use super::live::{self, Journal, LIVE_START, SIZE_ONLY, decode_cursor};
 use super::machine::{OTHER_SHARD, ShardMachine, known};
 use super::migrate::{Next, NotServed, ShardState, Stage, Tenure, TenureId, Tenures};
 use super::record::{data_prefix, load_adopted, load_all_tenures, load_config, load_tenures};
@@ -71,7 +72,8 @@ pub enum ShardAnswer {
     NotServed {
         /// The reason.
         why: NotServed,
-        /// The config that this group has adopted.
+        /// The config that this group has adopted. If the group is still pulling the shard, the last one that assigned
+        /// the shard to it.
         config: ConfigNum,
     },
     /// The answer to [`ShardQuery::Pull`] and [`ShardQuery::Rest`].
@@ -114,9 +116,12 @@ impl ShardAnswer {
     /// answer.
     pub fn needs(&self, query: &ShardQuery) -> Option<Operation> {
         match (self, query) {
-            (ShardAnswer::Pulled(Pulled::Served), ShardQuery::Pull { shard, epoch, by, .. }) => {
-                let by = Some((*by).into());
-                Some(Operation::Freeze(pb::Freeze { shard: shard.0, epoch: epoch.0, by }))
+            (ShardAnswer::Pulled(Pulled::Served), ShardQuery::Pull { shard, epoch, by, after, limit }) => {
+                let freeze = pb::Freeze { shard: shard.0, epoch: epoch.0, by: Some((*by).into()) };
+                Some(match decode_cursor(after) {
+                    Some(cursor) => live::needed(freeze, &cursor, *limit),
+                    None => Operation::Freeze(freeze),
+                })
             }
             _ => None,
         }
@@ -130,7 +135,7 @@ pub enum Pulled {
     Chunk(pb::Chunk),
     /// The data is incomplete, or not yet assigned to the requesting tenure. Retry later.
     NotYet(String),
-    /// The shard is still being served. Its data must be [frozen](ShardAnswer::needs) before it can be pulled.
+    /// The shard is still being served. It must be [frozen or tracked](ShardAnswer::needs) before this pull is answered.
     Served,
     /// The source has already confirmed the handover to the requesting tenure, and is deleting or has deleted its copy.
     Gone,
@@ -166,21 +171,23 @@ impl ShardMachine {
         match query {
             ShardQuery::Kv { shard, query } => {
                 let adopted = load_adopted(view)?;
-                let elsewhere = |why| ShardAnswer::NotServed { why, config: adopted.config };
                 let Some(shard) = known(shard.0, &adopted) else {
-                    return Ok(elsewhere(NotServed::Elsewhere));
+                    return Ok(ShardAnswer::NotServed { why: NotServed::Elsewhere, config: adopted.config });
                 };
                 let key = if let KvQuery::Get { key } = query { Some(key) } else { None };
                 if key.is_some_and(|key| shard_of(key, adopted.shards) != shard) {
                     return Ok(ShardAnswer::Refused(OTHER_SHARD.to_owned()));
                 }
-                match load_tenures(view, shard)?.served(false, self.mutants) {
+                let tenures = load_tenures(view, shard)?;
+                match tenures.served(false, self.mutants) {
                     Ok(tenure) => {
                         let prefix = data_prefix(shard, tenure.born);
                         let answer = self.kv.read(&Within::new(view, &prefix), query)?;
                         Ok(ShardAnswer::Kv(answer, tenure.offset))
                     }
-                    Err(why) => Ok(elsewhere(why)),
+                    Err(why) => {
+                        Ok(ShardAnswer::NotServed { why, config: tenures.reported_config(adopted.config) })
+                    }
                 }
             }
             ShardQuery::Pull { shard, epoch, by, after, limit } => {
@@ -242,6 +249,7 @@ impl ShardMachine {
         }
         let tenures = load_tenures(view, shard)?;
         let Some(tenure) = tenures.of_epoch(epoch) else { return Ok(Pulled::Gone) };
+        let cursor = decode_cursor(after);
         match (&tenure.stage, tenure.next) {
             (Stage::Deleting, _) => return Ok(Pulled::Gone),
             (Stage::Pulling(_), _) => {
@@ -253,6 +261,7 @@ impl ShardMachine {
                      from {by:?}"
                 )));
             }
+            (Stage::Leaving, _) if cursor.is_some() || after == SIZE_ONLY => {}
             (Stage::Leaving, _) => mutate!(self.mutants, return Ok(Pulled::Served),
                 ShardkvPullWhileServed => ()),
             (Stage::Here, _) => {}
@@ -262,6 +271,24 @@ impl ShardMachine {
         let within = Within::new(view, &prefix);
         let moved = mutate!(self.mutants, KeyRange::all(),
             ShardkvSessionsNotMoved => KeyRange::prefix(USER_PREFIX));
+        if let Some(cursor) = cursor {
+            let journal = Journal::load(view, shard, data.born)?;
+            // Without a journal, other members may be too old to continue a live copy of the frozen data.
+            if journal.is_some() || tenure.stage == Stage::Leaving || after != LIVE_START {
+                let request = live::Request {
+                    shard,
+                    by,
+                    cursor,
+                    limit,
+                    tenure,
+                    content: data.content,
+                    data: &within,
+                    range: moved,
+                };
+                return self.pull_live(view, &request, &journal.unwrap_or(Journal::new(shard, data.born)));
+            }
+        }
+        let after = if after == LIVE_START { &[] } else { after };
         let range = if after.is_empty() { moved } else { moved.after(after) };
         let (pairs, all) = collect(&within, range, limit)?;
         let whole = all.then_some((data.content, tenure.frozen));

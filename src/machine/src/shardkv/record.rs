@@ -14,6 +14,9 @@ const ADOPTED_KEY: &[u8] = b"n";
 const CONFIG_KEY: &[u8] = b"c";
 const TENURES_PREFIX: &[u8] = b"h/";
 const DATA_PREFIX: &[u8] = b"d/";
+const JOURNAL_STATE_PREFIX: &[u8] = b"m/";
+/// Journals sort last, so that no scan of other records runs into their tombstones.
+const JOURNAL_PREFIX: &[u8] = b"x/";
 
 /// A group's progress in adopting configs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +54,16 @@ pub(super) fn decode_config(bytes: &[u8]) -> Result<Config, String> {
 /// The prefix of the group's data of `shard` since config `born`.
 pub(super) fn data_prefix(shard: ShardId, born: ConfigNum) -> Vec<u8> {
     [DATA_PREFIX, &shard_bytes(shard), &born.0.to_be_bytes()].concat()
+}
+
+/// The key of the state of the journal of that data.
+pub(super) fn journal_key(shard: ShardId, born: ConfigNum) -> Vec<u8> {
+    [JOURNAL_STATE_PREFIX, &shard_bytes(shard), &born.0.to_be_bytes()].concat()
+}
+
+/// The prefix of that journal's entries.
+pub(super) fn journal_prefix(shard: ShardId, born: ConfigNum) -> Vec<u8> {
+    [JOURNAL_PREFIX, &shard_bytes(shard), &born.0.to_be_bytes()].concat()
 }
 
 /// The prefix of all data of `shard` at the group.

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::live::clearing;
 use super::migrate::{Stage, TenureId, Tenures};
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::{Mutants, mutate};
@@ -52,7 +53,10 @@ impl Tenures {
                 ShardkvDeleteBeforeCommit => true);
             if let Some(source) = tenure.source {
                 if let Stage::Pulling(after) = &tenure.stage {
-                    tasks.push(Task::Pull { by, source, after: after.clone() });
+                    tasks.push(match clearing(after) {
+                        Some(_) => Task::Delete { born: *born },
+                        None => Task::Pull { by, source, after: after.clone() },
+                    });
                 }
                 if is_here && !tenure.source_told {
                     tasks.push(Task::Tell { by, source });
@@ -193,7 +197,7 @@ pub fn due(
     due
 }
 
-/// Like [`due`], but partially completed pulls get `per_source_max` additional slots. Their shards are unavailable, and
+/// Like [`due`], but partially completed pulls get `per_source_max` additional slots. Their shards may be unavailable, and
 /// the tasks in the regular slots may be waiting for a long pull to finish.
 pub fn due_or_begun(
     todo: &[(ShardId, Task)],

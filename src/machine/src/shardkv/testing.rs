@@ -169,6 +169,8 @@ pub struct World {
     pub pairs_max: usize,
     /// Whether the members of all groups support serving a shard until it is pulled.
     pub until_pulled: bool,
+    /// Whether they support live migration too.
+    pub is_live: bool,
 }
 
 impl World {
@@ -179,7 +181,7 @@ impl World {
     pub fn with(groups: u64, shards: usize, mutants: Mutants) -> Self {
         let groups = (1..=groups).map(|group| (GroupId(group), Group::new(GroupId(group), mutants)));
         let configs = vec![Config::empty(shards)];
-        Self { configs, groups: groups.collect(), pairs_max: 2, until_pulled: false }
+        Self { configs, groups: groups.collect(), pairs_max: 2, until_pulled: false, is_live: false }
     }
 
     pub fn config(&self) -> &Config {
@@ -230,7 +232,11 @@ impl World {
     /// Lets a group adopt config `num`, while the oldest config that the controllers keep is `oldest`.
     pub fn adopt_oldest(&mut self, group: u64, num: u64, oldest: u64) -> ShardReply {
         let config = &self.configs[usize::try_from(num).unwrap()];
-        let adopt = pb::Adopt { until_pulled: self.until_pulled, ..super::adopt(config, ConfigNum(oldest)) };
+        let adopt = pb::Adopt {
+            until_pulled: self.until_pulled,
+            live: self.is_live,
+            ..super::adopt(config, ConfigNum(oldest))
+        };
         self.group(group).apply(command::Operation::Adopt(adopt))
     }
 
@@ -254,6 +260,7 @@ impl World {
             }
             Some((source, Question::Pull { shard, epoch, by, after })) => {
                 let limit = PageLimit { pairs_max: self.pairs_max, bytes_max: usize::MAX };
+                let after = if self.is_live && after.is_empty() { LIVE_START.to_vec() } else { after };
                 let pull = ShardQuery::Pull { shard, epoch, by, after, limit };
                 if let Some(freeze) = self.groups[&source].read(pull.clone()).needs(&pull) {
                     self.group(source.0).apply(freeze);
@@ -340,6 +347,8 @@ impl World {
     /// has its data.
     pub fn check_settled(&self) {
         self.check();
+        let is_journal = |key: &Vec<u8>| key.starts_with(b"m/") || key.starts_with(b"x/");
+        assert!(!self.groups.values().any(|group| group.map.keys().any(is_journal)), "a journal is left");
         for (shard, placement) in self.config().placements() {
             for (id, group) in &self.groups {
                 let states = group.state(shard.0);

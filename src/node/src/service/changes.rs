@@ -170,7 +170,9 @@ fn change_of(service: Service, entry: Bytes) -> Option<Change> {
             | Operation::Insert(shardkv::Insert { shard, .. }) => {
                 return Some(Change::Shard(ShardId(shard)));
             }
-            Operation::Confirm(_) | Operation::Told(_) | Operation::Delete(_) => return None,
+            Operation::Track(_) | Operation::Confirm(_) | Operation::Told(_) | Operation::Delete(_) => {
+                return None;
+            }
         },
     };
     let command::Operation::Execute(execute) = pb::Command::decode(command).ok()?.operation? else {

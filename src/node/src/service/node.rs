@@ -146,6 +146,8 @@ pub struct Asked {
     pub rate_limiter: Option<Arc<RateLimiter>>,
     /// The settings of the HTTP and typed gRPC APIs.
     pub gateway: GatewayOptions,
+    /// The settings and the local state of live shard migration.
+    pub live_migration: Arc<super::shardkv::LiveMigration>,
     /// Identifies callers. Without it every caller is trusted.
     #[cfg(not(madsim))]
     pub authenticator: Option<Arc<dyn Authenticator>>,
@@ -227,6 +229,7 @@ pub async fn serve_with<M: Served>(
         .observed_by(observer)
         .following(ctrlers)
         .controlled_by(asked.controls)
+        .migrating(asked.live_migration)
         .with_change_logs(change_logs)
         .rate_limited_by(asked.rate_limiter.clone());
     // The gateway holds only a weak reference, so that open connections do not keep the data directory locked.

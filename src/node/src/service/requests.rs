@@ -18,6 +18,7 @@ use super::changes::ChangeLogs;
 use super::in_flight::{Entry, First, InFlight};
 use super::node::Ctrlers;
 use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
+use super::shardkv::LiveMigration;
 use super::stamps::Stamps;
 use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, writes};
 use crate::replica::{Decision, Denial, Handle, Identity, Service, entry_trace};
@@ -88,6 +89,7 @@ pub struct ClientService<M: Served> {
     rate_limiter: Option<Arc<RateLimiter>>,
     /// `None` unless the logs observe the replica.
     pub(super) change_logs: Option<Arc<ChangeLogs>>,
+    live_migration: Arc<LiveMigration>,
 }
 
 impl<M: Served> ClientService<M> {
@@ -112,12 +114,18 @@ impl<M: Served> ClientService<M> {
             ctrlers_client: None,
             rate_limiter: None,
             change_logs: None,
+            live_migration: Arc::default(),
         }
     }
 
     /// Enables watches. `logs` must observe the replica.
     pub(super) fn with_change_logs(self, logs: Arc<ChangeLogs>) -> Self {
         Self { change_logs: Some(logs), ..self }
+    }
+
+    /// Shares `live_migration` with the node's migration worker.
+    pub(super) fn migrating(self, live_migration: Arc<LiveMigration>) -> Self {
+        Self { live_migration, ..self }
     }
 
     /// Enables per-client rate limiting.
@@ -257,6 +265,7 @@ impl<M: Served> ClientService<M> {
             placement.ended(audit::outcome(reply));
         }
         self.refer(reply);
+        self.live_migration.replied(shard, reply);
         if let Some(shard) = shard.filter(|_| matches!(reply.outcome, Some(reply::Outcome::Done(_)))) {
             self.observer.served(self.identity.id, shard, operation);
         }
@@ -364,6 +373,9 @@ impl<M: Served> ClientService<M> {
             responder.respond(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
             return None;
         }
+        if let request::Operation::Pull(pull) = &mut operation {
+            self.live_migration.admit_pull(pull, &self.handle, &self.surroundings);
+        }
         match operation {
             request::Operation::Query(query)
                 if query.identity_of.is_some() && self.identity.service == Service::Ctrler =>
@@ -461,12 +473,16 @@ impl<M: Served> ClientService<M> {
         // times out closes the connection, and its retry on a new connection attaches to this command, which therefore
         // must not stall.
         let opens = matches!(command, command::Operation::OpenSession(_));
-        if !opens && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
+        let delayed_until = self.live_migration.admit_write(shard, &self.surroundings.clock, deadline);
+        if !opens && delayed_until.is_none() && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
             self.execute_in_loop(first, command, shard, deadline, responder);
             return None;
         }
         let service = self.clone();
         drop(spawn(async move {
+            if let Some(until) = delayed_until {
+                service.live_migration.delay_write(until, &service.surroundings.clock).await;
+            }
             let (stages, reply) = service.execute(id, command, shard, responder.parent(), deadline).await;
             first.finish(reply.outcome.as_ref());
             responder.respond_after(stages, reply);

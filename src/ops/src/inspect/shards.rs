@@ -53,7 +53,7 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Vec<Find
 /// The reason why a tenure has not reached a final state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Wait {
-    /// The source has not started the handover and still serves the shard.
+    /// The source still serves the shard, before or while it is copied.
     Leaving,
     /// The data is being copied from the source, and the shard is unavailable.
     Pulling,
@@ -210,7 +210,12 @@ impl<'a> Shards<'a> {
             let unavailable = format!("{which} {is} not served until the data has arrived");
             let finding = match wait {
                 Wait::Leaving => {
-                    on_source(Warning, "Leaving", "the previous owner still serves the data".to_owned())
+                    let progress = self.progress(source, &shards, bytes);
+                    on_source(
+                        Warning,
+                        "Leaving",
+                        format!("the previous owner still serves the data{progress}"),
+                    )
                 }
                 Wait::Pulling => {
                     on_source(Critical, "Pulling", unavailable + &self.progress(source, &shards, bytes))
@@ -245,11 +250,13 @@ impl<'a> Shards<'a> {
         waiting.into_iter().map(finding).collect()
     }
 
-    /// Describes how much of `shards` has been copied. The frozen copy at the source gives the total.
+    /// Describes how much of `shards` has been copied. The copy at the source gives the total.
     fn progress(&self, source: Option<GroupId>, shards: &[&ShardStatus], bytes: u64) -> String {
-        let frozen = shards.iter().flat_map(|shard| self.tenures_of(shard.shard));
-        let frozen = frozen.filter(|(group, tenure)| Some(*group) == source && tenure.state == "BePulling");
-        match frozen.map(|(_, tenure)| tenure.bytes).sum() {
+        let copies = shards.iter().flat_map(|shard| self.tenures_of(shard.shard));
+        let copies = copies.filter(|(group, tenure)| {
+            Some(*group) == source && ["Leaving", "BePulling"].contains(&tenure.state.as_str())
+        });
+        match copies.map(|(_, tenure)| tenure.bytes).sum() {
             0 => String::new(),
             total => format!(" ({} of {} copied)", ByteSize(bytes), ByteSize(total)),
         }
@@ -274,7 +281,7 @@ impl<'a> Shards<'a> {
             let what = format!("group {id} still serves an old copy of {which}, which another group owns");
             let why = "the group has lost its latest writes; clients that use it instead of the owner read stale values, and \
                        their writes are lost";
-            let remedy = "move each of these shards to a third group with `eraft move SHARD GID`, which freezes the old copy";
+            let remedy = "move each of these shards to a third group and back with `eraft move SHARD GID`, which freezes the old copy";
             Finding::new(Critical, "copies", what, why, remedy).if_lasting(format!("{id} {which}"))
         });
         let kept = copies("BePulling").map(|which| {

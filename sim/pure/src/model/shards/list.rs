@@ -47,6 +47,8 @@ fn move_to(group: u64) -> Of {
 /// The other shard is pinned to the first group.
 const STAYS: Of = Of::Move(pb::Move { shard: 1, group: 1 });
 
+const REASSIGNED: &str = "a shard is served by a group that received it after it was reassigned";
+
 /// The models of migration.
 pub(in crate::model) fn all() -> Vec<Shards> {
     let there_and_back = Shards {
@@ -103,6 +105,38 @@ pub(in crate::model) fn all() -> Vec<Shards> {
             shards: 1,
             changes: || vec![join(&[1]), join(&[2, 3]), move_to(2), move_to(3)],
             reaches: &["a shard has moved", "a confirmation is duplicated", "all migrations are complete"],
+            ..there_and_back.clone()
+        },
+        Shards {
+            name: "shards.live",
+            about: "a shard is served while it is copied, and a client appends and retries",
+            shards: 1,
+            begins_with: 1,
+            changes: || vec![join(&[1]), join(&[2]), move_to(2)],
+            reaches: &[
+                "changes are copied while the shard is served",
+                "a chunk is duplicated",
+                "all migrations are complete",
+            ],
+            ..there_and_back.clone()
+        },
+        Shards {
+            name: "shards.live_back",
+            about: "a shard is assigned back to its source during a live copy",
+            shards: 1,
+            changes: || vec![join(&[1]), join(&[2]), move_to(2), move_to(1)],
+            appends: 1,
+            reaches: &[REASSIGNED, "a shard has returned", "all migrations are complete"],
+            ..there_and_back.clone()
+        },
+        Shards {
+            name: "shards.live_three",
+            about: "a shard is assigned to a third group during a live copy",
+            groups: 3,
+            shards: 1,
+            changes: || vec![join(&[1]), join(&[2, 3]), move_to(2), move_to(3)],
+            appends: 1,
+            reaches: &[REASSIGNED, "all migrations are complete"],
             ..there_and_back.clone()
         },
         Shards {

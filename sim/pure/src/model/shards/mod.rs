@@ -24,9 +24,9 @@ use std::collections::BTreeSet;
 
 use eraft_base::mutants::Mutants;
 use eraft_base::types::{ConfigNum, ShardId};
-use eraft_machine::shardkv::{ShardState, Task, adopt};
+use eraft_machine::shardkv::{ShardState, Task, adopt, decode_cursor};
 use eraft_proto::ctrler::change::Change as Of;
-use eraft_proto::shardkv::{Command, command::Operation};
+use eraft_proto::shardkv::{Command, CopyPhase, Insert, command::Operation};
 use prost::Message as _;
 use stateright::{Model, Property};
 
@@ -143,7 +143,7 @@ oracles! {
 }
 
 /// States that a model can be asked to reach.
-const REACHED: [(&str, Holds); 9] = [
+const REACHED: [(&str, Holds); 11] = [
     ("a shard has moved", |_, state| state.owners(MOVING) > 1),
     ("a shard is served in the Leaving state", |_, state| {
         let leaves = |seen: &judge::Seen| seen.of(MOVING).any(|held| held.state == ShardState::Leaving);
@@ -187,6 +187,23 @@ const REACHED: [(&str, Holds); 9] = [
         let other = |seen: &judge::Seen| seen.of(ShardId(1)).any(|held| held.state == ShardState::Serving);
         state.cluster.seen.iter().any(pulls) && state.cluster.seen.iter().any(other)
     }),
+    ("changes are copied while the shard is served", |_, state| {
+        state.mail.iter().any(|mail| match mail {
+            Mail::Enter(_, command) => match operation(command) {
+                Some(Operation::Insert(Insert { chunk: Some(chunk), .. })) => {
+                    decode_cursor(&chunk.after).is_some_and(|cursor| cursor.phase() == CopyPhase::Changes)
+                        && !chunk.pairs.is_empty()
+                        && chunk.live.is_some_and(|live| !live.is_frozen)
+                }
+                _ => false,
+            },
+            Mail::Ask(..) => false,
+        })
+    }),
+    ("a shard is served by a group that received it after it was reassigned", |_, state| {
+        state.cluster.seen[1].of(MOVING).any(|held| held.state == ShardState::Leaving)
+            && state.cluster.seen[0].of(MOVING).any(|held| held.state == ShardState::BePulling)
+    }),
     ("all migrations are complete", Shards::is_settled),
     ("a config was skipped", |_, state| {
         let oldest = state.cluster.controllers.oldest();
@@ -207,6 +224,11 @@ fn operation(command: &[u8]) -> Option<Operation> {
 }
 
 impl Shards {
+    /// Whether shards are served while they are copied, as they are in the models whose names begin with `shards.live`.
+    fn is_live(&self) -> bool {
+        self.name.starts_with("shards.live")
+    }
+
     /// Whether the latest config is made and adopted, all shards are at their owners, and no other group has data of
     /// them.
     fn is_settled(&self, state: &State) -> bool {
@@ -243,9 +265,17 @@ impl Shards {
                 let Some((group, question)) = task.question(shard) else { return Ok(false) };
                 let source = place_of(group);
                 let index = cluster.seen[source].group.index;
-                let (answer, wrote) = cluster.answer(source, question, PAIRS_MAX, None)?;
+                // An append changes two pairs. With smaller chunks, it puts off the cutover and needs a round of its own.
+                let pairs_max = if self.name == "shards.live" { 1 } else { PAIRS_MAX };
+                let (answer, wrote) = cluster.answer(source, question, pairs_max, None)?;
                 cluster.seen[source].group.index = index;
-                let command = answer.and_then(|answer| task.command(shard, Some(answer)));
+                // Each cursor of a live copy has several possible chunks. The one that was inserted stays in the mail as
+                // a stale chunk, and more of them would only multiply the states.
+                let is_outdated = self.is_live()
+                    && matches!(task, Task::Pull { .. })
+                    && !cluster.seen[place].group.tasks().todo.contains(&(shard, task.clone()));
+                let command =
+                    answer.filter(|_| !is_outdated).and_then(|answer| task.command(shard, Some(answer)));
                 command.is_some_and(|operation| mail.insert(enters(place, operation))) || wrote
             }
             Action::Arrive(Mail::Enter(place, command)) => match operation(&command) {
@@ -303,7 +333,9 @@ impl Shards {
     /// The state after the first configs, which all groups have adopted, with an open session of the client.
     fn begin(&self) -> Result<State, Wrong> {
         let mut cluster = Cluster::new(self.groups, self.shards, 0, self.mutants);
-        cluster.seen.iter_mut().for_each(|seen| seen.group.until_pulled = self.until_pulled);
+        for seen in &mut cluster.seen {
+            (seen.group.until_pulled, seen.group.is_live) = (self.until_pulled, self.is_live());
+        }
         let changes = (self.changes)();
         let given = if self.drops { self.begins_with } else { changes.len() };
         for change in &changes[..self.begins_with] {

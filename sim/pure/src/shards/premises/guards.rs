@@ -60,6 +60,8 @@ fn handover(seen: &Seen, copy: &Held, next: Option<TenureId>) -> Result<(), Wron
         _ => TenureId { epoch: ConfigNum(known.epoch.0.saturating_sub(1)), ..known },
     };
     without_effect(group, copy, Operation::Freeze(pb::Freeze { shard, epoch, by: Some(impostor.into()) }))?;
+    let track = pb::Track { shard, epoch, by: Some(impostor.into()), ..pb::Track::default() };
+    without_effect(group, copy, Operation::Track(track))?;
     let is_early = !matches!(copy.state, ShardState::BePulling | ShardState::Deleting);
     for by in [impostor].into_iter().chain(next.filter(|_| is_early)) {
         let confirm = Operation::Confirm(pb::Confirm { shard, epoch, by: Some(by.into()) });

@@ -4,10 +4,10 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_machine::ctrler::{Config, Placement, Source};
 use eraft_machine::shardkv::{Held, NotServed, ShardReply, ShardState, TenureId, data_of_key};
 use eraft_proto::ctrler;
-use eraft_proto::shardkv::command::Operation;
+use eraft_proto::shardkv::{Chunk, command::Operation};
 use prost::Message as _;
 
-use super::guards;
+use super::{guards, live};
 use crate::shards::clients::Wrong;
 use crate::shards::cluster::{Cluster, Entered, place_of};
 use crate::shards::group::{Group, is_served, is_whole};
@@ -29,7 +29,7 @@ pub(super) fn successor(
 }
 
 /// The pairs of one copy of a shard.
-fn pairs<'a>(group: &'a Group, copy: &'a Held) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+pub(super) fn pairs<'a>(group: &'a Group, copy: &'a Held) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
     group.map.iter().filter_map(|(key, value)| {
         let (shard, born, key) = data_of_key(key)?;
         (shard == copy.shard && born == copy.born).then_some((key, &value[..]))
@@ -89,6 +89,24 @@ impl Applied<'_> {
         Some((seen, seen.of(copy.shard).find(|held| held.epoch == source.epoch)))
     }
 
+    /// The chunk of this entry, if it is part of a live copy.
+    fn live_chunk(&self) -> Option<&Chunk> {
+        let Operation::Insert(insert) = self.operation else { return None };
+        insert.chunk.as_ref().filter(|chunk| chunk.live.is_some())
+    }
+
+    /// Whether clients that use config `num` find `copy` here after it has been given to another group. They ask the
+    /// owner, the previous owner, and the source of the previous owner.
+    fn is_reachable(&self, num: ConfigNum, copy: &Held) -> bool {
+        let Placement { owner, source, .. } = self.placement(num, copy.shard);
+        let next =
+            successor(self.configs(), copy.shard, self.me(), copy.epoch).filter(|next| next.epoch <= num);
+        next.zip(owner).is_some_and(|(next, owner)| {
+            owner == self.me()
+                || source.is_some_and(|source| source.group == self.me() || next == source.into())
+        })
+    }
+
     fn check_reply(&self) -> Result<(), Wrong> {
         let (me, reply, adopted) = (self.me(), &self.entered.reply, self.adopted);
         match self.operation {
@@ -97,7 +115,13 @@ impl Applied<'_> {
                 let serves = self.before.iter().any(|held| held.shard == shard && is_served(held.state));
                 let is_owner = self.placement(adopted, shard).owner == Some(me);
                 let why = if is_owner { NotServed::NotArrived } else { NotServed::Elsewhere };
-                let refusal = ShardReply::NotServed { why, config: adopted };
+                // A group that has yet to receive a reassigned shard must not claim to have handed it over.
+                let last = self.before.iter().rfind(|held| held.shard == shard);
+                let next = last
+                    .filter(|last| last.state == ShardState::Pulling)
+                    .and_then(|last| successor(self.configs(), shard, me, last.epoch));
+                let config = next.map_or(adopted, |next| adopted.min(ConfigNum(next.epoch.0 - 1)));
+                let refusal = ShardReply::NotServed { why, config };
                 require!(
                     if serves { matches!(reply, ShardReply::Kv(..)) } else { *reply == refusal },
                     "shard.single_owner",
@@ -112,6 +136,9 @@ impl Applied<'_> {
                     "sim.liveness",
                     "group {me} is at config {adopted}, and replies {reply:?} to config {num}"
                 );
+            }
+            Operation::Insert(_) => {
+                self.live_chunk().map_or(Ok(()), |chunk| live::check_no_restart(chunk, reply))?
             }
             // The new owner forgets the source once it has this reply.
             Operation::Confirm(confirm) if *reply == ShardReply::Done => {
@@ -145,7 +172,8 @@ impl Applied<'_> {
                     Serving | GCing if is_owner => &same,
                     Serving | GCing if adopt.until_pulled && placement.owner.is_some() => &[Some(Leaving)],
                     Serving | GCing => &[Some(BePulling)],
-                    // Clients look for a shard only at its owner and at the group before that.
+                    Leaving if adopt.live && self.is_reachable(self.seen.adopted, old) => &same,
+                    // Without live migration, clients look for a shard only at its owner and at the group before that.
                     Leaving if !is_owner && source.is_none() => &[Some(BePulling)],
                     // The shard returns after a time without any owner.
                     BePulling if is_owner && source.is_some_and(|source| source.epoch == old.epoch) => {
@@ -167,6 +195,9 @@ impl Applied<'_> {
                 let allowed: &[_] = match (is_last, is_owner) {
                     (false, _) => &same,
                     (true, true) => &[Some(GCing)],
+                    (true, false) if self.live_chunk().is_some() && self.is_reachable(self.adopted, old) => {
+                        &[Some(Leaving)]
+                    }
                     (true, false) => &[Some(BePulling)],
                 };
                 (allowed, true)
@@ -198,7 +229,11 @@ impl Applied<'_> {
             self.operation
         );
         match (old.state, new) {
-            (Pulling, Some(new)) if new.content != old.content || new.state != Pulling => {
+            (Pulling, Some(new))
+                if new.content != old.content
+                    || new.state != Pulling
+                    || (is_written && self.live_chunk().is_some()) =>
+            {
                 self.check_pulled(new)
             }
             (BePulling, _) if !state.is_some_and(is_whole) => self.check_handed_over(old),
@@ -216,12 +251,15 @@ impl Applied<'_> {
         Ok(())
     }
 
-    /// Data comes only from a frozen copy, and a complete copy equals its source.
+    /// Except in a live copy, data comes only from a frozen copy. The last chunk always does, and a complete copy equals its source.
     fn check_pulled(&self, new: &Held) -> Result<(), Wrong> {
         let me = self.me();
         let Some((source, Some(frozen))) = self.source_of(new) else {
             return Err(("shard.no_loss", format!("group {me} receives {new:?}, whose source has no copy")));
         };
+        if let Some(chunk) = self.live_chunk().filter(|_| new.state == ShardState::Pulling) {
+            return live::check_copy(chunk, (&self.seen.group, new), (&source.group, frozen));
+        }
         require!(
             frozen.state == ShardState::BePulling,
             if is_served(frozen.state) { "shard.single_owner" } else { "shard.no_loss" },

@@ -16,6 +16,7 @@ macro_rules! require {
 
 pub(super) mod controllers;
 mod guards;
+mod live;
 pub(super) mod migration;
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //!
 //! The scheduler's clients only append, and their sessions never expire. This workload covers the rest: every mutation,
 //! scans, idempotency keys, closing and evicting sessions, and limits that are small enough to be reached. In half of the
-//! runs the data is in a shard that migrates back and forth between two groups.
+//! runs the data is in a shard that migrates back and forth between two groups, often while commands are applied.
 
 mod reference;
 mod target;
@@ -63,6 +63,7 @@ fn execute(setup: &Setup, steps: &[Step], mutants: Mutants) -> Result<(), Wrong>
             }
             Step::Query(query) => reference.check_answer(query, &target.read(query)?)?,
             Step::Migrate { until_pulled, limit } => target.migrate(*until_pulled, *limit)?,
+            Step::Copy(limit) => target.copy(*limit)?,
         }
     }
     reference.check_stored(target.pairs())

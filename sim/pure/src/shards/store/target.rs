@@ -6,7 +6,8 @@ use eraft_machine::StateMachine as _;
 use eraft_machine::ctrler::{Change, Config};
 use eraft_machine::kv::{KvAnswer, KvMachine, KvQuery, KvReply};
 use eraft_machine::shardkv::{
-    Answered, Pulled, Question, ShardAnswer, ShardQuery, ShardReply, ShardState, adopt, data_of_key,
+    Answered, LIVE_START, Pulled, Question, ShardAnswer, ShardQuery, ShardReply, ShardState, adopt,
+    data_of_key,
 };
 use eraft_machine::view::PageLimit;
 use eraft_proto::kv::{self as kvpb, RefusedReason};
@@ -15,6 +16,7 @@ use prost::Message as _;
 
 use super::reference::is_valid_page;
 use super::workload::Setup;
+use crate::invariants::shards::is_journal;
 use crate::shards::clients::Wrong;
 use crate::shards::group::{Group, Map, write};
 
@@ -34,6 +36,8 @@ pub(super) struct Sharded {
     config: Config,
     /// The shard's position at the owner's latest entry.
     position: u64,
+    /// Whether the other group is copying the shard while the owner serves it.
+    is_copying: bool,
 }
 
 fn unreadable(error: impl ToString) -> Wrong {
@@ -47,7 +51,7 @@ impl Target {
             return Ok(Self::Plain { machine, map: Map::new(), index: 0 });
         }
         let [owner, other] = [1, 2].map(|id| Group::with_limits(GroupId(id), setup.limits, mutants));
-        let mut sharded = Sharded { owner, other, config: Config::empty(1), position: 0 };
+        let mut sharded = Sharded { owner, other, config: Config::empty(1), position: 0, is_copying: false };
         for id in [1, 2] {
             let addresses = format!("group{id}:1").parse().expect("a valid address");
             sharded.reconfigure(&Change::Join([(GroupId(id), addresses)].into()), false)?;
@@ -97,6 +101,14 @@ impl Target {
         }
     }
 
+    /// Starts a live migration, or takes its next step.
+    pub fn copy(&mut self, limit: PageLimit) -> Result<(), Wrong> {
+        match self {
+            Self::Plain { .. } => Ok(()),
+            Self::Sharded(sharded) => sharded.copy(limit),
+        }
+    }
+
     /// The pairs of the key-value store.
     pub fn pairs(&self) -> Vec<(&[u8], &[u8])> {
         match self {
@@ -129,19 +141,46 @@ impl Sharded {
         }
     }
 
+    fn copy(&mut self, limit: PageLimit) -> Result<(), Wrong> {
+        if !std::mem::replace(&mut self.is_copying, true) {
+            self.reconfigure(&Change::Move { shard: SHARD, group: self.other.id }, true)?;
+            advance(&mut self.other, &mut self.owner, limit, true)?; // starts the journal
+        }
+        advance(&mut self.other, &mut self.owner, limit, true)?;
+        match self.read(&KvQuery::Status) {
+            Ok((_, position)) => {
+                self.position = position;
+                Ok(())
+            }
+            Err(_) => self.migrate(true, limit), // the shard is frozen
+        }
+    }
+
     /// Moves the shard to the other group, and checks that nothing is left behind.
     fn migrate(&mut self, until_pulled: bool, limit: PageLimit) -> Result<(), Wrong> {
-        let entries_before = self.owner.index + self.other.index;
-        self.reconfigure(&Change::Move { shard: SHARD, group: self.other.id }, until_pulled)?;
+        // The last step of a live migration may have frozen the shard with one entry.
+        let is_live = std::mem::take(&mut self.is_copying);
+        let entries_before = self.owner.index + self.other.index - u64::from(is_live);
+        if !is_live {
+            self.reconfigure(&Change::Move { shard: SHARD, group: self.other.id }, until_pulled)?;
+        }
+        let expected: Vec<_> = data(&self.owner).map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
         std::mem::swap(&mut self.owner, &mut self.other);
         for _ in 0..MIGRATION_STEPS_MAX {
-            if !advance(&mut self.owner, &mut self.other, limit)?
-                && !advance(&mut self.other, &mut self.owner, limit)?
+            if !advance(&mut self.owner, &mut self.other, limit, is_live)?
+                && !advance(&mut self.other, &mut self.owner, limit, is_live)?
             {
                 break;
             }
         }
-        let (left, records) = (data(&self.other).count(), self.other.held());
+        if !data(&self.owner).eq(expected.iter().map(|(key, value)| (&key[..], &value[..]))) {
+            return Err((
+                "shard.no_loss",
+                "the new owner's pairs differ from the previous owner's".to_owned(),
+            ));
+        }
+        let journal = self.other.map.keys().filter(|key| is_journal(key)).count();
+        let (left, records) = (data(&self.other).count() + journal, self.other.held());
         if left > 0 || !records.is_empty() {
             return Err((
                 "shard.gc",
@@ -170,7 +209,7 @@ impl Sharded {
 }
 
 /// Runs the next migration task of `group`. Returns whether that changed anything.
-fn advance(group: &mut Group, source: &mut Group, limit: PageLimit) -> Result<bool, Wrong> {
+fn advance(group: &mut Group, source: &mut Group, limit: PageLimit, is_live: bool) -> Result<bool, Wrong> {
     let Some((shard, task)) = group.tasks().todo.pop() else { return Ok(false) };
     let answer = match task.question(shard) {
         None => None,
@@ -179,6 +218,7 @@ fn advance(group: &mut Group, source: &mut Group, limit: PageLimit) -> Result<bo
             (reply == ShardReply::Done).then_some(Answered::Confirmed)
         }
         Some((_, Question::Pull { shard, epoch, by, after })) => {
+            let after = if is_live && after.is_empty() { LIVE_START.to_vec() } else { after };
             let pull = ShardQuery::Pull { shard, epoch, by, after, limit };
             let answer = source.read(&pull);
             if let Some(freeze) = answer.needs(&pull) {
@@ -186,11 +226,21 @@ fn advance(group: &mut Group, source: &mut Group, limit: PageLimit) -> Result<bo
             }
             let ShardAnswer::Pulled(Pulled::Chunk(chunk)) = answer else { return Ok(false) };
             let sizes = chunk.pairs.iter().map(|pair| pair.key.len() + pair.value.len());
-            if !is_valid_page(sizes, limit, chunk.whole.is_some()) {
+            // A chunk of a live copy also ends with its phase or its round.
+            if !is_valid_page(sizes, limit, chunk.whole.is_some())
+                && (!is_live || chunk.pairs.len() > limit.pairs_max)
+            {
                 return Err(("shard.chunk", format!("{chunk:?} does not fit {limit:?}")));
             }
             Some(Answered::Chunk(chunk))
         }
     };
-    task.command(shard, answer).map_or(Ok(false), |command| Ok(group.apply(command).map_err(unreadable)?.1))
+    let Some(command) = task.command(shard, answer) else { return Ok(false) };
+    let is_chunk = matches!(command, Operation::Insert(_));
+    match group.apply(command).map_err(unreadable)? {
+        (ShardReply::Done, _) if is_chunk => {
+            Err(("shard.no_loss", "a live copy does not match the checksum of its source".to_owned()))
+        }
+        (_, wrote) => Ok(wrote),
+    }
 }

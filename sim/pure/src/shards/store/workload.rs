@@ -20,6 +20,8 @@ pub(super) struct Setup {
     /// The limits of the machine.
     pub limits: KvLimits,
     pub is_sharded: bool,
+    /// Whether commands are applied while the shard is being copied.
+    is_live: bool,
     /// The limits that some commands carry instead.
     carried: KvLimits,
     clients: u64,
@@ -44,7 +46,16 @@ impl Setup {
                 session_idle_entries: stride * dice.pick(&[0, 4, 16, clients]),
             },
         };
-        Self { limits: limits(), carried: limits(), is_sharded: dice.percent(50), clients, tick_ms, stride }
+        let (limits, carried, is_sharded) = (limits(), limits(), dice.percent(50));
+        Self {
+            limits,
+            carried,
+            is_sharded,
+            is_live: is_sharded && dice.percent(70),
+            clients,
+            tick_ms,
+            stride,
+        }
     }
 }
 
@@ -66,6 +77,8 @@ pub(super) enum Step {
         until_pulled: bool,
         limit: PageLimit,
     },
+    /// A live migration to the other group starts, or takes one step with a chunk of this size.
+    Copy(PageLimit),
 }
 
 impl fmt::Display for Step {
@@ -75,6 +88,7 @@ impl fmt::Display for Step {
             Step::Fill { .. } => write!(f, "{FILL_KEYS} keys are written"),
             Step::Query(query) => write!(f, "{query:?}"),
             Step::Migrate { limit, .. } => write!(f, "the shard migrates in chunks of {limit:?}"),
+            Step::Copy(limit) => write!(f, "a live migration takes a step of {limit:?}"),
         }
     }
 }
@@ -99,6 +113,10 @@ pub(super) fn sample(setup: &Setup, dice: &mut Dice) -> Vec<Step> {
         let operation = match dice.below(100) {
             0 | 1 if setup.is_sharded => {
                 steps.push(Step::Migrate { until_pulled: dice.percent(50), limit: page_limit(dice, 40) });
+                continue;
+            }
+            2..=9 if setup.is_live => {
+                steps.push(Step::Copy(page_limit(dice, 40)));
                 continue;
             }
             2..=14 => {

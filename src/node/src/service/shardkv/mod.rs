@@ -1,5 +1,6 @@
 //! Serves a group's shards to clients, and to the groups that pull shards.
 
+mod live;
 mod node;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,8 @@ use crate::service::{Action, Refusal, Served, of_reply};
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_machine::kv::KvMachine;
 use eraft_machine::shardkv::{
-    CHUNK_LIMIT, Held, NotServed, Pulled, ShardAnswer, ShardMachine, ShardQuery, ShardReply, TenureId,
+    BEHIND_ALL, CHUNK_LIMIT, Held, LIVE_START, NotServed, Pulled, SIZE_ONLY, ShardAnswer, ShardMachine,
+    ShardQuery, ShardReply, TenureId,
 };
 use eraft_machine::view::{PageLimit, View, ViewError};
 use eraft_proto::ctrler as ctrlerpb;
@@ -22,6 +24,8 @@ use eraft_proto::kv::{Command, Limits, RefusedReason, done, request};
 use eraft_proto::shardkv::{self as pb, command};
 use eraft_proto::{admin, shardkv};
 
+#[doc(hidden)]
+pub use live::LiveMigration;
 #[doc(hidden)]
 pub use node::serve_at;
 pub use node::{GroupOptions, serve};
@@ -36,11 +40,15 @@ impl Served for ShardMachine {
                         shard: ShardId(pull.shard),
                         epoch: source.epoch,
                         by,
-                        after: pull.after.into(),
+                        after: match &pull.after[..] {
+                            [] if pull.live.is_some() => LIVE_START.to_vec(),
+                            BEHIND_ALL if pull.live.is_some() => SIZE_ONLY.to_vec(),
+                            after => after.to_vec(),
+                        },
                         limit: limit_of(pull.pairs_max),
                     },
                     // Frozen data is the same on all replicas. One that has not frozen it yet sends its client to the leader.
-                    stale: true,
+                    stale: pull.live.is_none_or(|live| !live.needs_leader),
                     wait: Duration::ZERO,
                 },
                 Err(refusal) => Action::Refused(refusal),
@@ -112,7 +120,7 @@ impl Served for ShardMachine {
                     ),
                     Pulled::Gone => pb::pulled::What::Gone(true),
                 };
-                Ok((done::Result::Pulled(pb::Pulled { what: Some(what) }), index.0))
+                Ok((done::Result::Pulled(pb::Pulled { what: Some(what), client_requests: 0 }), index.0))
             }
             ShardAnswer::Config(config) => {
                 let num = config.as_ref().map_or(0, |config| config.num.0);

@@ -87,10 +87,10 @@ pub async fn serve_at(
     let addresses = ctrlers.values().map(|address| written(*address)).collect();
     let client = Arc::new(ctrlers_client(&identity, ctrlers, around.clone()));
     let ctrlers = Some(Ctrlers { addresses, client: client.clone() });
-    let data_lost = asked.data_lost;
+    let (data_lost, live) = (asked.data_lost, asked.live_migration.clone());
     let node = Node { machine, options: node, asked, volume, surroundings, observer, ctrlers, ready };
     let work = |handle| -> BoxFuture<()> {
-        Box::pin(Worker::new(group, &identity, client, migration, around, handle, data_lost).run())
+        Box::pin(Worker::new(group, &identity, client, migration, around, handle, data_lost).with(live).run())
     };
     serve_with(node, |handle| Some(work(handle)), shutdown).await
 }

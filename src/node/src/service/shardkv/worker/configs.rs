@@ -187,7 +187,8 @@ impl Worker {
         let until_pulled = until_pulled
             && self.handle.all_apply(LOG_VERSION_UNTIL_PULLED)
             && !self.surroundings.buggify.forces(Point::OldMember);
-        let adopt = pb::Adopt { until_pulled, ..adopt };
+        let live = until_pulled && self.live.is_allowed(&self.handle, &self.surroundings);
+        let adopt = pb::Adopt { until_pulled, live, ..adopt };
         match self.propose(command::Operation::Adopt(adopt)).await? {
             ShardReply::Adopted(_) => Ok(()),
             other => Err(format!("unexpected response type: {other:?}")),

@@ -5,6 +5,8 @@
 //!   be interrupted. The worker runs while the replica is the leader and is dropped when it loses leadership.
 //! - Each shard migrates independently (`moves.rs`): an unresponsive source delays only its own shards and does not use
 //!   up the task slots of other sources.
+//! - A live copy (`live_copy.rs`) is paced while clients are being served, and throttles the writers if it cannot catch
+//!   up otherwise (`convergence.rs`).
 //! - Every call has a deadline, and every failure is followed by an increasing, jittered backoff. Slow transfers get
 //!   longer timeouts (`sources.rs`). Nothing is proposed unless there is work to do, so an idle cluster's logs do not
 //!   grow.
@@ -12,26 +14,28 @@
 
 mod concerns;
 mod configs;
+mod convergence;
+mod live_copy;
 mod moves;
 mod rate;
 mod registration;
 mod sources;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::entry;
+use super::{LiveMigration, entry};
 use crate::replica::{Decision, Handle, Identity, cluster_name};
 use concerns::Concerns;
 use eraft_base::types::{GroupId, NodeId};
 use eraft_client::{Client, ClientOptions};
 use eraft_env::Surroundings;
 use eraft_env::random::Site;
-use eraft_machine::shardkv::{ShardAnswer, ShardMachine, ShardQuery, ShardReply};
+use eraft_machine::shardkv::{ShardAnswer, ShardMachine, ShardQuery, ShardReply, TaskId};
 use eraft_proto::shardkv::command;
 use rate::Rate;
 use sources::Sources;
@@ -133,6 +137,9 @@ pub(super) struct Worker {
     /// Notified when there may be a new task.
     nudge: Notify,
     concerns: Mutex<Concerns>,
+    live: Arc<LiveMigration>,
+    /// The running tasks that have made progress, so that their earlier failures no longer count.
+    advanced: Mutex<BTreeSet<TaskId>>,
 }
 
 /// The options of the node's clients of other groups, without their nodes.
@@ -180,10 +187,17 @@ impl Worker {
             jitter: Mutex::new(surroundings.draws.site("migration-backoff", group.0)),
             nudge: Notify::new(),
             concerns: Mutex::default(),
+            live: Arc::default(),
+            advanced: Mutex::default(),
             options,
             surroundings,
             handle,
         }
+    }
+
+    /// Shares `live` with the node's client service.
+    pub(super) fn with(self, live: Arc<LiveMigration>) -> Self {
+        Self { live, ..self }
     }
 
     /// Runs the worker; never returns.

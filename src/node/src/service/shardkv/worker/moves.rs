@@ -4,10 +4,11 @@
 //! discards them when leadership is lost. A failed task is looked up again after a backoff.
 //!
 //! Each source has a few *places* (slots) for tasks in flight (`errands_per_source_max`). A shard whose transfer has
-//! not started also waits for its [`Turn`] at the source, because the source stops serving a shard as soon as it is
-//! requested.
+//! not started also waits for its [`Turn`] at the source, because the source freezes a shard or starts its journal as
+//! soon as it is requested.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -26,7 +27,7 @@ use eraft_env::timers::Moment;
 use eraft_machine::Content;
 use eraft_machine::shardkv::{
     Answered, BEHIND_ALL, Held, Pulled, ShardAnswer, ShardQuery, ShardReply, Task, TaskId, Tasks, TenureId,
-    due_or_begun,
+    decode_cursor, due_or_begun,
 };
 use eraft_proto::shardkv::{self as pb, pulled};
 
@@ -96,9 +97,34 @@ fn starts(
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// What has come of a shard since that was logged last.
-struct Progress {
-    since: Moment,
-    bytes: u64,
+pub(super) struct Progress {
+    pub since: Moment,
+    pub bytes: u64,
+}
+
+impl Progress {
+    pub fn is_due(&self, now: Moment) -> bool {
+        now.since(self.since) >= LOGGED_EVERY
+    }
+}
+
+/// One attempt to pull a shard.
+pub(super) struct Pull<'a> {
+    pub source: &'a Source,
+    pub shard: ShardId,
+    pub task: &'a Task,
+    pub handover: Handover,
+    /// Whether each chunk has a single pair.
+    pub is_short: bool,
+}
+
+/// The request for one chunk.
+pub(super) struct Wanted {
+    /// The last key or the cursor.
+    pub after: Vec<u8>,
+    pub live: Option<pb::LivePull>,
+    /// Whether the chunk is part of a cutover, which the rate limit must not delay.
+    pub is_urgent: bool,
 }
 
 impl Worker {
@@ -115,7 +141,8 @@ impl Worker {
             let Tasks { mut todo, addresses } = self.tasks().await;
             let now = clock.now();
             let ids: BTreeSet<TaskId> = todo.iter().map(|(shard, task)| task.id(*shard)).collect();
-            waiting.retain(|id, _| ids.contains(id));
+            let advanced = std::mem::take(&mut *self.advanced());
+            waiting.retain(|id, _| ids.contains(id) && !advanced.contains(id));
             self.tell(|topic| matches!(topic, Topic::Shards { .. }), concerns(&waiting, &ids, now));
             todo.retain(|(shard, task)| {
                 waiting.get(&task.id(*shard)).is_none_or(|waiting| waiting.until <= now)
@@ -142,6 +169,9 @@ impl Worker {
                 biased;
                 Some((id, ended, turn)) = running.next(), if !running.is_empty() => {
                     under_way.remove(&id);
+                    if self.advanced().remove(&id) {
+                        waiting.remove(&id);
+                    }
                     match ended {
                         Ok(()) => drop(waiting.remove(&id)),
                         Err(Failed { reason, .. }) => {
@@ -165,6 +195,10 @@ impl Worker {
                 () = clock.sleep_until(wake) => {}
             }
         }
+    }
+
+    pub(super) fn advanced(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
+        self.advanced.lock().expect("nothing panics while it holds the set")
     }
 
     async fn tasks(&self) -> Tasks {
@@ -203,7 +237,7 @@ impl Worker {
                 if let Outcome::Refused(Refused { unavailable: false, .. }) = confirmed {
                     // A source that was started on an older copy of its disks may serve the shard again. It stops when it is
                     // asked for the data.
-                    self.size(&from, shard, handover).await?;
+                    self.size(&from, shard, handover, None).await?;
                     confirmed = confirm().await;
                 }
                 confirmed.into_result()?;
@@ -212,13 +246,21 @@ impl Worker {
                 }
                 self.complete(&task, shard, Some(Answered::Confirmed)).await.map(drop)
             }
-            Task::Delete { .. } => self.complete(&task, shard, None).await.map(drop),
+            Task::Delete { .. } => {
+                let clock = &self.surroundings.clock;
+                let (began, served) = (clock.now(), self.live.requests());
+                self.complete(&task, shard, None).await?;
+                if self.live.is_paced() && self.live.requests() != served {
+                    clock.sleep(self.live.pause_after(clock.now().since(began))).await;
+                }
+                Ok(())
+            }
         }
     }
 
     /// Asks the controllers for the identities of both sides of a move. Fails if they do not record this group's. The answer
     /// is not cached, because either group may have been recovered since.
-    async fn handover(&self, by: TenureId, source: TenureId) -> Result<Handover, Failed> {
+    pub(super) async fn handover(&self, by: TenureId, source: TenureId) -> Result<Handover, Failed> {
         let sender = self.handle.identities();
         let asked = self.ctrlers.registry(sender, &[self.group, source.group]).await;
         let (registry, _) =
@@ -235,7 +277,7 @@ impl Worker {
     }
 
     /// Proposes the command that follows from `task` and the answer to it.
-    async fn complete(
+    pub(super) async fn complete(
         &self,
         task: &Task,
         shard: ShardId,
@@ -249,8 +291,8 @@ impl Worker {
 
     /// Pulls and inserts a shard chunk by chunk. While one chunk goes through the log, the next one is pulled.
     ///
-    /// The source serves a shard until it is requested. Shards are therefore requested one at a time, so that each is
-    /// unavailable only while its own data is copied. If the first request got no response, the shard may already be
+    /// Unless the copy is live, the source freezes a shard when it is requested. Shards are therefore requested one at a
+    /// time, so that each is unavailable only while its own data is copied. If the first request got no response, the shard may already be
     /// frozen, so it keeps its `turn` for the next attempt.
     async fn pull(
         &self,
@@ -264,13 +306,33 @@ impl Worker {
         if after.is_empty() && turn.is_none() {
             *turn = Some(source.turn().await);
         }
+        let cursor = decode_cursor(&after);
+        // A source with corrupt data makes every copy restart.
+        if let Some(cursor) = cursor.as_ref().filter(|cursor| cursor.change == 0) {
+            self.surroundings
+                .clock
+                .sleep(self.pause(u32::try_from(cursor.restarts).unwrap_or(u32::MAX)))
+                .await;
+        }
         let handover = self.handover(by, from).await?;
+        // A group that replays configs after a loss of data must not serve a shard that has already moved on.
+        let may_start = || {
+            after.is_empty()
+                && !self.handle.is_replaying()
+                && self.live.is_allowed(&self.handle, &self.surroundings)
+        };
+        let live = (cursor.is_some() || may_start()).then(pb::LivePull::default);
         if source.is_silent() {
-            self.size(source, shard, handover).await?;
+            self.size(source, shard, handover, live).await?;
         }
         let is_short = self.surroundings.buggify.forces(Point::ShortPull);
         let mut progress = Progress { since: self.surroundings.clock.now(), bytes: 0 };
-        let mut chunk = self.pull_chunk(source, shard, handover, after, is_short).await?;
+        let pull = Pull { source, shard, task, handover, is_short };
+        let is_urgent = cursor.is_some_and(|cursor| cursor.phase() == pb::CopyPhase::Cutover);
+        let mut chunk = self.pull_chunk(&pull, Wanted { after, live, is_urgent }).await?;
+        if chunk.live.is_some() {
+            return self.copy_live(pull, chunk, turn).await;
+        }
         loop {
             let last = chunk.pairs.last().map(|pair| pair.key.to_vec());
             let is_whole = chunk.whole.is_some();
@@ -278,11 +340,14 @@ impl Worker {
                 *turn = Some(Turn::Over);
             }
             progress.bytes += bytes_of(&chunk) as u64;
-            self.log(source, shard, handover, &mut progress).await;
+            if progress.is_due(self.surroundings.clock.now()) {
+                let total = self.size(source, shard, handover, None).await.map_or(0, |size| size.bytes);
+                self.log(&pull, total, &mut progress).await;
+            }
             let inserted = self.complete(task, shard, Some(Answered::Chunk(chunk)));
             let (inserted, next) = match last.filter(|_| !is_whole) {
                 Some(after) => {
-                    let next = self.pull_chunk(source, shard, handover, after, is_short);
+                    let next = self.pull_chunk(&pull, Wanted { after, live: None, is_urgent: false });
                     futures_util::future::join(inserted, next).await
                 }
                 None => return self.is_inserted(shard, inserted.await).map(drop),
@@ -296,7 +361,11 @@ impl Worker {
     }
 
     /// Whether this proposal has inserted the chunk.
-    fn is_inserted(&self, shard: ShardId, inserted: Result<ShardReply, Failed>) -> Result<bool, Failed> {
+    pub(super) fn is_inserted(
+        &self,
+        shard: ShardId,
+        inserted: Result<ShardReply, Failed>,
+    ) -> Result<bool, Failed> {
         match inserted {
             Ok(reply) => Ok(reply == ShardReply::Inserted(true)),
             Err(failed) => {
@@ -311,34 +380,39 @@ impl Worker {
         }
     }
 
-    /// Pulls the chunk after the key `after`; with `is_short`, one of a single pair.
-    async fn pull_chunk(
-        &self,
-        source: &Source,
-        shard: ShardId,
-        handover: Handover,
-        after: Vec<u8>,
-        is_short: bool,
-    ) -> Result<pb::Chunk, Failed> {
-        let by = handover.by;
-        if let Some(full) = self.handle.full().filter(|full| full.is_disk) {
-            return Err(full.why.into());
-        }
+    /// Waits until the rate limit allows another chunk.
+    pub(super) async fn await_rate(&self) {
         let clock = &self.surroundings.clock;
         let free = self.rate.lock().expect("nothing panics while it counts").free();
         if free > clock.now() {
             clock.sleep_until(free).await;
         }
+    }
+
+    /// Pulls one chunk.
+    pub(super) async fn pull_chunk(&self, pull: &Pull<'_>, wanted: Wanted) -> Result<pb::Chunk, Failed> {
+        let (&Pull { source, shard, handover, is_short, .. }, Wanted { after, live, is_urgent }) =
+            (pull, wanted);
+        let by = handover.by;
+        if let Some(full) = self.handle.full().filter(|full| full.is_disk) {
+            return Err(full.why.into());
+        }
+        let clock = &self.surroundings.clock;
+        if !is_urgent {
+            self.await_rate().await;
+        }
         let (client, limits) = source.for_data();
         let pairs_max = if is_short { 1 } else { limits.pairs_max() };
         let asked = clock.now();
-        let answer = client.pull(shard, handover, &after, pairs_max).await.into_result();
+        let answer = client.pull(shard, handover, &after, pairs_max, live).await.into_result();
         let now = clock.now();
         match &answer {
             Ok(_) => source.answered(limits, now.since(asked)),
             Err(_) => source.did_not_answer(now),
         }
-        match answer? {
+        let (answer, client_requests) = answer?;
+        source.set_client_requests(client_requests);
+        match answer {
             pulled::What::Chunk(_) if self.surroundings.buggify.forces(Point::LostChunk) => {
                 source.did_not_answer(now);
                 Err("the chunk was dropped by fault injection".to_owned().into())
@@ -366,10 +440,17 @@ impl Worker {
         }
     }
 
-    /// Asks how much there is of a shard. The source stops serving it for that, as for its first chunk. The answer is small: a
-    /// source that does not give it is gone, and not slow.
-    async fn size(&self, source: &Source, shard: ShardId, handover: Handover) -> Result<Content, Failed> {
-        let answer = source.for_small().pull(shard, handover, BEHIND_ALL, 1).await.into_result()?;
+    /// Asks how much there is of a shard. Unless the request is `live`, the source freezes the shard for that. The answer
+    /// is small: a source that does not give it is gone, and not slow.
+    async fn size(
+        &self,
+        source: &Source,
+        shard: ShardId,
+        handover: Handover,
+        live: Option<pb::LivePull>,
+    ) -> Result<Content, Failed> {
+        let (answer, _) =
+            source.for_small().pull(shard, handover, BEHIND_ALL, 1, live).await.into_result()?;
         let whole = if let pulled::What::Chunk(chunk) = &answer { chunk.whole } else { None };
         let size: Content = whole.and_then(|whole| whole.content).unwrap_or_default().into();
         source.is_there(size);
@@ -379,16 +460,13 @@ impl Worker {
         }
     }
 
-    /// Logs how far a shard has got that takes long to come, and how fast it comes.
-    async fn log(&self, source: &Source, shard: ShardId, handover: Handover, progress: &mut Progress) {
+    /// Logs how far a shard has got that takes long to come, and how fast it comes. The shard has `of` bytes.
+    pub(super) async fn log(&self, pull: &Pull<'_>, of: u64, progress: &mut Progress) {
+        let &Pull { shard, handover, .. } = pull;
         let clock = &self.surroundings.clock;
         let took = clock.now().since(progress.since);
-        if took < LOGGED_EVERY {
-            return;
-        }
         let bytes_per_second = progress.bytes * 1_000 / u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let here = self.held(shard, handover.by).await.map_or(0, |held| held.content.bytes);
-        let of = self.size(source, shard, handover).await.map_or(0, |size| size.bytes);
         let (node, from) = (self.node, handover.source.group);
         tracing::info!(target: "eraft::node", %node, %shard, %from, bytes = here, of, bytes_per_second, "a shard migration is in progress");
         *progress = Progress { since: clock.now(), bytes: 0 };
@@ -423,13 +501,16 @@ impl Worker {
 }
 
 /// The bytes of the keys and values of `chunk`.
-fn bytes_of(chunk: &pb::Chunk) -> usize {
+pub(super) fn bytes_of(chunk: &pb::Chunk) -> usize {
     chunk.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum()
 }
 
-/// Whether `chunk` says that the whole shard is empty.
+/// Whether `chunk` says that the whole shard is empty. In a live copy, the source must also have lost its journal.
 fn is_of_nothing(chunk: &pb::Chunk) -> bool {
-    chunk.whole.is_some_and(|whole| whole.content.unwrap_or_default().keys == 0)
+    match &chunk.live {
+        Some(live) => live.is_frozen && live.sequence == 0 && live.source.unwrap_or_default().keys == 0,
+        None => chunk.whole.is_some_and(|whole| whole.content.unwrap_or_default().keys == 0),
+    }
 }
 
 #[cfg(test)]

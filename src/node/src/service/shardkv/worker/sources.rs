@@ -73,8 +73,8 @@ impl PullLimits {
     }
 }
 
-/// A shard's turn to be pulled from its source. A source stops serving a shard as soon as it is requested, so shards
-/// are requested one at a time.
+/// A shard's turn to be pulled from its source. A source freezes a shard or starts its journal as soon as it is
+/// requested, so shards are requested one at a time.
 pub(super) enum Turn {
     /// Other shards wait until this guard is dropped.
     Held { _until_dropped: OwnedMutexGuard<()> },
@@ -101,6 +101,8 @@ struct State {
     patient: Option<Arc<Client>>,
     /// For small questions, which would have to wait on a connection that late data fills.
     small: Option<Arc<Client>>,
+    /// The count of client requests in the source's latest answer.
+    client_requests: u64,
 }
 
 /// Connects to a source, with `attempt_ms` for an attempt and time for one at each node: any of them may be the only one that
@@ -120,7 +122,8 @@ impl Source {
     fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
         let client = connect(&options, &surroundings, options.attempt_ms);
         let limits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
-        let state = Mutex::new(State { limits, silent_since: None, patient: None, small: None });
+        let state =
+            Mutex::new(State { limits, silent_since: None, patient: None, small: None, client_requests: 0 });
         Self { options, surroundings, client, state, turn: Arc::default() }
     }
 
@@ -163,6 +166,16 @@ impl Source {
         if state.limits == limits {
             state.set_limits(limits.after(took, self.options.attempt_ms));
         }
+    }
+
+    /// Records the count of client requests that the source has reported.
+    pub fn set_client_requests(&self, count: u64) {
+        self.state().client_requests = count;
+    }
+
+    /// The count of client requests that the source has reported last.
+    pub fn client_requests(&self) -> u64 {
+        self.state().client_requests
     }
 
     /// Records that a data request timed out.
