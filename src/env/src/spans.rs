@@ -1,7 +1,7 @@
 //! The spans of distributed traces, and the process-wide hook that exports them.
 //!
-//! The simulator cannot install a [`Tracer`]. Without one, this module reads no clock, draws no random number and allocates
-//! nothing.
+//! Without a [`Tracer`], this module reads no clock, draws no random number and allocates nothing. In the simulator a tracer
+//! belongs to a thread instead of the process, because each run has its own thread.
 
 use std::sync::OnceLock;
 
@@ -28,9 +28,24 @@ pub fn install(tracer: Box<dyn Tracer>) -> bool {
     TRACER.set(tracer).is_ok()
 }
 
+#[cfg(madsim)]
+thread_local! {
+    static THREAD_TRACER: std::cell::Cell<Option<&'static dyn Tracer>> = const { std::cell::Cell::new(None) };
+}
+
+/// Sets or removes the tracer of the simulated run on this thread.
+#[cfg(madsim)]
+pub fn install_for_thread(tracer: Option<&'static dyn Tracer>) {
+    THREAD_TRACER.set(tracer);
+}
+
 /// Returns the tracer of this process, if tracing is on.
 #[inline]
 pub fn tracer() -> Option<&'static dyn Tracer> {
+    #[cfg(madsim)]
+    if let Some(tracer) = THREAD_TRACER.get() {
+        return Some(tracer);
+    }
     TRACER.get().map(Box::as_ref)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! About once a second, a batch of Raft messages carries a probe. The peer's next batch echoes the probe and says how long the peer
 //! has held it. As in NTP, subtracting that time leaves the two one-way delays, without the peer's event loop and fsync. Older
-//! versions ignore probes. A node whose observer measures no durations, such as a simulated one, sends none.
+//! versions ignore probes. A node whose observer measures no durations, such as most simulated ones, sends none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,6 +33,11 @@ pub(super) struct RoundTrips {
 impl RoundTrips {
     pub fn new(node: NodeId, observer: &Arc<dyn Observer>) -> Self {
         Self { observer: observer.wants_times().then(|| (node, observer.clone())), ..Self::default() }
+    }
+
+    /// Whether the node's observer measures durations.
+    pub fn is_measuring(&self) -> bool {
+        self.observer.is_some()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Probes>> {

@@ -7,7 +7,8 @@
 //! Lag is measured in time, not in entries: forty large entries can take minutes to replicate, while a busy and healthy
 //! follower is always many small entries behind.
 //!
-//! The simulator has no readiness probes, so tracking is off there.
+//! The simulator has no readiness probes. Tracking is off there unless the observer measures durations, because the
+//! announcements would change the size of messages in recorded runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,11 +62,13 @@ impl Lag {
 pub(super) struct CatchUp {
     lag: Lag,
     condition: Arc<Condition>,
+    is_enabled: bool,
 }
 
 impl CatchUp {
     pub fn new(condition: Arc<Condition>) -> Self {
-        Self { lag: Lag::default(), condition }
+        let is_enabled = !cfg!(madsim) || condition.round_trips.is_measuring();
+        Self { lag: Lag::default(), condition, is_enabled }
     }
 
     /// Learns the group's commit index from an input that the core is about to process.
@@ -77,7 +80,7 @@ impl CatchUp {
         applied: Index,
         context: &Context,
     ) {
-        if cfg!(madsim) {
+        if !self.is_enabled {
             return;
         }
         let current = raft.hard().term;
@@ -105,7 +108,7 @@ impl CatchUp {
     /// announces its no-op entry instead, which follows every committed entry.
     pub fn announce_commit(&mut self, raft: &Raft) {
         if let Role::Leader(leader) = raft.role()
-            && !cfg!(madsim)
+            && self.is_enabled
         {
             let commit = raft.commit().max(leader.opened_at);
             self.lag.learn(commit);
@@ -115,7 +118,7 @@ impl CatchUp {
 
     /// Explains why the group cannot rely on this replica yet. Empty if the replica has caught up.
     pub fn behind(&self, raft: &Raft, applied: Index, context: &Context) -> String {
-        if cfg!(madsim) {
+        if !self.is_enabled {
             return String::new();
         }
         if raft.lacks_state() {
