@@ -44,6 +44,8 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..200 --check-determinism 4
 	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..40 --check-determinism 1
 	$(SIM) fuzz scenarios/swarm/runbooks.toml --seeds 0..144 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/replica_requests.toml scenarios/swarm/replica_status.toml scenarios/swarm/replica_storage.toml --seeds 0..60 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/replica_snapshots.toml scenarios/swarm/replica_throttle.toml scenarios/swarm/replica_protocol.toml --seeds 0..60 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..24
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6

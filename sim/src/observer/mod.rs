@@ -38,7 +38,7 @@ use crate::scene::Stage;
 use crate::trace::Recorder;
 use group::Group;
 use health::Health;
-pub(crate) use health::has_fixed_settings;
+pub(crate) use health::applies_to;
 pub use ledger::Fate;
 use ledger::Ledger;
 pub use seen::Seen;

@@ -47,6 +47,9 @@ pub(crate) const GATEWAY_IDEMPOTENCY: &str = "gateway.idempotency";
 pub(crate) const GATEWAY_WATCH_ORDER: &str = "gateway.watch_order";
 pub(crate) const GATEWAY_WATCH_LIVENESS: &str = "gateway.watch_liveness";
 
+/// The oracle of the `replica.*` faults. It checks only scenarios that have one of them.
+pub(crate) const REPLICA_DRILL: &str = "replica.drill";
+
 /// The oracles of availability during faults.
 pub(crate) const AVAILABILITY_LEADER: &str = "availability.leader";
 pub(crate) const AVAILABILITY_CLIENTS: &str = "availability.clients";
@@ -389,6 +392,11 @@ pub const ORACLES: &[Oracle] = &[
         source: "eRaft's B5: an idle node must not spin",
     },
     Oracle {
+        id: REPLICA_DRILL,
+        about: "a node with scripted peers gives exactly the specified replies, status fields, delays and disk writes",
+        source: "this project's settings, and proto/raft.proto",
+    },
+    Oracle {
         id: "sim.liveness",
         about: "once faults stop, a leader is elected and operations are acknowledged",
         source: "Raft, 5.6: a leader is elected once the timing requirement holds",
@@ -422,6 +430,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
         RESOURCE_IDLE => false,
         AVAILABILITY_FAILOVER => false,
         AVAILABILITY_HANDOVER => has_configs && has_keys,
+        REPLICA_DRILL => false,
         id if id.starts_with("fencing.") || id.starts_with("gateway.") => false,
         id if id.starts_with("membership.") => false,
         id if id.starts_with("admin.") => false,
@@ -543,6 +552,11 @@ mod tests {
             RESOURCE_DISK,
             include_str!("../world/disk_usage.rs"),
             "obsolete_files_allows_only_the_log_the_state_and_a_partial_snapshot",
+        ),
+        (
+            REPLICA_DRILL,
+            include_str!("../world/replica_drills/expect.rs"),
+            "assertions_reject_wrong_values_times_and_texts",
         ),
         (RESOURCE_IDLE, include_str!("../world/idle.rs"), "excess_names_the_first_gauge_above_its_limit"),
         (

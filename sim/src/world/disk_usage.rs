@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use super::{World, lock};
 use crate::disk::Inventory;
-use crate::observer::has_fixed_settings;
+use crate::observer::applies_to;
 use crate::outcome::Violation;
 use crate::scenario::oracles::RESOURCE_DISK;
 use crate::scenario::places;
@@ -21,7 +21,7 @@ const FILE_BYTES_MAX: usize = 16 << 10;
 impl World {
     /// Checks the disks of all nodes that have had the opportunity to clean up.
     pub(super) fn check_disk_usage(&self) {
-        if !self.watcher.checks(RESOURCE_DISK) || !has_fixed_settings(&self.plan) {
+        if !self.watcher.checks(RESOURCE_DISK) || !applies_to(&self.plan, RESOURCE_DISK) {
             return;
         }
         for node in self.watcher.views().into_keys().filter(|node| self.has_cleaned_up(*node)) {

@@ -18,7 +18,7 @@ use super::disk_usage::obsolete_files;
 use super::{End, World};
 use crate::invariants::shards::DataKey;
 use crate::net::HeldStream;
-use crate::observer::{NodeView, has_fixed_settings};
+use crate::observer::{NodeView, applies_to};
 use crate::outcome::Violation;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::RESOURCE_IDLE;
@@ -63,7 +63,7 @@ struct Counters {
 impl World {
     /// Waits until the cluster is idle. `healthy` are the nodes that were healed after the fault phase.
     pub(super) async fn check_idle(&self, healthy: &[NodeId]) {
-        if !self.watcher.checks(RESOURCE_IDLE) || !has_fixed_settings(&self.plan) {
+        if !self.watcher.checks(RESOURCE_IDLE) || !applies_to(&self.plan, RESOURCE_IDLE) {
             return;
         }
         self.watcher.note("world", "phase", "idle");

@@ -157,6 +157,13 @@ pub(super) fn of(action: &Action) -> Injection {
             // A running node reads its clock constantly, so the jump always has an effect.
             !running.is_empty()
         }),
+        Action::ReplicaRequests
+        | Action::ReplicaStatus
+        | Action::ReplicaStorage
+        | Action::ReplicaSnapshots
+        | Action::ReplicaThrottle
+        | Action::ReplicaProtocol => Injection::new()
+            .follow_up(|world, fault, _| Box::pin(async move { world.start_replica_drills(&fault) })),
         Action::ClientCrash => Injection::once(|world, fired| {
             fired.hit.iter().filter(|party| world.stop_client(**party, &fired.fault.id)).count() > 0
         }),

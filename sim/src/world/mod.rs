@@ -24,6 +24,7 @@ mod other_cluster;
 mod outsiders;
 mod phases;
 mod recovery;
+mod replica_drills;
 mod script;
 mod settle;
 mod stored;
@@ -114,6 +115,7 @@ pub struct World {
     admin: admin::Admin,
     recovery: Mutex<Option<recovery::Recovery>>,
     membership_drills: membership::MembershipDrills,
+    replica_drills: replica_drills::ReplicaDrills,
     gateways: gateway::Gateways,
 }
 
@@ -244,6 +246,7 @@ impl World {
             admin: admin::Admin::new(&request.plan, backups),
             recovery: Mutex::default(),
             membership_drills: membership::MembershipDrills::default(),
+            replica_drills: Default::default(),
             gateways: gateway::Gateways::default(),
             plan: request.plan.clone(),
         })

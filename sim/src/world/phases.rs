@@ -120,6 +120,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     no_leak(&world, &healthy.concat()).await;
     world.check_idle(&healthy.concat()).await;
     world.check_stored_states();
+    world.finish_replica_drills().await;
     world.check_disk_usage();
     world.watcher.note("world", "phase", "over");
     leader_after

@@ -65,6 +65,14 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {
             Injection::ChangePlacement
         }
+        Action::ReplicaRequests
+        | Action::ReplicaStatus
+        | Action::ReplicaStorage
+        | Action::ReplicaSnapshots
+        | Action::ReplicaThrottle
+        | Action::ReplicaProtocol => {
+            Injection::Unsupported("its node needs scripted peers and a simulated clock")
+        }
         Action::OpsBackup
         | Action::OpsShutdown
         | Action::OpsDrain

@@ -9,6 +9,7 @@ use eraft::env::link::Party;
 
 use super::bounds::Bounds;
 use super::disturbances::{Disturbances, NEVER, Subject};
+use crate::scenario::oracles::{RESOURCE_IDLE, RESOURCE_LOG, RESOURCE_SESSIONS};
 use crate::scenario::{Action, FaultKind};
 use crate::schedule::{FaultEvent, Plan};
 
@@ -88,13 +89,34 @@ fn impact_of(kind: FaultKind) -> Impact {
         }
         // These faults wait for their message, so they may take effect at any later time.
         K::NetLoseOne | K::NetDuplicateOne | K::NetReorderOne => Impact::ClusterPermanently,
+        // These faults start separate nodes.
+        K::OpsBadStart | K::ReplicaRequests | K::ReplicaStatus | K::ReplicaStorage => Impact::Nobody,
+        K::ReplicaSnapshots | K::ReplicaThrottle | K::ReplicaProtocol => Impact::Nobody,
+        K::ClientApi | K::ClientApplication => Impact::ClientsPermanently,
+        // These operations outlast their faults, and their drills stop nodes and change timeouts.
+        K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsSettings => Impact::ClusterPermanently,
+        K::OpsShutdown | K::OpsDrain | K::OpsReplace | K::OpsOldDisk => Impact::ClusterPermanently,
         _ => Impact::Unknown,
     }
 }
 
-/// Whether the nodes are known to use the plan's settings for the whole run.
-pub(crate) fn has_fixed_settings(plan: &Plan) -> bool {
-    plan.faults.iter().all(|fault| impact_of(fault.kind()) != Impact::Unknown)
+/// Whether a fault invalidates the assumptions of a resource oracle other than resource.flow_control.
+fn invalidates(kind: FaultKind, oracle: &str) -> bool {
+    use FaultKind as K;
+    match kind {
+        K::OpsSettings => matches!(oracle, RESOURCE_LOG | RESOURCE_IDLE),
+        // API clients misuse sessions on purpose, and kv.model checks those instead.
+        K::ClientApi | K::ClientApplication => matches!(oracle, RESOURCE_SESSIONS | RESOURCE_IDLE),
+        // The operator keeps its connections and sessions, and periodic consistency checks write to the log.
+        K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsDrain => oracle == RESOURCE_IDLE,
+        K::OpsShutdown | K::OpsReplace | K::OpsOldDisk => oracle == RESOURCE_IDLE,
+        _ => impact_of(kind) == Impact::Unknown,
+    }
+}
+
+/// Whether the resource oracle `oracle` is sound with all faults of the plan.
+pub(crate) fn applies_to(plan: &Plan, oracle: &str) -> bool {
+    !plan.faults.iter().any(|fault| invalidates(fault.kind(), oracle))
 }
 
 /// Whether a node's wall clock may be ahead of the true time.
@@ -170,5 +192,26 @@ pub(super) fn record(
         Impact::TargetsPermanently => targets.for_each(|target| disturbances.disturb_permanently(target)),
         Impact::ClientsPermanently => disturbances.disturb_permanently(Subject::Clients),
         Impact::Nobody | Impact::ClusterPermanently | Impact::Unknown => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Scenario;
+    use crate::scenario::oracles::RESOURCE_DISK;
+
+    #[test]
+    fn applies_to_turns_off_only_the_oracles_that_a_fault_invalidates() {
+        let enabled = |action: &str, rest: &str| {
+            let text = format!("[[faults]]\nat_ms = 1\naction = \"{action}\"\n{rest}");
+            let plan = Plan::new(&Scenario::parse("s.toml", &text).unwrap(), 1);
+            [RESOURCE_LOG, RESOURCE_SESSIONS, RESOURCE_DISK, RESOURCE_IDLE]
+                .map(|oracle| applies_to(&plan, oracle))
+        };
+        assert_eq!(enabled("replica.status", ""), [true; 4]);
+        assert_eq!(enabled("ops.backup", ""), [true, true, true, false]);
+        assert_eq!(enabled("ops.settings", "target = \"n1\"\nduration_ms = 5"), [false, true, true, false]);
+        assert_eq!(enabled("client.api", "target = \"c1\""), [true, false, true, false]);
     }
 }

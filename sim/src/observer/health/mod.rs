@@ -41,7 +41,7 @@ use disturbances::{Disturbances, Subject};
 use failover::{Exit, Failovers};
 use flow_control::FlowControl;
 use handover::Handovers;
-pub(crate) use impact::has_fixed_settings;
+pub(crate) use impact::applies_to;
 use leadership::Leadership;
 use sessions::Sessions;
 pub(crate) use usage::Usage;
@@ -57,7 +57,7 @@ pub(super) struct Health {
     former_owners: BTreeSet<Place>,
     flow_control: FlowControl,
     handovers: Handovers,
-    /// `None` if the settings may change during the run.
+    /// Each of these two is `None` if a fault of the plan invalidates its oracle.
     compaction: Option<Compaction>,
     sessions: Option<Sessions>,
     usage: BTreeMap<NodeId, Usage>,
@@ -67,7 +67,6 @@ impl Health {
     /// `epoch` is the true wall-clock time at the start of the run.
     fn new(plan: &Plan, epoch: Duration) -> Self {
         let configuration = &plan.configuration;
-        let is_fixed = has_fixed_settings(plan);
         let groups = places::of(&configuration.cluster);
         let true_epoch = (!impact::has_clock_faults(plan)).then_some(epoch);
         Self {
@@ -79,8 +78,9 @@ impl Health {
             former_owners: BTreeSet::new(),
             flow_control: FlowControl::default(),
             handovers: Handovers::new(impact::handovers_undisturbed_until(plan), &Bounds::new(configuration)),
-            compaction: is_fixed.then(|| Compaction::new(configuration)),
-            sessions: is_fixed.then(|| Sessions::new(&configuration.cluster, true_epoch)),
+            compaction: applies_to(plan, RESOURCE_LOG).then(|| Compaction::new(configuration)),
+            sessions: applies_to(plan, RESOURCE_SESSIONS)
+                .then(|| Sessions::new(&configuration.cluster, true_epoch)),
             usage: BTreeMap::new(),
         }
     }

@@ -57,6 +57,8 @@ const PLACEMENT: Rules =
 const ADMIN: Rules = Rules { random_targets: &[Leader, Follower, Random], is_opt_in: true, ..NODES };
 /// An operation on the whole cluster, whose target has no meaning.
 const CLUSTER_WIDE: Rules = Rules { default_target: |_| Some(Random), random_targets: &[Random], ..ADMIN };
+const REPLICA_DRILLS: Rules =
+    Rules { oracles: |_| &[crate::scenario::oracles::REPLICA_DRILL], ..CLUSTER_WIDE };
 
 // Parameters that several faults share.
 
@@ -650,6 +652,42 @@ catalogue! {
         ends: Ends::Immediately,
         rules: Rules { oracles: |_| &[crate::scenario::oracles::ADMIN_RUNBOOK], ..CLUSTER_WIDE },
         describe: |_| "an operator follows a runbook on separate clusters".to_owned(),
+    }
+    100: "replica.requests" ReplicaRequests {
+        about: "drill a separate node: batching, backpressure, leadership transfers, and requests in flight when the replica stops",
+        ends: Ends::Immediately,
+        rules: REPLICA_DRILLS,
+        describe: |_| "the drills of replica.requests start on a separate node".to_owned(),
+    }
+    101: "replica.status" ReplicaStatus {
+        about: "drill a separate node: the quota, low disk space, lag and consistency checks",
+        ends: Ends::Immediately,
+        rules: REPLICA_DRILLS,
+        describe: |_| "the drills of replica.status start on a separate node".to_owned(),
+    }
+    102: "replica.storage" ReplicaStorage {
+        about: "drill a separate node: starts on damaged directories, log limits and compaction",
+        ends: Ends::Immediately,
+        rules: REPLICA_DRILLS,
+        describe: |_| "the drills of replica.storage start on a separate node".to_owned(),
+    }
+    103: "replica.snapshots" ReplicaSnapshots {
+        about: "drill a separate node: interrupted, resumed and invalid snapshot transfers",
+        ends: Ends::Immediately,
+        rules: REPLICA_DRILLS,
+        describe: |_| "the drills of replica.snapshots start on a separate node".to_owned(),
+    }
+    104: "replica.throttle" ReplicaThrottle {
+        about: "drill a separate node: the pauses of a large snapshot under client load",
+        ends: Ends::Immediately,
+        rules: REPLICA_DRILLS,
+        describe: |_| "the drills of replica.throttle start on a separate node".to_owned(),
+    }
+    105: "replica.protocol" ReplicaProtocol {
+        about: "drill a separate node: roles, invalid streams, reconnection, metrics and traces",
+        ends: Ends::Immediately,
+        rules: REPLICA_DRILLS,
+        describe: |_| "the drills of replica.protocol start on a separate node".to_owned(),
     }
     32: "ops.other_list" OpsOtherList {
         about: "restart the node with a wrong node list: an extra node, a wrong address or a different order",
