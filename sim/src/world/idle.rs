@@ -10,9 +10,11 @@ use std::time::Duration;
 use eraft::env::link::{Channel, Party, Route};
 use eraft::machine::DRIVER_PREFIX;
 use eraft::machine::session::SESSION_PREFIX;
+use eraft::proto::kv::Session;
 use eraft::replica::Options;
 use eraft::types::NodeId;
 use madsim::time::sleep;
+use prost::Message as _;
 
 use super::disk_usage::obsolete_files;
 use super::{End, World};
@@ -254,9 +256,11 @@ impl World {
         };
         let store = self.disk.durable(node, &self.state_store(node)).unwrap_or_default();
         let (mut sessions, mut others) = (0, 0);
-        for key in store.keys().filter(|key| key.first() != Some(&DRIVER_PREFIX)) {
+        // A client closes a session for each unanswered `OpenSession`, and the record stays until a later sweep.
+        let is_open = |record: &[u8]| !Session::decode(record).is_ok_and(|session| session.closed);
+        for (key, record) in store.iter().filter(|(key, _)| key.first() != Some(&DRIVER_PREFIX)) {
             match DataKey::of(key).map_or(&key[..], |data| data.key) {
-                key if key.starts_with(SESSION_PREFIX) => sessions += 1,
+                key if key.starts_with(SESSION_PREFIX) => sessions += u64::from(is_open(record)),
                 key if key.starts_with(b"k/") => {}
                 _ => others += 1,
             }
@@ -268,7 +272,10 @@ impl World {
             self.begun.load(Ordering::Relaxed).saturating_sub(self.acknowledged.load(Ordering::Relaxed));
         let sessions_max = 2 * owned * (configuration.workload.clients + crashes) + failures;
         // Each shard has a session table and an ownership record, and a group stores its config and that config's number.
-        vec![("sessions", sessions, sessions_max), ("internal records in its state", others, 2 * owned + 2)]
+        vec![
+            ("open sessions", sessions, sessions_max),
+            ("internal records in its state", others, 2 * owned + 2),
+        ]
     }
 }
 

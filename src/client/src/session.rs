@@ -6,6 +6,9 @@
 //!
 //! The servers expire idle sessions. An operation whose session has expired is retried in a new session only if no
 //! earlier attempt can have been accepted, because it could otherwise run twice.
+//!
+//! A session is used only if every `OpenSession` with its ID was answered. An unanswered one could arrive after the session
+//! has been evicted and create it again without its cached replies, so that a retry would execute a write a second time.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -13,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
+use super::connection::unanswered;
 use super::group::{Context, Request, Router};
 use super::{Outcome, Refused};
 use eraft_base::types::ShardId;
@@ -131,7 +135,12 @@ impl Session {
 
     /// Closes the session, if it is open and no operation uses it.
     pub(super) async fn close(&self, router: &impl Router, deadline: Moment) {
-        let Some(client) = self.leave() else { return };
+        if let Some(client) = self.leave() {
+            self.send_close(router, client, deadline).await;
+        }
+    }
+
+    async fn send_close(&self, router: &impl Router, client: pb::ClientId, deadline: Moment) {
         let operation = request::Operation::CloseSession(pb::CloseSession { client: Some(client) });
         let _ = router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
     }
@@ -237,13 +246,21 @@ impl Session {
         if self.lock().client.is_some() {
             return Ok(());
         }
+        let was_abandoned = self.lock().offered.is_some();
         let client = self.offer();
         let operation = request::Operation::OpenSession(pb::OpenSession { client: Some(client) });
-        let opened = router.send(&Request { shard: self.shard, ..Request::new(operation) }, deadline).await;
-        let mut state = self.lock();
-        state.offered = None;
+        let request = Request { shard: self.shard, ..Request::new(operation) };
+        let (opened, is_unanswered) = unanswered::track(router.send(&request, deadline)).await;
+        self.lock().offered = None;
         match opened {
+            // The caller finds no open session and opens another one.
+            Outcome::Ok(_) if was_abandoned || is_unanswered => {
+                // Boxed, so that this rare step does not enlarge the future of every write.
+                Box::pin(self.send_close(router, client, deadline)).await;
+                Ok(())
+            }
             Outcome::Ok(_) => {
+                let mut state = self.lock();
                 state.client = Some(client);
                 (state.next, state.in_use, state.generation) = (1, BTreeSet::new(), state.generation + 1);
                 Ok(())

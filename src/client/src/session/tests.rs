@@ -20,7 +20,7 @@ use eraft_base::types::{Index, Term};
 use eraft_env::Surroundings;
 use eraft_machine::StateMachine as _;
 use eraft_machine::kv::{KvLimits, KvMachine, KvReply};
-use eraft_machine::session::{SESSION_PREFIX, SessionLimits};
+use eraft_machine::session::{SESSION_PREFIX, SessionLimits, count_open};
 use eraft_machine::view::View;
 use eraft_proto::kv::{RefusedReason, command, done};
 
@@ -61,6 +61,7 @@ impl World {
     fn apply(&mut self, operation: &request::Operation) -> KvReply {
         let operation = match operation.clone() {
             request::Operation::OpenSession(open) => command::Operation::OpenSession(open),
+            request::Operation::CloseSession(close) => command::Operation::CloseSession(close),
             request::Operation::Execute(execute) => command::Operation::Execute(execute),
             other => panic!("no session asks for {other:?}"),
         };
@@ -272,8 +273,9 @@ fn callers_that_give_up_before_the_session_is_open_leave_one_at_most() {
         assert!(matches!(session.execute(&router, append(1), deadline).await, Outcome::Ok(_)));
     });
     let world = router.world();
-    let sessions = world.map.keys().filter(|key| key.starts_with(SESSION_PREFIX)).count();
-    assert_eq!((sessions, world.appended()), (1, vec![1]));
+    assert_eq!((count_open(&world.map), world.appended()), (Ok(1), vec![1]));
+    let records = world.map.keys().filter(|key| key.starts_with(SESSION_PREFIX)).count();
+    assert_eq!(records, 2, "the session with unanswered requests is closed instead of used");
 }
 
 /// A group that never answers.
