@@ -130,9 +130,6 @@ impl Calls {
             return Err(violation(API_REFUSAL, message));
         }
         self.replies.entry(session).or_default().push((execute.map(|it| it.sequence), reply.clone()));
-        if reply == Reply::Opened {
-            self.writes.opened(session);
-        }
         let operation = execute.and_then(|execute| execute.mutation.as_ref()?.operation.as_ref());
         let (Some(execute), Some(operation)) = (execute, operation) else { return Ok(()) };
         let result = if let Reply::Executed(result) = &reply { Some(result) } else { None };

@@ -39,10 +39,6 @@ pub(crate) struct Writes {
     numbers: BTreeMap<(SessionId, u64), Vec<u8>>,
     /// The sequence numbers that have been executed.
     executed: BTreeSet<(SessionId, u64)>,
-    /// The sessions that have been opened.
-    opened: BTreeSet<SessionId>,
-    /// The sessions that have been opened more than once.
-    reopened: BTreeSet<SessionId>,
 }
 
 fn encoded(operation: &Operation) -> Vec<u8> {
@@ -60,13 +56,6 @@ impl Writes {
     /// Returns the start of the first call with `operation`.
     pub(super) fn begun(&self, operation: &Operation) -> Option<Moment> {
         self.mutations.get(&encoded(operation)).map(|mutation| mutation.begun)
-    }
-
-    /// Records an `OpenSession` that has succeeded.
-    pub(super) fn opened(&mut self, session: SessionId) {
-        if !self.opened.insert(session) {
-            self.reopened.insert(session);
-        }
     }
 
     /// Records an entry with `execute`. `result` is set if the entry has executed the mutation.
@@ -90,11 +79,7 @@ impl Writes {
         let (Some(result), Some(mutation)) = (result, self.mutations.get_mut(&bytes)) else { return Ok(()) };
         mutation.unclaimed.push((now, session, result.clone()));
         if !self.executed.insert(number) {
-            // If sessions expire sooner than the network delays a request, a late `OpenSession` can revive one.
-            return match self.reopened.contains(&session) {
-                true => Ok(()),
-                false => Err(format!("{} was executed twice: {}", name(), describe(operation))),
-            };
+            return Err(format!("{} was executed twice: {}", name(), describe(operation)));
         }
         mutation.executions += usize::from(!matches!(result.result, Some(Did::Refused(_))));
         mutation.check_count().map_err(|excess| format!("{} {excess}", describe(operation)))

@@ -142,18 +142,20 @@ impl ApiClient {
             !self.world.runs_application() && self.has_short_retention() && inputs.draw.chance(0.7);
         let high = if is_direct { DIRECT_SESSION } else { STREAM_SESSION };
         let client = Some(pb::ClientId { high, low: self.number << 32 | self.serial() });
-        let (first, window) = (inputs.pick(&[0, 1, 1, u64::MAX - 2_000]), self.limits.session_window);
-        let sequences = [0, 1, 2, window - 1, window, window + 1].map(|offset| first + offset);
+        let (mut first, window) = (inputs.pick(&[0, 1, 1, u64::MAX - 10_000]), self.limits.session_window);
+        let offsets = [0, 1, 2, window - 1, window, window + 1];
         let mut mutations = BTreeMap::new();
         for step in 0..inputs.draw.between(3, STEPS_MAX) {
             let command = match inputs.draw.below(12) {
                 choice if step == 0 || choice == 0 => {
+                    // The session may have been evicted, in which case an earlier number would be executed again.
+                    first += if step == 0 { 0 } else { window + 2 };
                     command::Operation::OpenSession(pb::OpenSession { client })
                 }
                 1 => command::Operation::CloseSession(pb::CloseSession { client }),
                 _ => {
                     let (sequence, acknowledged_below) =
-                        (inputs.pick(&sequences), first + inputs.draw.below(3));
+                        (first + inputs.pick(&offsets), first + inputs.draw.below(3));
                     let new = || if is_direct { short_lived(inputs, kind) } else { inputs.plain(kind) };
                     let operation = mutations.entry(sequence).or_insert_with(new).clone();
                     self.calls(|calls| calls.begin_write(&operation));
