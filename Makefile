@@ -55,6 +55,9 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/client_contract.toml --seeds 0..80 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/machine_contract.toml --seeds 0..200 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/departed.toml --seeds 0..20 --check-determinism 1
 	$(SIM) core --seconds 20
 	$(SIM) core --machine shard --seconds 20
 	$(SIM) mutants --check

@@ -132,3 +132,20 @@ fn a_lost_wakeup_is_noticed_although_time_goes_on() {
     assert_eq!(violation.oracle, "sim.no_lost_wakeup");
     assert!(violation.message.contains("after its deadline"), "{}", violation.message);
 }
+
+#[test]
+fn contract_drills_catch_mutants() {
+    let cases = [
+        ("client_contract.toml", "members.client_keeps_list", "contract.client"),
+        ("machine_contract.toml", "kv.no_dedup", "contract.machines"),
+    ];
+    for (file, mutant, oracle) in cases {
+        let source =
+            sources("swarm").into_iter().find(|source| source.file.ends_with(file)).expect("it is there");
+        let outcome = run(eraft_sim::world::run, &source.request(0, Some(mutant)), &RunOptions::default());
+        assert_eq!(
+            outcome.expect("no internal error").violation.expect("the mutant is caught").oracle,
+            oracle
+        );
+    }
+}

@@ -73,6 +73,10 @@ pub(crate) const API_READ: &str = "api.read";
 pub(crate) const API_REFUSAL: &str = "api.refusal";
 pub(crate) const API_STATUS: &str = "api.status";
 
+/// The oracles of `client.contract` and `client.commands`. They check only scenarios that have these drills.
+pub(crate) const CLIENT_CONTRACT: &str = "contract.client";
+pub(crate) const MACHINE_CONTRACT: &str = "contract.machines";
+
 /// Every oracle of simulated clusters. The schedulers and models (`core`, `shards`, `model`) have some of their own.
 pub const ORACLES: &[Oracle] = &[
     Oracle { id: "raft.election_safety", about: "at most one leader per term", source: "Raft, figure 3" },
@@ -322,6 +326,16 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's API, proto/admin.proto",
     },
     Oracle {
+        id: CLIENT_CONTRACT,
+        about: "for scripted replies, the client sends the right requests to the right nodes and reports the right outcome in time",
+        source: "this project's protocol, proto/README.md",
+    },
+    Oracle {
+        id: MACHINE_CONTRACT,
+        about: "the state machines agree with their reference models on borderline commands, and report corrupt records",
+        source: "this project's protocol, proto/kv.proto and proto/ctrler.proto",
+    },
+    Oracle {
         id: GATEWAY_ERROR_CODE,
         about: "a gateway's status agrees with its error code, and only a write can have an unknown outcome",
         source: "this project's API, proto/api.proto",
@@ -426,6 +440,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
         id if API_ORACLES.contains(&id) => false,
+        CLIENT_CONTRACT | MACHINE_CONTRACT => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE => false,
         AVAILABILITY_FAILOVER => false,
@@ -619,6 +634,8 @@ mod tests {
             include_str!("../observer/calls/writes.rs"),
             "writes_reject_outcomes_that_contradict_the_log",
         ),
+        (CLIENT_CONTRACT, include_str!("../../tests/scenarios.rs"), "contract_drills_catch_mutants"),
+        (MACHINE_CONTRACT, include_str!("../../tests/scenarios.rs"), "contract_drills_catch_mutants"),
         (API_READ, include_str!("../observer/calls/versions.rs"), "check_scan_rejects_wrong_pages"),
         (API_REFUSAL, include_str!("../world/api/refusals.rs"), "failed_call_rejects_errors_without_a_cause"),
         (

@@ -174,6 +174,8 @@ pub(super) fn of(action: &Action) -> Injection {
             .follow_up(|world, fault, hit| Box::pin(async move { world.switch_to_gateway(&fault, &hit) })),
         Action::ClientApi { .. } | Action::ClientApplication => Injection::new()
             .operator(|world, fault, hit| Box::pin(async move { world.switch_to_api(fault.kind(), &hit) })),
+        // The drills run at the end, so they need no time during the faults.
+        Action::ClientContract | Action::ClientCommands => Injection::once(|_, _| true),
         Action::OpsTransfer => Injection::new()
             .operator(|world, _, hit| Box::pin(async move { world.transfer_leadership(&hit).await })),
         Action::OpsMembers => Injection::new()

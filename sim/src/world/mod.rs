@@ -6,6 +6,7 @@
 mod admin;
 mod api;
 mod clients;
+mod contracts;
 mod decisions;
 mod disk_usage;
 mod faults;

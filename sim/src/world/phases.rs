@@ -122,6 +122,7 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     world.check_stored_states();
     world.finish_replica_drills().await;
     world.check_disk_usage();
+    world.run_contract_drills().await;
     world.watcher.note("world", "phase", "over");
     leader_after
 }

@@ -60,6 +60,9 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::ClientApi { .. } | Action::ClientApplication => Injection::Unsupported(
             "their calls are checked against the log, which only the simulator observes",
         ),
+        Action::ClientContract | Action::ClientCommands => {
+            Injection::Unsupported("the drills run inside the simulator and use no nodes")
+        }
         Action::OpsTransfer => Injection::TransferLeadership,
         Action::OpsMembers => Injection::ChangeMembers,
         Action::OpsJoin | Action::OpsLeave | Action::OpsMove | Action::OpsUnpin | Action::OpsRollback => {

@@ -50,7 +50,7 @@ pub(crate) enum Reply {
 }
 
 /// The application of one command to the pairs below `prefix`.
-pub(super) struct Step<'a> {
+pub(crate) struct Step<'a> {
     pairs: &'a Pairs,
     prefix: &'a [u8],
     position: u64,
@@ -62,7 +62,7 @@ pub(super) struct Step<'a> {
 impl<'a> Step<'a> {
     /// Returns the reply to `command` and its writes, without the prefix. Returns `None` for a command that no client of the
     /// simulator sends.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         pairs: &'a Pairs,
         prefix: &'a [u8],
         position: u64,

@@ -5,6 +5,7 @@
 //! covers the other replicas.
 
 pub(crate) mod application;
+pub(crate) mod ctrlers;
 mod machine;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +26,8 @@ use crate::outcome::Violation;
 use crate::scenario::oracles::KV_MODEL;
 use crate::scenario::places::{self, Place};
 use crate::scene::command::words;
-use machine::{APPLICATION, Changes, Pairs, QUEUE, RECORDS, SESSIONS, Step, TABLE, USERS};
-pub(crate) use machine::{Reply, hash};
+use machine::{APPLICATION, Changes, Pairs, QUEUE, RECORDS, SESSIONS, TABLE, USERS};
+pub(crate) use machine::{Reply, Step, hash};
 
 /// The sizes of a group's state, as its status reports them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

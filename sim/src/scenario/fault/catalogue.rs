@@ -28,6 +28,7 @@ use crate::scenario::oracles::{
     ADMIN_SETTINGS, ADMIN_SHUTDOWN, ADMIN_STATUS, FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED,
     GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
 };
+use crate::scenario::oracles::{CLIENT_CONTRACT, MACHINE_CONTRACT};
 use crate::scenario::oracles::{MEMBERSHIP_ADMISSION, MEMBERSHIP_CHANGES, MEMBERSHIP_IDENTITY};
 use crate::scenario::parameters::Indexed;
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
@@ -468,6 +469,18 @@ catalogue! {
         ends: Ends::Immediately,
         rules: Rules { requires: &[StandaloneGroup], ..API_CLIENTS },
         describe: |target| format!("a custom state machine serves {target}"),
+    }
+    90: "client.contract" ClientContract {
+        about: "at the end of the run, test the client library against scripted servers",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[CLIENT_CONTRACT], ..CLUSTER_WIDE },
+        describe: |_| "the client library is tested against scripted servers".to_owned(),
+    }
+    91: "client.commands" ClientCommands {
+        about: "at the end of the run, test the state machines with borderline commands and corrupt records",
+        ends: Ends::Immediately,
+        rules: Rules { oracles: |_| &[MACHINE_CONTRACT], ..CLUSTER_WIDE },
+        describe: |_| "the state machines are tested against their reference models".to_owned(),
     }
     21: "disk.bitrot" DiskBitrot {
         about: "flip a bit in the log or the state, on at most a minority of the disks",
