@@ -9,7 +9,6 @@
 //! [`Connection`].
 
 mod line;
-pub(super) mod unanswered;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -176,17 +175,13 @@ impl Connection {
         }
         let answered = mutate!(self.mutants, clock.within(left, reply).await,
             AsyncDeadlineWithoutTimer => Some(reply.await));
-        let result = match answered {
+        match answered {
             Some(Ok(reply)) => reply,
             Some(Err(_)) => {
                 Err(Lost::Sent("the client's background task for this connection has exited".to_owned()))
             }
             None => Err(Lost::Sent(timed_out(self.address, format!("no answer within {left:?}")))),
-        };
-        if matches!(result, Err(Lost::Sent(_))) {
-            unanswered::record();
         }
-        result
     }
 }
 

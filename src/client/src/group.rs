@@ -13,7 +13,7 @@ mod failover;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -103,12 +103,14 @@ pub(super) struct Request<'a> {
     pub session: Option<&'a Session>,
     /// The span that the request belongs to.
     pub parent: Option<TraceParent>,
+    /// Set when an attempt ends without a reply, so that a node may still receive that attempt.
+    pub is_unanswered: Option<&'a AtomicBool>,
 }
 
 impl Request<'_> {
     /// Creates a request without a session, for a read-only or idempotent operation.
     pub(super) fn new(operation: request::Operation) -> Self {
-        Self { operation, shard: None, session: None, parent: None }
+        Self { operation, shard: None, session: None, parent: None, is_unanswered: None }
     }
 
     /// Whether any replica may answer the request.

@@ -11,12 +11,12 @@
 //! has been evicted and create it again without its cached replies, so that a retry would execute a write a second time.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-use super::connection::unanswered;
 use super::group::{Context, Request, Router};
 use super::{Outcome, Refused};
 use eraft_base::types::ShardId;
@@ -121,7 +121,10 @@ impl Session {
             tracing::debug!(target: "eraft::client::session", command = %CommandId::of(&execute), "sending");
             let operation = request::Operation::Execute(execute);
             let outcome = router
-                .send(&Request { operation, shard: self.shard, session: Some(self), parent }, deadline)
+                .send(
+                    &Request { shard: self.shard, session: Some(self), parent, ..Request::new(operation) },
+                    deadline,
+                )
                 .await;
             // The mutation was certainly not executed, whatever the reason. If its session is gone too, it may safely
             // run in another.
@@ -246,15 +249,17 @@ impl Session {
         if self.lock().client.is_some() {
             return Ok(());
         }
-        let was_abandoned = self.lock().offered.is_some();
+        // An ID that is still on offer belongs to an earlier caller, who gave up before the reply.
+        let is_unanswered = AtomicBool::new(self.lock().offered.is_some());
         let client = self.offer();
         let operation = request::Operation::OpenSession(pb::OpenSession { client: Some(client) });
-        let request = Request { shard: self.shard, ..Request::new(operation) };
-        let (opened, is_unanswered) = unanswered::track(router.send(&request, deadline)).await;
+        let request =
+            Request { shard: self.shard, is_unanswered: Some(&is_unanswered), ..Request::new(operation) };
+        let opened = router.send(&request, deadline).await;
         self.lock().offered = None;
         match opened {
             // The caller finds no open session and opens another one.
-            Outcome::Ok(_) if was_abandoned || is_unanswered => {
+            Outcome::Ok(_) if is_unanswered.load(Ordering::Relaxed) => {
                 // Boxed, so that this rare step does not enlarge the future of every write.
                 Box::pin(self.send_close(router, client, deadline)).await;
                 Ok(())

@@ -113,6 +113,9 @@ impl<'a> Attempts<'a> {
                     group.forget(node);
                 }
                 self.maybe_taken |= self.request.session.is_some();
+                if let Some(is_unanswered) = self.request.is_unanswered {
+                    is_unanswered.store(true, Ordering::Relaxed);
+                }
                 // The deadline ended this attempt early. The error of an earlier attempt tells more than that.
                 if !self.has_time() && self.last.is_some() {
                     return Attempt::Again(None);

@@ -146,7 +146,7 @@ impl Store {
             let operation = request::Operation::Get(pb::Get { key: key.clone(), stale });
             async move {
                 client
-                    .send(&Request { operation, shard, session: None, parent: options.parent }, deadline)
+                    .send(&Request { shard, parent: options.parent, ..Request::new(operation) }, deadline)
                     .await
             }
         };
