@@ -128,8 +128,8 @@ in use, or the cluster did not become ready in time, 5 all nodes exited.")]
 
 LAG is the number of committed entries that the node has not applied yet.
 SHARDS lists the shards that the node serves, followed by migrating shards and their states. Pulling: being copied
-to this group. Leaving: still served here until the new owner starts copying. BePulling: being copied by the new
-owner. GCing and Deleting: the old copy is being removed.
+to this group. Leaving: still served here while the new owner copies it. BePulling: frozen until the new owner has
+the rest. GCing and Deleting: the old copy is being removed.
 Exit code 3 if no node responds.")]
     Status(status::StatusArgs),
     /// Diagnose problems in a cluster and suggest fixes.

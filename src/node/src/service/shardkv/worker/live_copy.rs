@@ -61,7 +61,7 @@ impl Worker {
             // Single pairs would catch up only once the writers have all but stopped.
             pull.is_short &= convergence.write_interval_us() < 4_000;
 
-            // The shard must not be frozen while an earlier chunk is still on its way into the log.
+            // The shard must not be frozen while an earlier chunk is still uncommitted.
             if is_cutover || is_paced || live.is_salvage {
                 if !self.store_live(&pull, chunk).await? {
                     return Ok(());
