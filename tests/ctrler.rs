@@ -147,8 +147,9 @@ async fn eraft_b25_who_asks_controllers_that_are_down_pauses_between_attempts() 
     let client = Client::new(options, surroundings(), None);
     assert!(matches!(client.query(Which::Latest).await, Outcome::Refused(refused) if refused.unavailable));
     let attempts = attempts.load(Ordering::Relaxed);
-    // After a reset, an attempt opens a second connection for gRPC.
-    assert!((3..80).contains(&attempts), "{attempts} connections in two seconds");
+    // After a reset, an attempt opens a second connection for gRPC. The first 12 retries do not back off, because
+    // they look for the successor of a dead leader.
+    assert!((3..2 * (40 + 12)).contains(&attempts), "{attempts} connections in two seconds");
     let leave = Change::Leave(GroupIds { groups: vec![1] });
     assert!(matches!(client.change(leave).await, Outcome::Refused(refused) if refused.unavailable));
 }
