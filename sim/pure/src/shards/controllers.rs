@@ -167,7 +167,11 @@ impl Controllers {
     /// Asks the lagging replica if `behind`, or the leader. Returns an error if the answer is wrong.
     pub fn ask(&self, query: &CtrlerQuery, behind: bool) -> Result<CtrlerAnswer, String> {
         let answer = if behind { self.behind.read(query) } else { self.leader.read(query) }?;
-        self.check(query, &answer)?;
+        // Until it has applied the first two commands, a replica reports the default number of shards. Only shrinking asks
+        // that early, after it has removed a catch-up step.
+        if !behind || self.behind.applied >= 2 {
+            self.check(query, &answer)?;
+        }
         Ok(answer)
     }
 
