@@ -69,13 +69,9 @@ mod tests {
         for mutant in CATALOGUE {
             assert!(mutant.description.ends_with('.') && !mutant.seen_in.is_empty(), "{}", mutant.id);
             let kind = mutant.oracle.split_once('.').map(|(kind, _)| kind);
-            assert!(
-                kind.is_some_and(
-                    |kind| ["raft", "kv", "ctrler", "shard", "fencing", "gateway", "sim"].contains(&kind)
-                ),
-                "{}",
-                mutant.id
-            );
+            let kinds =
+                ["raft", "kv", "ctrler", "shard", "fencing", "gateway", "availability", "resource", "sim"];
+            assert!(kind.is_some_and(|kind| kinds.contains(&kind)), "{}", mutant.id);
             assert!(mutant.layers.is_sorted() && !mutant.layers.is_empty(), "{}: cheapest first", mutant.id);
         }
     }
