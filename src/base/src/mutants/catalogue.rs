@@ -407,7 +407,7 @@ catalogue! {
         at [Unit, Core, Simulation],
         "A key that is deleted while its shard is being copied reappears at the new owner.",
         seen in "a hazard of every pre-copy migration; no public report known";
-    ShardkvLiveStaleChunk = "shardkv"."live_stale_chunk", caught by "shard.no_loss"
+    ShardkvLiveStaleChunk = "shardkv"."live_stale_chunk", caught by "availability.handover"
         at [Unit, Core, Model, Simulation],
         "The new owner inserts a delayed or duplicated chunk, which overwrites newer values.",
         seen in "a hazard of every pre-copy migration; no public report known";
