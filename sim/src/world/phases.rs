@@ -4,6 +4,7 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eraft::env::buggify::Point;
 use eraft::env::link::Party;
 use eraft::types::NodeId;
 use futures_util::StreamExt as _;
@@ -138,10 +139,13 @@ fn heal(world: &World, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     // Either all nodes of a group have begun, or none.
     let has_begun = nodes.iter().filter(|id| world.is_member(**id)).count() >= majority;
     let changes = world.plan.configuration.cluster.spares > 0 || world.is_recovered(Place::of(nodes[0]));
+    // A group without an ID rejects idempotency keys until its leader has heard from every member.
+    let needs_all =
+        world.has_gateway_clients() && world.points.forced().contains_key(Point::BootstrapWithoutId.id());
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun || changes => nodes.len(),
-        Heal::All => nodes.iter().filter(|id| !world.has_bad_log(**id)).count(),
-        Heal::Majority => majority,
+        Heal::Majority if !needs_all => majority,
+        Heal::All | Heal::Majority => nodes.iter().filter(|id| !world.has_bad_log(**id)).count(),
     };
     let broken = nodes.split_off(healthy);
     nodes.sort();

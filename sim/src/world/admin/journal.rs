@@ -193,6 +193,14 @@ impl Observer for Journal {
         }
     }
 
+    /// The core forgets its leader without a step.
+    fn leader_suspected(&self, node: NodeId, _leader: NodeId) {
+        let (now, state) = (self.time.elapsed(), &mut *lock(&self.state));
+        let states = &mut state.nodes.entry(node).or_default().states;
+        let last = states.back().map(|(_, state)| state.clone()).unwrap_or_default();
+        states.push_back((now, ReplicaState { leader: 0, ..last }));
+    }
+
     fn wants_inputs(&self) -> bool {
         true
     }
