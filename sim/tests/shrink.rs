@@ -58,3 +58,16 @@ fn shrink_replaces_a_partition_by_a_lost_reply() {
         "faults = [{ at_ms = 1500, action = 'net.partition', target = 'c1', shape = 'inbound', duration_ms = 200 }]",
     );
 }
+
+/// One candidate of this search has a different result if its cutoff adds a timer to the run.
+#[test]
+fn shrink_keeps_only_candidates_that_also_fail_without_a_cutoff() {
+    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/swarm/members.toml");
+    let request = Source::read(&file).unwrap().request(22, Some("members.committed_elect"));
+    let violation =
+        run(world::run, &request, &RunOptions::default()).unwrap().violation.expect("the seed fails");
+    let effort = Effort { jobs: 1, runs_max: 200 };
+    let shrunk =
+        shrink(world::run, &request, &violation.fingerprint, effort, &|_, _| ControlFlow::Continue(()));
+    assert_eq!(shrunk.unwrap().outcome.violation.map(|found| found.fingerprint), Some(violation.fingerprint));
+}

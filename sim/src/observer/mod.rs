@@ -50,7 +50,7 @@ pub use view::NodeView as Face;
 pub struct Watcher {
     time: TimeHandle,
     state: Mutex<State>,
-    /// Notified when an invariant is violated.
+    /// Notified when an invariant is violated, and by events after the cutoff.
     violated: Notify,
 }
 
@@ -88,6 +88,8 @@ struct State {
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// Whether the run is over: later events are no part of it.
     is_closed: bool,
+    /// The time from which events are no longer part of the run, in nanoseconds.
+    cutoff_ns: u64,
 }
 
 impl Watcher {
@@ -124,6 +126,7 @@ impl Watcher {
             calls: None,
             members: (cluster.spares > 0).then(Default::default),
             is_closed: false,
+            cutoff_ns: u64::MAX,
         };
         Arc::new(Self { time, state: Mutex::new(state), violated: Notify::new() })
     }
@@ -136,11 +139,31 @@ impl Watcher {
         u64::try_from(self.time.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
+    /// Ends the run with the first event at or after `at`. A timer could not do this, because every timer can change the
+    /// order of others that expire at one instant, and so the run itself.
+    pub(crate) fn cut_off_at(&self, at: std::time::Duration) {
+        self.lock().cutoff_ns = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
+    }
+
+    /// Whether the time of the cutoff has come.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.now_ns() >= self.lock().cutoff_ns
+    }
+
+    /// Whether an event at `at_ns` is part of the run. An event after the cutoff ends the run.
+    fn admits(&self, state: &State, at_ns: u64) -> bool {
+        if at_ns >= state.cutoff_ns {
+            self.violated.notify_one();
+            return false;
+        }
+        state.violation.is_none() && !state.is_closed
+    }
+
     /// Records an event of the scenario or of a client. `text` is canonical: it goes into the digest.
     pub fn note(&self, node: &str, kind: &str, text: &str) {
         let at_ns = self.now_ns();
         let mut state = self.lock();
-        if state.violation.is_none() && !state.is_closed {
+        if self.admits(&state, at_ns) {
             state.recorder.record(at_ns, node, kind, text.as_bytes(), || text.to_owned());
             if let Some(stage) = &state.stage {
                 scene::note(&mut stage.lock(), at_ns / 1_000, node, kind, text);
@@ -150,12 +173,14 @@ impl Watcher {
 
     /// Reports a violation that an oracle outside of the nodes has found.
     pub fn violate(&self, violation: Violation) {
-        let at_ns = self.now_ns();
-        self.lock().violate(violation, at_ns);
+        if !self.is_cut_off() {
+            let at_ns = self.now_ns();
+            self.lock().violate(violation, at_ns);
+        }
         self.violated.notify_one();
     }
 
-    /// Resolves when an invariant is violated.
+    /// Resolves when an invariant is violated, or the run is cut off.
     pub async fn violated(&self) {
         if self.lock().violation.is_none() {
             self.violated.notified().await;
@@ -306,7 +331,7 @@ impl Observer for Watcher {
     fn observe(&self, node: NodeId, event: &Event<'_>) {
         let at_ns = self.now_ns();
         let mut state = self.lock();
-        if state.violation.is_some() || state.is_closed {
+        if !self.admits(&state, at_ns) {
             return;
         }
         state.record(at_ns, node, event);

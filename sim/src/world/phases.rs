@@ -49,17 +49,13 @@ pub(crate) async fn drive(
     world.start_nodes();
     world.spawn(world.clone().supervise(exited));
     let watcher = world.watcher.clone();
-    let until = async {
-        match until_ms {
-            Some(until_ms) => sleep(Duration::from_millis(until_ms)).await,
-            None => pending().await,
-        }
-    };
-    let (violated, until) = (std::pin::pin!(watcher.violated()), std::pin::pin!(until));
-    let all = std::pin::pin!(phases(world));
-    match select(all, select(violated, until)).await {
-        Either::Left((leader_after, _)) => Ended { is_complete: true, leader_after },
-        Either::Right(_) => Ended { is_complete: false, leader_after: None },
+    if let Some(until_ms) = until_ms {
+        watcher.cut_off_at(Duration::from_millis(until_ms));
+    }
+    let (all, violated) = (std::pin::pin!(phases(world)), std::pin::pin!(watcher.violated()));
+    match select(all, violated).await {
+        Either::Left((leader_after, _)) if !watcher.is_cut_off() => Ended { is_complete: true, leader_after },
+        _ => Ended { is_complete: false, leader_after: None },
     }
 }
 
