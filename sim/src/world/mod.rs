@@ -9,6 +9,7 @@ mod clients;
 mod contracts;
 mod decisions;
 mod disk_usage;
+mod faultless;
 mod faults;
 mod gateway;
 mod hints;

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use eraft::env::link::{Channel, Frames, Hook, Link, Route};
 use eraft::env::observe::Observer;
 use eraft::env::random::Draws;
 use eraft::env::{BoxFuture, Surroundings};
@@ -11,10 +10,9 @@ use eraft::machine::kv::KvMachine;
 use eraft::replica::{Handle, Identity};
 use eraft::service::node::{NodeOptions, serve};
 use eraft::storage::Volume;
-use eraft::types::NodeId;
 use tokio::sync::oneshot;
 
-use crate::world::{World, lock};
+use crate::world::{World, faultless, lock};
 
 /// An isolated node, which runs until its machine is killed.
 pub(super) struct Isolated {
@@ -53,37 +51,10 @@ impl World {
     pub(super) fn isolated_surroundings(&self) -> Surroundings {
         let draws = Draws::new(self.seed, &format!("isolated {}", self.admin.serial()));
         Surroundings {
-            link: Link(Arc::new(Direct)),
+            link: faultless::link_for_clients(),
             clock: Default::default(),
             draws,
             buggify: Default::default(),
         }
-    }
-}
-
-/// A network that connects clients without faults, and never connects peers.
-struct Direct;
-
-impl Hook for Direct {
-    fn connect(&self, route: Route) -> BoxFuture<Result<(), String>> {
-        let result =
-            if route.channel == Channel::Client { Ok(()) } else { Err("no route to host".to_owned()) };
-        Box::pin(std::future::ready(result))
-    }
-
-    fn outbound(&self, _: Route, frames: Frames) -> Frames {
-        frames
-    }
-
-    fn inbound(&self, _: Route, frames: Frames) -> Frames {
-        frames
-    }
-
-    fn gate(&self, _: NodeId) -> BoxFuture<()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    fn is_paused(&self, _: NodeId) -> bool {
-        false
     }
 }

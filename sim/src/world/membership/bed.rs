@@ -11,8 +11,7 @@ use eraft::env::random::{Draw, Draws};
 use eraft::env::timers::Clock;
 use madsim::runtime::NodeHandle;
 
-use super::rpc;
-use crate::world::{World, lock};
+use crate::world::{World, faultless, lock};
 
 /// The result of a part of a drill. An error describes the violation.
 pub(super) type Checked<T = ()> = Result<T, String>;
@@ -61,7 +60,7 @@ impl Bed {
     /// Returns the environment for a new process.
     pub fn environment(&self, clock: Clock) -> Surroundings {
         let draws = Draws::new(self.between(0, u64::MAX - 1), "drill");
-        Surroundings { link: rpc::link(), clock, draws, buggify: Default::default() }
+        Surroundings { link: faultless::link(), clock, draws, buggify: Default::default() }
     }
 
     pub fn between(&self, low: u64, high: u64) -> u64 {

@@ -1,12 +1,11 @@
 //! The calls that drills and scripted peers make to real nodes.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft::env::frames::{Joiner, Splitter};
-use eraft::env::link::{Frames, Hook, Link, Route};
-use eraft::env::{BoxFuture, outgoing};
+use eraft::env::link::Frames;
+use eraft::env::outgoing;
 use eraft::proto::admin::admin_client::AdminClient;
 use eraft::proto::admin::{Status, StatusRequest};
 use eraft::proto::kv::kv_client::KvClient;
@@ -16,41 +15,12 @@ use eraft::proto::raft::batch::Content;
 use eraft::proto::raft::founding_client::FoundingClient;
 use eraft::proto::raft::raft_client::RaftClient;
 use eraft::replica::FORMAT_VERSION;
-use eraft::types::NodeId;
 use futures_util::StreamExt as _;
 use prost::Message as _;
 use tonic::transport::Channel;
 
 use super::bed::Checked;
-
-/// Returns a link without faults.
-pub(super) fn link() -> Link {
-    Link(Arc::new(Faultless))
-}
-
-struct Faultless;
-
-impl Hook for Faultless {
-    fn connect(&self, _: Route) -> BoxFuture<Result<(), String>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    fn outbound(&self, _: Route, frames: Frames) -> Frames {
-        frames
-    }
-
-    fn inbound(&self, _: Route, frames: Frames) -> Frames {
-        frames
-    }
-
-    fn gate(&self, _: NodeId) -> BoxFuture<()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    fn is_paused(&self, _: NodeId) -> bool {
-        false
-    }
-}
+use crate::world::faultless;
 
 /// The streaming methods of the peer protocol.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +57,7 @@ pub(super) fn decode<T: prost::Message + Default>(frame: Bytes) -> Option<T> {
 }
 
 async fn dial(node: SocketAddr) -> Checked<Channel> {
-    link().dial(node).await.map_err(|error| format!("cannot connect to {node}: {}", error.reason))
+    faultless::link().dial(node).await.map_err(|error| format!("cannot connect to {node}: {}", error.reason))
 }
 
 fn text(status: tonic::Status) -> String {

@@ -50,7 +50,7 @@ pub struct Client {
     frames: UnboundedSender<Bytes>,
     replies: Arc<Mutex<BTreeMap<u64, kv::Reply>>>,
     requests: AtomicU64,
-    /// The status with which the node has ended the stream.
+    /// The status with which the node has closed the stream.
     pub end: Pending<tonic::Code>,
 }
 

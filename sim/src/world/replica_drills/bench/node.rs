@@ -165,7 +165,7 @@ impl Node {
         pb::Hello { store: store_of(peer).0, known_store: store_of(N1).0, identities, ..hello }
     }
 
-    /// Opens a stream for Raft messages. Returns the sender of its frames, and the error with which the node ends it.
+    /// Opens a stream for Raft messages. Returns the sender of its frames, and the error with which the node closes it.
     pub fn open_stream(&self, caller: Option<Caller>) -> (UnboundedSender<Bytes>, Pending<Option<String>>) {
         let (request, frames) = streaming(|payload| pb::Frame { payload }, caller);
         let service = self.handle.raft_service();

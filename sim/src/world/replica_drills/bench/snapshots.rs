@@ -192,7 +192,7 @@ impl Outgoing {
         }
     }
 
-    /// Whether the node has ended the transfer.
+    /// Whether the node has closed the stream.
     pub fn is_closed(&self) -> bool {
         self.answers.is_closed()
     }

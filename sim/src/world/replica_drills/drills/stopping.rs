@@ -78,7 +78,7 @@ async fn interrupt(bench: &mut Bench, cause: Cause) -> Verdict {
     let sent =
         node.peers.take_appends(N2).concat().into_iter().filter(|entry| entry.index.0 >= first).count();
     same("the entries that were sent for a write, its retry and a proposal", sent, 2)?;
-    // The removal makes the leader hand over by itself.
+    // The removal makes the leader transfer leadership automatically.
     let transfer = (cause != Cause::Removed).then(|| node.transfer(N3));
     settle().await;
 

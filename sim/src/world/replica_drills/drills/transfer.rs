@@ -48,8 +48,8 @@ pub(super) async fn replies(bench: &mut Bench) -> Verdict {
     let handle = node.handle.clone();
     let has_ended = Pending::start(async move { handle.leadership().end(term).await });
     same("a transfer to the leader", node.transfer(N1).settled().await, Some(Ok(N1)))?;
-    let stranger = node.transfer(NodeId(9)).settled().await;
-    check_failed("a transfer to a non-member", stranger, TransferError::NotVoter, ErrorCode::NotVoter)?;
+    let non_member = node.transfer(NodeId(9)).settled().await;
+    check_failed("a transfer to a non-member", non_member, TransferError::NotVoter, ErrorCode::NotVoter)?;
 
     let everybody = Change { remove: [N1, N2, N3].into(), ..Change::default() };
     let rejected = node.handle.change_members(everybody).await.map_err(|error| error.code());
