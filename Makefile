@@ -39,7 +39,8 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/shard_live.toml scenarios/swarm/shard_handover.toml --seeds 0..24 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/shard_live_lost.toml --seeds 0..20
 	$(SIM) fuzz scenarios/swarm/shard_members.toml --seeds 0..30 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/fencing.toml scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
+	$(SIM) fuzz scenarios/swarm/fencing.toml --seeds 0..400 --check-determinism 5
+	$(SIM) fuzz scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
 	$(SIM) fuzz scenarios/swarm/admission_drills.toml scenarios/swarm/member_drills.toml scenarios/swarm/identity_drills.toml --seeds 0..60 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..200 --check-determinism 4
 	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..40 --check-determinism 1
