@@ -58,8 +58,6 @@ impl Worker {
                 }),
                 is_urgent,
             };
-            // Single pairs would catch up only once the writers have all but stopped.
-            pull.is_short &= convergence.write_interval_us() < 4_000;
 
             // The shard must not be frozen while an earlier chunk is still uncommitted.
             if is_cutover || is_paced || live.is_salvage {

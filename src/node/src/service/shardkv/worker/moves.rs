@@ -114,8 +114,6 @@ pub(super) struct Pull<'a> {
     pub shard: ShardId,
     pub task: &'a Task,
     pub handover: Handover,
-    /// Whether each chunk has a single pair.
-    pub is_short: bool,
 }
 
 /// The request for one chunk.
@@ -292,8 +290,8 @@ impl Worker {
     /// Pulls and inserts a shard chunk by chunk. While one chunk goes through the log, the next one is pulled.
     ///
     /// Unless the copy is live, the source freezes a shard when it is requested. Shards are therefore requested one at a
-    /// time, so that each is unavailable only while its own data is copied. If the first request got no response, the shard may already be
-    /// frozen, so it keeps its `turn` for the next attempt.
+    /// time, so that each is unavailable only while its own data is copied. If the first request got no response, the
+    /// shard may already be frozen, so it keeps its `turn` for the next attempt.
     async fn pull(
         &self,
         source: &Source,
@@ -325,9 +323,8 @@ impl Worker {
         if source.is_silent() {
             self.size(source, shard, handover, live).await?;
         }
-        let is_short = self.surroundings.buggify.forces(Point::ShortPull);
         let mut progress = Progress { since: self.surroundings.clock.now(), bytes: 0 };
-        let pull = Pull { source, shard, task, handover, is_short };
+        let pull = Pull { source, shard, task, handover };
         let is_urgent = cursor.is_some_and(|cursor| cursor.phase() == pb::CopyPhase::Cutover);
         let mut chunk = self.pull_chunk(&pull, Wanted { after, live, is_urgent }).await?;
         if chunk.live.is_some() {
@@ -391,8 +388,7 @@ impl Worker {
 
     /// Pulls one chunk.
     pub(super) async fn pull_chunk(&self, pull: &Pull<'_>, wanted: Wanted) -> Result<pb::Chunk, Failed> {
-        let (&Pull { source, shard, handover, is_short, .. }, Wanted { after, live, is_urgent }) =
-            (pull, wanted);
+        let (&Pull { source, shard, handover, .. }, Wanted { after, live, is_urgent }) = (pull, wanted);
         let by = handover.by;
         if let Some(full) = self.handle.full().filter(|full| full.is_disk) {
             return Err(full.why.into());
@@ -402,6 +398,9 @@ impl Worker {
             self.await_rate().await;
         }
         let (client, limits) = source.for_data();
+        // Single pairs would catch up with a live shard only once its writers have all but stopped.
+        let is_behind = live.is_some_and(|live| live.write_interval_us >= 4_000);
+        let is_short = !is_behind && self.surroundings.buggify.forces(Point::ShortPull);
         let pairs_max = if is_short { 1 } else { limits.pairs_max() };
         let asked = clock.now();
         let answer = client.pull(shard, handover, &after, pairs_max, live).await.into_result();
