@@ -99,8 +99,14 @@ impl Cluster {
     /// Runs a command to the controllers, which must make the next config.
     pub fn change(&mut self, arguments: &[&str]) {
         let said = self.run(arguments);
+        self.expect_next_config(said["config"].as_u64().expect("a config number"));
+    }
+
+    /// Checks that a change has created the next config.
+    #[track_caller]
+    pub fn expect_next_config(&mut self, num: u64) {
         self.config += 1;
-        assert_eq!(said["config"].as_u64(), Some(self.config), "{arguments:?}");
+        assert_eq!(num, self.config);
     }
 
     fn run(&self, arguments: &[&str]) -> Value {

@@ -11,6 +11,8 @@ use eraft::history::{Operation, Recorder};
 use eraft::machine::ctrler::{SHARDS_DEFAULT, shard_of};
 use eraft::machine::shardkv::CHUNK_LIMIT;
 use eraft::process::surroundings;
+use eraft::proto::ctrler::Move;
+use eraft::proto::ctrler::change::Change;
 use eraft::types::{NodeId, ShardId};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -98,6 +100,12 @@ impl Load {
             assert!(begun.elapsed() < super::OPERATION_MAX, "nothing is answered for {:?}", begun.elapsed());
             sleep(Duration::from_millis(10));
         }
+    }
+
+    /// Moves a shard over an open connection, which takes much less time than starting `eraft move`.
+    pub fn move_shard(&self, shard: u64, group: u64) -> u64 {
+        let moved = self.runtime.block_on(self.filling.change(Change::Move(Move { shard, group })));
+        moved.into_result().expect("the controllers accept the move").0
     }
 
     /// Stops the clients, and reads everything that they wrote once more.

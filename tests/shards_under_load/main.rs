@@ -51,7 +51,7 @@ fn groups_join_and_leave_and_every_leader_is_killed_under_load() {
         let leaving = cluster.shards_of(group)[0];
         let leader = cluster.leader_of(group);
         let begun = Instant::now();
-        cluster.change(&["move", &leaving.to_string(), &other.to_string()]);
+        cluster.expect_next_config(load.move_shard(leaving, other));
         cluster.kill(&leader);
         let (killed, moves) = (begun.elapsed(), moves_for_at_least(leaving));
         println!("killed after {killed:?}, a move takes {moves:?} at least");
