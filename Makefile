@@ -50,6 +50,7 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..24
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
+	$(SIM) run scenarios/swarm/shard_gateway.toml --seed 5000
 	$(SIM) fuzz scenarios/swarm/minority.toml scenarios/swarm/limits.toml --seeds 0..200
 	$(SIM) fuzz scenarios/swarm/shard_minority.toml --seeds 0..60
 	$(SIM) fuzz scenarios/swarm/failover.toml scenarios/swarm/bad_link.toml --seeds 0..150 --check-determinism 3
