@@ -98,7 +98,9 @@ fn assert_holds(store: &Arc<dyn Store>, completed: usize, value_bytes: usize, or
 #[tokio::test]
 async fn a_write_that_stops_halfway_closes_the_store_and_is_cut_off() {
     let _turn = TURN.lock().await;
-    for (limit, value_bytes) in [(100_000, 1_000), (32_768, 100), (32_770, 100), (150_000, 40_000)] {
+    for (limit, value_bytes) in
+        [(100_000, 1_000), (32_768, 100), (32_770, 100), (150_000, 40_000), (700_000, 100_000)]
+    {
         let directory = TempDir::new().expect("a temporary directory");
         let (volume, store) = open(directory.path()).await;
         let limited = FileLimit::set(limit);
@@ -133,7 +135,8 @@ async fn a_full_device_is_called_full() {
     let next_log = files.join(format!("{:06}.log", numbers.max().expect("there is a log") + 1));
     std::os::unix::fs::symlink("/dev/full", &next_log).expect("the link is made");
 
-    let value_bytes = 100_000;
+    // Larger values would go to a value file.
+    let value_bytes = 50_000;
     let (completed, failure) = write_until_failure(&store, value_bytes).await;
     assert!(matches!(failure, StorageError::Full { .. }), "a full device: {failure:?}");
     assert!(completed * 2 * value_bytes >= WRITE_BUFFER_BYTES, "the first log was not full yet");

@@ -7,7 +7,7 @@ use super::failure::Failure;
 use super::telemetry::TracingArgs;
 use super::values::{byte_count, duration};
 use crate::process::logging::{FileOptions, LogFile};
-use crate::storage::leveldb::Sizes;
+use crate::storage::leveldb::{Compression, Sizes};
 
 /// Logging and tracing flags.
 #[derive(Clone, Debug, clap::Args)]
@@ -56,9 +56,20 @@ pub(super) struct ResourceArgs {
     /// 16MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     write_buffer: Option<usize>,
+    /// Compression of the values that are written to the state store from now on: none or lz4 [default: none].
+    #[arg(long, value_name = "METHOD", value_parser = compression)]
+    pub state_compression: Option<Compression>,
     /// Number of worker threads (at least 2 are used). Defaults to one per CPU.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     threads: Option<u16>,
+}
+
+fn compression(text: &str) -> Result<Compression, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "none" => Ok(Compression::None),
+        "lz4" => Ok(Compression::Lz4),
+        _ => Err("expected none or lz4"),
+    }
 }
 
 impl ResourceArgs {

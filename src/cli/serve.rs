@@ -337,6 +337,7 @@ impl NodeArgs {
             .rate_limit(self.client_requests_max.map_or(0, NonZeroU32::get))
             .gateway(self.api.options())
             .store_sizes(self.resources.sizes())
+            .state_compression(self.resources.state_compression.unwrap_or_default())
             .replica_options(|options| self.tuning.apply(options)))
     }
 

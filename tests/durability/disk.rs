@@ -7,6 +7,7 @@
 //!   names since, any prefix is left: changes to one directory keep their order, as on every journalling file system,
 //!   so a name that was changed and then removed is not found unchanged. Each directory has a prefix of its own.
 //!   A sync of a file does not keep the file's name.
+//! - Each overwrite of existing bytes may be undone until the file is synced.
 //! - A file that was cut or truncated may have its old content back until it is synced.
 //!
 //! It does not model files that are written through stdio (only LevelDB's LOG, which is never read), sectors that are
@@ -67,6 +68,8 @@ struct File {
     synced_bytes: usize,
     /// The end and the time of each append since the last sync.
     appends: Vec<(usize, u64)>,
+    /// The offset, the previous bytes and the time of each overwrite since the last sync.
+    overwrites: Vec<(usize, Vec<u8>, u64)>,
     /// The durable content before a truncation that is not durable yet, and the time of the truncation.
     before: Option<(Vec<u8>, u64)>,
 }
@@ -173,10 +176,7 @@ impl Disk {
             }
             Call::Write { descriptor, offset, data, error: 0 } => {
                 if let Some(Object::File(file)) = self.opened_mut(*descriptor) {
-                    let length = file.content.len();
-                    assert_eq!(*offset as usize, length, "the model knows appends only");
-                    file.content.extend_from_slice(data);
-                    file.appends.push((file.content.len(), *end_ns));
+                    file.write(*offset as usize, data, *end_ns);
                 }
             }
             Call::Truncate { descriptor, length } => {
@@ -250,7 +250,7 @@ impl Disk {
 
     /// Returns the least that a loss of power leaves.
     pub fn durable(&self) -> Tree {
-        self.tree(|_| 0, |file| file.content[..file.synced_bytes].to_vec())
+        self.tree(|_| 0, |file| file.prefix(file.synced_bytes, || true))
     }
 
     /// Returns what a loss of power leaves in one random case. Half of all files and directories have exactly their
@@ -286,6 +286,26 @@ impl Disk {
 }
 
 impl File {
+    fn write(&mut self, offset: usize, data: &[u8], time_ns: u64) {
+        let existing = self.content.get_mut(offset..).expect("the model knows no holes");
+        let (replacing, appended) = data.split_at(data.len().min(existing.len()));
+        if !replacing.is_empty() {
+            self.overwrites.push((offset, existing[..replacing.len()].to_vec(), time_ns));
+            existing[..replacing.len()].copy_from_slice(replacing);
+        }
+        self.content.extend_from_slice(appended);
+        self.appends.push((self.content.len(), time_ns));
+    }
+
+    /// The first `length` bytes, without the overwrites for which `is_undone` returns true.
+    fn prefix(&self, length: usize, mut is_undone: impl FnMut() -> bool) -> Vec<u8> {
+        let mut content = self.content[..length].to_vec();
+        for (offset, previous, _) in self.overwrites.iter().rev().filter(|_| is_undone()) {
+            content.iter_mut().skip(*offset).zip(previous).for_each(|(byte, previous)| *byte = *previous);
+        }
+        content
+    }
+
     fn truncate(&mut self, length: usize, time_ns: u64) {
         if length < self.synced_bytes && self.before.is_none() {
             self.before = Some((self.content[..self.synced_bytes].to_vec(), time_ns));
@@ -299,6 +319,7 @@ impl File {
         if self.before.as_ref().is_some_and(|(_, time_ns)| *time_ns <= begin_ns) {
             self.before = None;
         }
+        self.overwrites.retain(|(.., time_ns)| *time_ns > begin_ns);
         let covered = self.appends.iter().take_while(|(_, time_ns)| *time_ns <= begin_ns).count();
         if let Some((end, _)) = self.appends.drain(..covered).next_back() {
             self.synced_bytes = end;
@@ -313,7 +334,7 @@ impl File {
         }
         let unsynced = (self.content.len() - self.synced_bytes) as u64;
         let kept = if draw.chance(0.5) { 0 } else { draw.between(0, unsynced) };
-        let mut content = self.content[..self.synced_bytes + kept as usize].to_vec();
+        let mut content = self.prefix(self.synced_bytes + kept as usize, || draw.chance(0.5));
         if draw.chance(0.25) {
             content.resize(self.content.len(), 0);
         }

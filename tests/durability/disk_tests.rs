@@ -52,6 +52,16 @@ fn a_sync_that_began_before_the_write_or_failed_keeps_nothing() {
 }
 
 #[test]
+fn disk_model_may_undo_an_overwrite_until_it_is_synced() {
+    let mut script = Script::default();
+    script.open_directory(FILE, "/d/a");
+    script.write(FILE, 1, b"x");
+    expect(&[("/d/a", "123")], &script, &[&[("/d/a", "123")], &[("/d/a", "1x3")]]);
+    script.sync(FILE);
+    expect(&[("/d/a", "123")], &script, &[&[("/d/a", "1x3")]]);
+}
+
+#[test]
 fn a_new_name_stays_only_with_its_directory() {
     let mut script = Script::default();
     script.open(FILE, "/d/a");

@@ -27,20 +27,24 @@ struct Plan {
     runs: u64,
     /// The number of moments at which each run is checked.
     moments: u64,
+    /// The size of a put.
+    filler_bytes: usize,
+    /// A run lasts until this many operations were acknowledged, and then for a time drawn from `LOAD_MS`.
+    acknowledged_min: usize,
 }
 
 /// In a group, the other nodes still have what one node loses.
-const GROUP: Plan = Plan { nodes: 3, runs: 4, moments: 4 };
+const GROUP: Plan = Plan { nodes: 3, runs: 4, moments: 4, filler_bytes: FILLER_BYTES, acknowledged_min: 400 };
 /// A single node has the only copy, so even the smallest loss shows.
-const ALONE: Plan = Plan { nodes: 1, runs: 4, moments: 6 };
+const ALONE: Plan = Plan { nodes: 1, moments: 6, ..GROUP };
+/// Every put goes to a value file, in the log and in the state.
+const LARGE: Plan = Plan { runs: 2, filler_bytes: 130 << 10, acknowledged_min: 100, ..ALONE };
 
 const WORKERS: u64 = 6;
 
 /// Large enough that LevelDB begins new logs and writes tables within a run.
 const FILLER_BYTES: usize = 24 << 10;
 
-/// A run lasts until this many operations were acknowledged, and then for a time drawn from `LOAD_MS`.
-const ACKNOWLEDGED_MIN: usize = 400;
 const LOAD_MS: (u64, u64) = (0, 500);
 
 const ARGUMENTS: [&str; 6] =
@@ -141,6 +145,11 @@ fn a_single_node_survives_a_loss_of_power_at_any_moment() {
     alone(survives(ALONE));
 }
 
+#[test]
+fn value_files_survive_a_loss_of_power_at_any_moment() {
+    alone(survives(LARGE));
+}
+
 async fn survives(plan: Plan) {
     let mut site = draws("power").site("loss", plan.nodes);
     let mut cluster = Cluster::new(plan.nodes, true, &ARGUMENTS);
@@ -150,13 +159,13 @@ async fn survives(plan: Plan) {
         let mut draw = site.next();
         cluster.start_all();
         let first_worker = 1 + run * WORKERS;
-        let workload = Workload::start(&cluster, first_worker, WORKERS, FILLER_BYTES, None);
+        let workload = Workload::start(&cluster, first_worker, WORKERS, plan.filler_bytes, None);
         if run % 2 == 1 {
             tokio::time::sleep(Duration::from_millis(draw.between(0, EARLY_MS_MAX))).await;
             kill_only(&mut cluster, &mut disks);
             cluster.start_all();
         }
-        workload.progress(ACKNOWLEDGED_MIN).await;
+        workload.progress(plan.acknowledged_min).await;
         tokio::time::sleep(Duration::from_millis(draw.between(LOAD_MS.0, LOAD_MS.1))).await;
         cluster.kill_all();
         all.asked.append(&mut workload.abandon().asked);

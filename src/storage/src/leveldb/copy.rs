@@ -1,8 +1,8 @@
 //! A scratch copy of a stopped node's data directory, for reading the data without modifying it.
 //!
 //! Opening a LevelDB database writes to it: the write-ahead log becomes a table and a new MANIFEST is created. The
-//! directory is therefore copied first. Tables hold most of the data and are immutable, so the copy only has symlinks to
-//! them. Tables that the MANIFEST does not list are not linked, because LevelDB could reuse the number of such a
+//! directory is therefore copied first. Tables and value files hold most of the data and are not modified, so the copy
+//! only has symlinks to them. Tables that the MANIFEST does not list are not linked, because LevelDB could reuse the number of such a
 //! leftover and overwrite the original through the link.
 
 use std::env;
@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use super::error::from_io;
 use super::files::{lock_opened, names_in};
 use super::manifest;
+use super::values::SUFFIX;
 use super::volume::LOCK_FILE;
 use crate::StorageError;
 use crate::names::{STORES_DIRECTORY, check_store_name};
@@ -72,8 +73,9 @@ fn copy_store(from: &Path, to: &Path) -> Result<(), StorageError> {
         name == "CURRENT" || name.starts_with("MANIFEST-") || name.ends_with(".log")
     })?;
     // A corrupt MANIFEST is reported later, when the copy is opened.
-    for number in manifest::read(to).into_iter().flat_map(|manifest| manifest.tables.into_keys()) {
-        let name = format!("{number:06}.ldb");
+    let tables = manifest::read(to).into_iter().flat_map(|manifest| manifest.tables.into_keys());
+    let value_files = names_in(from)?.into_iter().filter(|name| name.ends_with(SUFFIX));
+    for name in tables.map(|number| format!("{number:06}.ldb")).chain(value_files) {
         let (table, link) = (from.join(&name), to.join(&name));
         if table.exists() {
             symlink(&table, &link).map_err(|error| from_io("creating the symlink", &link, &error))?;

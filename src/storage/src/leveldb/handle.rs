@@ -7,6 +7,7 @@
 
 use std::any::Any;
 use std::ffi::{CStr, CString, c_char};
+use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::ptr::{NonNull, null_mut};
@@ -14,8 +15,6 @@ use std::sync::{Arc, Once};
 
 use errno::{Errno, errno, set_errno};
 use leveldb_sys as sys;
-
-use eraft_machine::view::{KeyRange, PageLimit, Pair};
 
 /// The default block cache size per store. Override it with [`Sizes`].
 pub const BLOCK_CACHE_BYTES: usize = 8 << 20;
@@ -118,9 +117,13 @@ impl Database {
         self.get_at(key, None)
     }
 
-    /// The first pairs of `range` within `limit`.
-    pub fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, Message> {
-        self.page_at(range, limit, None)
+    /// Visits the pairs from `start` on, until `visit` breaks.
+    pub fn scan(
+        &self,
+        start: &[u8],
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Message> {
+        self.scan_at(start, None, visit)
     }
 
     /// Reads `key`, as of `snapshot` if there is one. Private, because nothing checks that the snapshot is of this
@@ -163,27 +166,21 @@ impl Database {
         iterator.error().map(|()| found)
     }
 
-    /// Reads a page of `range`, as of `snapshot` if there is one.
-    fn page_at(
+    /// As `scan`, as of `snapshot` if there is one.
+    fn scan_at(
         &self,
-        range: &KeyRange,
-        limit: PageLimit,
+        start: &[u8],
         snapshot: Option<&Snapshot>,
-    ) -> Result<Vec<Pair>, Message> {
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Message> {
         let mut iterator = Iterator::new(self, snapshot);
-        let (mut page, mut bytes) = (Vec::new(), 0);
-        iterator.seek(&range.start);
-        while let Some((key, value)) = iterator.current() {
-            if range.end.as_ref().is_some_and(|end| key >= &end[..]) || !limit.has_room(page.len(), bytes) {
-                break;
-            }
-            bytes += key.len() + value.len();
-            page.push((key.to_vec(), value.to_vec()));
+        iterator.seek(start);
+        while iterator.current().is_some_and(|(key, value)| visit(key, value).is_continue()) {
             iterator.next();
         }
         // A damaged block ends an iteration as if there were no more keys. Only the iterator's error shows the
         // difference.
-        iterator.error().map(|()| page)
+        iterator.error()
     }
 
     /// Returns a point-in-time snapshot.
@@ -218,9 +215,13 @@ impl Snapshot {
         self.database.get_at(key, Some(self))
     }
 
-    /// The first pairs of `range` in the snapshot, up to `limit`.
-    pub fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, Message> {
-        self.database.page_at(range, limit, Some(self))
+    /// Visits the snapshot's pairs from `start` on, until `visit` breaks.
+    pub fn scan(
+        &self,
+        start: &[u8],
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Message> {
+        self.database.scan_at(start, Some(self), visit)
     }
 }
 

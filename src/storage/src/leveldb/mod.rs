@@ -1,7 +1,8 @@
 //! The production storage engine: LevelDB behind a safe wrapper.
 //!
 //! - `handle`: the only module that calls LevelDB's C API.
-//! - `writer`: one thread per store, which group-commits batches with one fsync.
+//! - `writer` and `committer`: one thread per store, which group-commits batches.
+//! - `values`: files for large values, their garbage collection, and compression.
 //! - [`wal`] and `recovery`: integrity checks and torn-write truncation before LevelDB opens a store.
 //! - [`volume`]: the data directory.
 //! - `copy`: inspection of a stopped node's data directory.
@@ -10,7 +11,7 @@
 //!
 //! LevelDB runs with paranoid checks and verifies checksums on every read. A read fails if it hits a corrupt
 //! SSTable, or one that has disappeared since the store was opened (`handle` explains how that is detected).
-//! SSTables are not memory-mapped, so an I/O error also just fails the read.
+//! The same applies to value files. SSTables are not memory-mapped, so an I/O error also just fails the read.
 //!
 //! A store does not open if CURRENT, the MANIFEST or a write-ahead log is corrupt, or if an SSTable is
 //! missing or truncated. The error names the file and offset. The exception is the tail of a log: corruption
@@ -22,6 +23,7 @@
 //! The file system must preserve the order of operations within a directory, as journaling file systems do.
 //! LevelDB points CURRENT at a new MANIFEST and deletes the old one without an fsync in between.
 
+mod committer;
 #[doc(hidden)]
 pub mod copy;
 mod error;
@@ -29,48 +31,51 @@ mod files;
 mod handle;
 mod manifest;
 mod recovery;
+mod values;
 pub mod volume;
 pub mod wal;
 mod writer;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 pub use handle::{BLOCK_CACHE_BYTES, BLOOM_BITS_PER_KEY, Sizes, WRITE_BUFFER_BYTES};
+pub use values::Compression;
 pub use volume::LevelDbVolume;
 pub use writer::{GROUP_BYTES_MAX, QUEUE_BATCHES_MAX, QUEUE_BYTES_MAX};
 
 use super::{BoxFuture, StorageError, Store};
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
 use handle::{Database, Snapshot};
+use values::{Pins, Values};
 use writer::Writer;
 
 /// An open LevelDB store. Dropping it completes the queued writes and stops the writer thread, which may
 /// block for an fsync. The database is closed once its last snapshot is dropped, and can then be reopened
 /// immediately.
 pub struct LevelDbStore {
-    /// Declared before `database`, because its thread must end first.
+    /// Declared before `values`, because its thread must end first.
     writer: Writer,
-    database: Arc<Database>,
-    directory: PathBuf,
+    values: Arc<Values>,
 }
 
 impl LevelDbStore {
     /// Wraps the database in `directory`, just opened.
-    fn start(database: Database, directory: &Path) -> Result<Self, StorageError> {
-        let database = Arc::new(database);
-        let writer = Writer::start(database.clone(), directory)?;
-        Ok(Self { writer, database, directory: directory.to_path_buf() })
+    fn start(database: Database, directory: &Path, compression: Compression) -> Result<Self, StorageError> {
+        let values = Arc::new(Values::new(database, directory));
+        Ok(Self { writer: Writer::start(&values, compression)?, values })
     }
 }
 
 impl View for LevelDbStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
-        self.database.get(key).map_err(|message| read_error(&self.directory, &message))
+        let _pinned = self.values.pin();
+        self.values.get(key, None).map_err(read_error)
     }
 
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
-        self.database.page(range, limit).map_err(|message| read_error(&self.directory, &message))
+        let _pinned = self.values.pin();
+        self.values.page(range, limit, None).map_err(read_error)
     }
 }
 
@@ -85,30 +90,32 @@ impl Store for LevelDbStore {
     }
 
     fn snapshot(&self) -> Result<Arc<dyn View + Send + Sync>, StorageError> {
-        let snapshot = self.database.snapshot();
-        Ok(Arc::new(SnapshotView { snapshot, directory: self.directory.clone() }))
+        let pinned = self.values.pin();
+        let snapshot = self.values.database.snapshot();
+        Ok(Arc::new(SnapshotView { snapshot, values: self.values.clone(), _pinned: pinned.clone() }))
     }
 }
 
 /// A frozen view, which keeps the database open.
 struct SnapshotView {
     snapshot: Snapshot,
-    directory: PathBuf,
+    values: Arc<Values>,
+    _pinned: Pins,
 }
 
 impl View for SnapshotView {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
-        self.snapshot.get(key).map_err(|message| read_error(&self.directory, &message))
+        self.values.get(key, Some(&self.snapshot)).map_err(read_error)
     }
 
     fn page(&self, range: &KeyRange, limit: PageLimit) -> Result<Vec<Pair>, ViewError> {
-        self.snapshot.page(range, limit).map_err(|message| read_error(&self.directory, &message))
+        self.values.page(range, limit, Some(&self.snapshot)).map_err(read_error)
     }
 }
 
 /// Reads have one kind of error; its text says where.
-fn read_error(directory: &Path, message: &str) -> ViewError {
-    ViewError(error::from_leveldb("reading the store in", directory, message).to_string())
+fn read_error(error: StorageError) -> ViewError {
+    ViewError(error.to_string())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Tests of the engine on a real file system.
 
+use std::path::PathBuf;
+
 use tempfile::TempDir;
 
 use super::*;

@@ -26,6 +26,7 @@ use super::files::{
     sync_parent,
 };
 use super::handle::{Database, Sizes};
+use super::values::{Compression, MARKER_FILE};
 use super::{LevelDbStore, recovery};
 use crate::names::{STORES_DIRECTORY, check_file_name, check_store_name};
 use crate::{BoxFuture, StorageError, Store, Volume};
@@ -56,6 +57,16 @@ impl LevelDbVolume {
     /// Like [`LevelDbVolume::open`], with custom memory settings for the stores.
     pub fn open_sized(path: &Path, sizes: Sizes) -> Result<Self, StorageError> {
         Self::start(Directory::open(path, sizes, Mutants::default())?, path)
+    }
+
+    /// Like [`LevelDbVolume::open_sized`]. `compression` returns the setting for the store with the given name.
+    pub fn open_compressed(
+        path: &Path,
+        sizes: Sizes,
+        compression: impl Fn(&str) -> Compression + Send + Sync + 'static,
+    ) -> Result<Self, StorageError> {
+        let directory = Directory::open(path, sizes, Mutants::default())?;
+        Self::start(Directory { compression: Box::new(compression), ..directory }, path)
     }
 
     /// Like [`LevelDbVolume::open`], with mutants enabled.
@@ -152,6 +163,7 @@ struct Directory {
     /// The names of open stores, including those that a snapshot keeps open.
     open: Mutex<BTreeSet<String>>,
     sizes: Sizes,
+    compression: Box<dyn Fn(&str) -> Compression + Send + Sync>,
     mutants: Mutants,
     _lock: File,
 }
@@ -165,6 +177,7 @@ impl Directory {
             stores,
             open: Mutex::default(),
             sizes,
+            compression: Box::new(|_| Compression::None),
             mutants,
             _lock: lock(&path.join(LOCK_FILE))?,
         };
@@ -179,7 +192,9 @@ impl Directory {
 
     /// Deletes stores that were being made or deleted when the process ended.
     fn sweep(&self) -> Result<(), StorageError> {
-        for name in names_in(&self.stores)?.iter().filter(|name| name.starts_with('.')) {
+        for name in
+            names_in(&self.stores)?.iter().filter(|name| name.starts_with('.') && *name != MARKER_FILE)
+        {
             let path = self.stores.join(name);
             tracing::warn!(
                 target: "eraft::storage::leveldb::volume",
@@ -208,7 +223,7 @@ impl Directory {
         let database = open_database(&path, false, self.sizes, Arc::new(mark))?;
         // LevelDB has renamed CURRENT without a sync of the directory.
         sync_directory(&path)?;
-        LevelDbStore::start(database, &path)
+        LevelDbStore::start(database, &path, (self.compression)(name))
     }
 
     /// Makes an empty store under a hidden name, and then gives it its name.

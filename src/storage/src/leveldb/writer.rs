@@ -1,26 +1,18 @@
 //! A store's writer thread, which implements group commit.
 //!
 //! Batches queue up during an fsync, and the next group takes as many as fit into [`GROUP_BYTES_MAX`]. A
-//! group is one LevelDB write, one log record and one fsync, so it is atomic. Batches are applied and
-//! completed in queue order, and never completed before they are durable. After the first failure nothing
-//! more is written, and all later batches fail with that error.
-//!
-//! LevelDB fsyncs a log's contents but not the directory entry of a newly rotated log, so an fsynced write
-//! could vanish along with its file. The writer detects that a write did not go to the newest known log, and
-//! fsyncs the directory before completing the write.
+//! group is one LevelDB write and one log record, so it is atomic. Batches are applied and
+//! completed in queue order, and never completed before they are durable.
 
 use std::collections::VecDeque;
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use tokio::sync::oneshot;
 
-use super::error::{from_io, from_leveldb};
-use super::files::sync_directory;
-use super::handle::{Database, WriteBatch};
-use super::recovery::logs_in;
+use super::committer::SharedCommitter;
+use super::error::from_io;
+use super::values::{Collector, Compression, Payload, Values};
 use crate::StorageError;
 use eraft_machine::view::Batch;
 
@@ -114,11 +106,12 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread for the open `database` in `directory`.
-    pub(super) fn start(database: Arc<Database>, directory: &Path) -> Result<Self, StorageError> {
-        let newest = NewestLog::find(directory)?;
+    /// Starts the thread for an open store.
+    pub(super) fn start(values: &Arc<Values>, compression: Compression) -> Result<Self, StorageError> {
+        let (committer, directory) = (SharedCommitter::open(values)?, &values.directory);
+        let collector = Collector::start(values, committer.clone())?;
         let queue = Arc::new(Queue::default());
-        let worker = Worker { database, directory: directory.to_path_buf(), newest, failed: None };
+        let worker = Worker { values: values.clone(), committer, collector, compression };
         let closer = CloseOnExit(queue.clone());
         let run = move || {
             let closer = closer;
@@ -165,86 +158,39 @@ impl Drop for CloseOnExit {
 
 /// The state of the thread.
 struct Worker {
-    database: Arc<Database>,
-    directory: PathBuf,
-    newest: NewestLog,
-    /// The first failure. All later writes fail with it: LevelDB itself might accept them, behind a torn record in its
-    /// log.
-    failed: Option<String>,
+    values: Arc<Values>,
+    committer: SharedCommitter,
+    collector: Collector,
+    compression: Compression,
 }
 
 impl Worker {
-    fn run(mut self, queue: &Queue) {
+    fn run(self, queue: &Queue) {
         while let Some(group) = queue.next_group() {
-            let outcome = match &self.failed {
-                Some(first) => Err(StorageError::Closed(format!("an earlier write failed: {first}"))),
-                None => self.write(&group),
-            };
-            if let (Err(error), None) = (&outcome, &self.failed) {
-                tracing::error!(
-                    target: "eraft::storage::leveldb::writer",
-                    %error,
-                    "a write failed; the store rejects all further writes"
-                );
-                self.failed = Some(error.to_string());
-            }
+            let outcome = self.write(&group);
             for job in group {
                 finish(job, outcome.clone());
+            }
+            if !self.values.pin().is_empty() {
+                self.collector.notify();
             }
         }
     }
 
-    fn write(&mut self, group: &[Job]) -> Result<(), StorageError> {
-        let mut writes = WriteBatch::new();
-        let mut empty = true;
-        for (key, value) in group.iter().flat_map(|job| &job.batch.writes) {
-            writes.add(key, value.as_deref());
-            empty = false;
-        }
-        if empty {
-            return Ok(());
-        }
-        let action = "writing to the store in";
-        let written = self.database.write_synced(&mut writes);
-        written.map_err(|message| from_leveldb(action, &self.directory, &message))?;
-        self.newest.sync_if_changed(&self.directory)
+    fn write(&self, group: &[Job]) -> Result<(), StorageError> {
+        let writes = group.iter().flat_map(|job| &job.batch.writes);
+        let writes: Vec<_> = writes
+            .map(|(key, value)| {
+                (&key[..], value.as_deref().map(|value| Payload::new(value, self.compression)))
+            })
+            .collect();
+        self.committer.lock().commit(&writes)
     }
 }
 
 /// Sends the outcome to the caller. The caller may be gone, but the write has happened all the same.
 fn finish(job: Job, outcome: Result<(), StorageError>) {
     let _ = job.done.send(outcome);
-}
-
-/// The newest log that this writer knows, which LevelDB should be writing to.
-struct NewestLog {
-    path: PathBuf,
-    length: u64,
-}
-
-impl NewestLog {
-    fn find(directory: &Path) -> Result<Self, StorageError> {
-        let Some((_, path)) = logs_in(directory)?.pop_last() else {
-            let reason = "it contains no LevelDB log file".to_string();
-            return Err(StorageError::Io { action: format!("opening {}", directory.display()), reason });
-        };
-        let metadata = fs::metadata(&path).map_err(|error| from_io("measuring", &path, &error))?;
-        Ok(Self { path, length: metadata.len() })
-    }
-
-    /// Called after each write. If the known log has not grown, LevelDB has begun a new one, and its name is not
-    /// durable yet; so syncs the directory.
-    fn sync_if_changed(&mut self, directory: &Path) -> Result<(), StorageError> {
-        if let Ok(metadata) = fs::metadata(&self.path)
-            && metadata.len() > self.length
-        {
-            self.length = metadata.len();
-            return Ok(());
-        }
-        sync_directory(directory)?;
-        *self = Self::find(directory)?;
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ use crate::service::gateway::GatewayOptions;
 use crate::service::node::NodeError;
 use eraft_base::types::NodeId;
 use eraft_env::BoxFuture;
-use eraft_storage::leveldb::Sizes;
+use eraft_storage::leveldb::{Compression, Sizes};
 
 /// Longer durations are reduced to this one, which keeps arithmetic on times from overflowing.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
@@ -100,6 +100,7 @@ pub struct NodeBuilder<M: Served> {
     replica: Options,
     reserve: Reserve,
     sizes: Sizes,
+    compression: Compression,
     slow_request: Duration,
     transfer_timeout: Duration,
 }
@@ -139,6 +140,7 @@ impl<M: Served> NodeBuilder<M> {
             replica: Options { compare_every_ms: 24 * 60 * 60 * 1000, ..Options::default() },
             reserve: Reserve::Usual,
             sizes: Sizes::default(),
+            compression: Compression::None,
             slow_request: Duration::from_secs(1),
             transfer_timeout: Duration::from_secs(5),
         }
@@ -261,6 +263,12 @@ impl<M: Served> NodeBuilder<M> {
     /// Sets the block cache and write buffer sizes of each of the node's two LevelDB stores.
     pub fn store_sizes(mut self, sizes: Sizes) -> Self {
         self.sizes = sizes;
+        self
+    }
+
+    /// Sets the compression of values that are written to the state store. The default is none. Members of a group may differ.
+    pub fn state_compression(mut self, compression: Compression) -> Self {
+        self.compression = compression;
         self
     }
 

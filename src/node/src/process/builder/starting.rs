@@ -18,7 +18,7 @@ use crate::process::logging::{LogObserver, SlowAfter};
 use crate::process::room::Disk;
 use crate::process::tls::{NodeCredentials, Refused, Server};
 use crate::process::{lead_while_open, surroundings};
-use crate::replica::{Handle, Identity, NodeList};
+use crate::replica::{Handle, Identity, LOG_STORE, NodeList};
 use crate::service::node::{Asked, Node, NodeError, NodeOptions, serve_with};
 use crate::service::{Controls, RateLimiter, Served, status};
 use eraft_base::types::NodeId;
@@ -27,7 +27,7 @@ use eraft_env::names::written;
 use eraft_env::observe::{Both, Observer};
 use eraft_env::{BoxFuture, Surroundings};
 use eraft_storage::Volume;
-use eraft_storage::leveldb::LevelDbVolume;
+use eraft_storage::leveldb::{Compression, LevelDbVolume};
 
 /// The node's certificates are checked this often, even if no connection comes in.
 const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
@@ -168,8 +168,10 @@ impl<M: Served> StartingNode<M> {
             addresses.admin = Some(address);
             tasks.spawn(serving);
         }
-        let (path, sizes) = (directory.clone(), builder.sizes);
-        let opened = tokio::task::spawn_blocking(move || LevelDbVolume::open_sized(&path, sizes)).await;
+        let (path, sizes, of_state) = (directory.clone(), builder.sizes, builder.compression);
+        let compression = move |store: &str| if store == LOG_STORE { Compression::None } else { of_state };
+        let open = move || LevelDbVolume::open_compressed(&path, sizes, compression);
+        let opened = tokio::task::spawn_blocking(open).await;
         let volume = match opened.map_err(aborted)? {
             Ok(volume) => Arc::new(ClosableVolume::new(volume)),
             Err(error) => {

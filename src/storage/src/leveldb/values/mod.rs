@@ -1,0 +1,158 @@
+//! Value files, which keep large values out of LevelDB, and the compression of values.
+//!
+//! LevelDB copies and checksums a value for its write-ahead log, again for a table, and again in every compaction. A large
+//! value is instead written once, to a numbered file in the store's directory, and LevelDB holds only its location.
+//!
+//! Invariants:
+//! - A value and the name of its file are durable before LevelDB gets the location.
+//! - A file is deleted or overwritten only after every key that pointed to it has durably changed, and after every read and
+//!   snapshot that could still see such a key has ended.
+//! - Every read verifies the checksum in the location.
+
+mod appender;
+mod collector;
+mod encoding;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(super) use self::appender::{Appender, MARKER_FILE, Write};
+pub(super) use self::collector::Collector;
+pub use self::encoding::Compression;
+pub(super) use self::encoding::Payload;
+use self::encoding::{Location, Stored, is_encoded};
+use super::error::{MISSING, corrupt, from_io, from_leveldb};
+use super::handle::{Database, Snapshot};
+use crate::StorageError;
+use eraft_machine::view::{KeyRange, PageLimit, Pair};
+
+/// The end of the name of a value file. LevelDB ignores such files.
+pub(super) const SUFFIX: &str = ".values";
+
+/// The value files in use, by number. A clone of a file's `Arc` keeps the file from being deleted or reused.
+pub(super) type Pins = Arc<BTreeMap<u64, Arc<()>>>;
+
+/// A LevelDB database together with its value files.
+pub(super) struct Values {
+    pub database: Arc<Database>,
+    pub directory: PathBuf,
+    files: RwLock<Pins>,
+}
+
+impl Values {
+    pub(super) fn new(database: Database, directory: &Path) -> Self {
+        Self { database: Arc::new(database), directory: directory.to_path_buf(), files: RwLock::default() }
+    }
+
+    /// No file is taken out of use while the returned guard exists.
+    pub(super) fn pin(&self) -> RwLockReadGuard<'_, Pins> {
+        self.files.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change_files<T>(&self, change: impl FnOnce(&mut BTreeMap<u64, Arc<()>>) -> T) -> T {
+        change(Arc::make_mut(&mut self.files.write().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    fn path(&self, file: u64) -> PathBuf {
+        self.directory.join(format!("{file:06}{SUFFIX}"))
+    }
+
+    /// Reads `key`, as of `snapshot` if there is one. The caller must have pinned the files.
+    pub(super) fn get(
+        &self,
+        key: &[u8],
+        snapshot: Option<&Snapshot>,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        match self.stored(key, snapshot)? {
+            Some(stored) if is_encoded(&stored) => self.decode(&stored, &mut None).map(Some),
+            plain => Ok(plain),
+        }
+    }
+
+    /// Like [`Self::get`], for the first pairs of `range` within `limit`.
+    pub(super) fn page(
+        &self,
+        range: &KeyRange,
+        limit: PageLimit,
+        snapshot: Option<&Snapshot>,
+    ) -> Result<Vec<Pair>, StorageError> {
+        let (mut page, mut bytes, mut open, mut result) = (Vec::new(), 0, None, Ok(()));
+        self.scan(&range.start, snapshot, |key, stored| {
+            if range.end.as_ref().is_some_and(|end| key >= &end[..]) || !limit.has_room(page.len(), bytes) {
+                return ControlFlow::Break(());
+            }
+            result = self.decode(stored, &mut open).map(|value| {
+                bytes += key.len() + value.len();
+                page.push((key.to_vec(), value));
+            });
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        result.map(|()| page)
+    }
+
+    fn stored(&self, key: &[u8], snapshot: Option<&Snapshot>) -> Result<Option<Vec<u8>>, StorageError> {
+        let stored = snapshot.map_or_else(|| self.database.get(key), |snapshot| snapshot.get(key));
+        stored.map_err(|message| self.read_error(&message))
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        snapshot: Option<&Snapshot>,
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        let scanned = match snapshot {
+            Some(snapshot) => snapshot.scan(start, visit),
+            None => self.database.scan(start, visit),
+        };
+        scanned.map_err(|message| self.read_error(&message))
+    }
+
+    fn read_error(&self, message: &str) -> StorageError {
+        from_leveldb("reading the store in", &self.directory, message)
+    }
+
+    fn undecodable(&self) -> StorageError {
+        corrupt(&self.directory, 0, "a stored value has an invalid encoding (the offset is unknown)")
+    }
+
+    /// Returns the value that `stored` represents. `open` caches the last file between calls.
+    fn decode(&self, stored: &[u8], open: &mut Option<(u64, File)>) -> Result<Vec<u8>, StorageError> {
+        let payload = match Stored::decode(stored).ok_or_else(|| self.undecodable())? {
+            Stored::Inline(payload) => payload,
+            Stored::InFile { location, is_compressed } => {
+                Payload { bytes: self.read(location, open)?.into(), is_compressed }
+            }
+        };
+        payload.into_value().ok_or_else(|| self.undecodable())
+    }
+
+    fn read(&self, location: Location, open: &mut Option<(u64, File)>) -> Result<Vec<u8>, StorageError> {
+        let Location { file: number, offset, length, checksum } = location;
+        let read = || {
+            let (_, file) = match open {
+                Some(cached) if cached.0 == number => cached,
+                other => other.insert((number, File::open(self.path(number))?)),
+            };
+            let mut bytes = vec![0; length as usize];
+            file.read_exact_at(&mut bytes, offset).map(|()| bytes)
+        };
+        let reason = match read() {
+            Ok(bytes) if xxh3_64(&bytes) != checksum => "the value does not match its checksum",
+            Ok(bytes) => return Ok(bytes),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "the file ends inside a value",
+            Err(error) if error.kind() == io::ErrorKind::NotFound => MISSING,
+            Err(error) => return Err(from_io("reading", &self.path(number), &error)),
+        };
+        Err(corrupt(&self.path(number), offset as usize, reason))
+    }
+}
