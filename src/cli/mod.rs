@@ -3,6 +3,7 @@
 //! Scripts may rely on the exit codes (`failure.rs`), on the fields of JSON output, on one line on standard error for a
 //! failure, and on `ERAFT_<FLAG>` in the environment for every flag.
 
+mod allocator;
 mod api;
 mod backup;
 mod bench;
@@ -289,6 +290,7 @@ const THREADS_MIN: usize = 2;
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     panics::exit_on_panic();
+    allocator::retain_large_buffers();
     outlive_file_limit();
     exit_on_signals_as_init();
     match run() {

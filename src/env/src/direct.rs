@@ -9,7 +9,8 @@
 //! first frame is empty and confirms that the stream is open. The node closes a stream by sending a status instead of a
 //! frame: `STATUS`, the status code, and the length-prefixed message.
 
-use std::io;
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -50,6 +51,9 @@ const WRITE_BYTES_MAX: usize = 256 << 10;
 /// A write buffer with a larger capacity is freed after a flush. Few frames are that large, and a node has many
 /// streams.
 const WRITE_BYTES_KEPT: usize = 2 * WRITE_BYTES_MAX;
+
+/// A frame of at least this size is sent from its own memory, without a copy into the write buffer.
+const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// TCP keepalive: the idle time before the first probe, and the interval between probes.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(5));
@@ -144,6 +148,8 @@ fn poll_read(
 /// The writing half of a stream. Frames are buffered until the next flush, so that several are sent in one write.
 pub struct Writer<W> {
     half: W,
+    /// Large frames and the buffered bytes between them. They are sent before `buffer`.
+    queued: VecDeque<Bytes>,
     buffer: BytesMut,
     written: u64,
 }
@@ -151,7 +157,7 @@ pub struct Writer<W> {
 impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Writes frames to `half`.
     pub fn new(half: W) -> Self {
-        Self { half, buffer: BytesMut::new(), written: 0 }
+        Self { half, queued: VecDeque::new(), buffer: BytesMut::new(), written: 0 }
     }
 
     /// The total number of bytes written to the socket.
@@ -161,12 +167,12 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     /// Whether all frames have been written to the socket.
     pub fn is_empty(&self) -> bool {
-        self.buffer.is_empty()
+        self.buffer.is_empty() && self.queued.is_empty()
     }
 
     /// Whether another frame may be added before the next flush.
     pub fn has_room(&self) -> bool {
-        self.buffer.len() < WRITE_BYTES_MAX
+        self.queued.iter().map(Bytes::len).sum::<usize>() + self.buffer.len() < WRITE_BYTES_MAX
     }
 
     /// Adds a frame to the buffer.
@@ -174,6 +180,15 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.buffer.reserve(4 + payload.len());
         self.buffer.put_u32(payload.len() as u32);
         self.buffer.put_slice(payload);
+    }
+
+    /// Like [`Self::push`], but does not copy a large payload.
+    pub fn push_shared(&mut self, payload: Bytes) {
+        if payload.len() < SHARED_BYTES_MIN {
+            return self.push(&payload);
+        }
+        self.buffer.put_u32(payload.len() as u32);
+        self.queued.extend([self.buffer.split().freeze(), payload]);
     }
 
     /// Adds the status that ends the stream.
@@ -195,6 +210,22 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     /// Writes all buffered frames to the socket.
     pub fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.queued.is_empty() {
+            let slices: Vec<_> = self.queued.iter().map(|bytes| IoSlice::new(bytes)).collect();
+            let mut written = ready!(Pin::new(&mut self.half).poll_write_vectored(context, &slices))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.written += written as u64;
+            while let Some(first) = self.queued.front_mut() {
+                let Some(rest) = written.checked_sub(first.len()) else {
+                    first.advance(written);
+                    break;
+                };
+                written = rest;
+                self.queued.pop_front();
+            }
+        }
         while !self.buffer.is_empty() {
             match ready!(Pin::new(&mut self.half).poll_write(context, &self.buffer))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -325,11 +356,11 @@ mod tests {
     #[tokio::test]
     async fn frames_of_all_sizes_arrive_in_order_and_a_status_ends_them() {
         let (near, far) = duplex(1000);
-        let sizes = [0, 1, READ_BYTES_MIN, READ_BYTES, 3 * READ_BYTES + 7, 5];
+        let sizes = [0, 1, READ_BYTES_MIN, READ_BYTES, 3 * READ_BYTES + 7, 5, SHARED_BYTES_MIN + 1, 6];
         let send = async move {
             let mut writer = Writer::new(near);
             for size in sizes {
-                writer.push(&vec![size as u8; size]);
+                writer.push_shared(vec![size as u8; size].into());
             }
             writer.push_status(&Status::failed_precondition("of another cluster"));
             poll_fn(|context| writer.poll_flush(context)).await.expect("the other end reads");

@@ -29,7 +29,7 @@ pub mod view;
 use std::fmt::Debug;
 
 use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::view::{Batch, View, ViewError};
 use eraft_base::types::Position;
@@ -166,11 +166,16 @@ pub fn hash_deltas(
 /// The hash of one pair. The key's length goes first, so that no byte can move between key and value unseen.
 /// Never change this: replicas of different builds compare these hashes.
 fn pair_hash(key: &[u8], value: &[u8]) -> u64 {
-    // The parts are joined first, because hashing them in one piece takes a third of the time.
-    let mut joined = SmallVec::<[u8; 512]>::new();
-    for part in [&(key.len() as u64).to_le_bytes(), key, value] {
-        joined.extend_from_slice(part);
+    const JOINED_BYTES_MAX: usize = 2 << 10;
+    let parts = [&(key.len() as u64).to_le_bytes(), key, value];
+    if value.len() > JOINED_BYTES_MAX {
+        let mut hasher = Xxh3Default::new();
+        parts.into_iter().for_each(|part| hasher.update(part));
+        return hasher.digest();
     }
+    // Small parts are joined first, because hashing them in one piece takes a third of the time.
+    let mut joined = SmallVec::<[u8; 512]>::new();
+    parts.into_iter().for_each(|part| joined.extend_from_slice(part));
     xxh3_64(&joined)
 }
 
@@ -213,7 +218,7 @@ mod tests {
         assert_eq!(pair_hash(b"", b""), xxhash_rust::xxh3::xxh3_64(&[0; 8]));
         assert_eq!(pair_hash(b"key", b"value"), xxhash_rust::xxh3::xxh3_64(b"\x03\0\0\0\0\0\0\0keyvalue"));
         assert_eq!(pair_hash(b"key", b"value"), 0x07e3_3da5_beb1_bad1);
-        for bytes in 225..=235 {
+        for bytes in (225..=235).chain(2040..2060).chain([1 << 16]) {
             let (value, whole) =
                 (vec![7; bytes], [b"\x03\0\0\0\0\0\0\0key".to_vec(), vec![7; bytes]].concat());
             assert_eq!(pair_hash(b"key", &value), xxhash_rust::xxh3::xxh3_64(&whole), "{bytes}");

@@ -52,7 +52,7 @@ impl Outlet {
             },
             Self::Queue { waiting, .. } => waiting.push_back(frame),
             #[cfg(not(madsim))]
-            Self::Direct(writer) => writer.push(&frame),
+            Self::Direct(writer) => writer.push_shared(frame),
         }
         Ok(())
     }

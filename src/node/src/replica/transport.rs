@@ -204,7 +204,7 @@ impl Outlet {
             Self::Queue(frames) => frames.send(frame).await.is_ok(),
             #[cfg(not(madsim))]
             Self::Direct(writer) => {
-                writer.push(&frame);
+                writer.push_shared(frame);
                 std::future::poll_fn(|context| writer.poll_flush(context)).await.is_ok()
             }
         };

@@ -205,7 +205,7 @@ fn poll_send(
         let (mut waits, mut has_ended) = (false, false);
         while !waits && !has_ended && writer.has_room() {
             match replies.as_mut().poll_next(context) {
-                Poll::Ready(Some(Ok(frame))) => writer.push(&frame),
+                Poll::Ready(Some(Ok(frame))) => writer.push_shared(frame),
                 Poll::Ready(Some(Err(status))) => {
                     writer.push_status(&status);
                     has_ended = true;
