@@ -70,6 +70,28 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts the processes of the floor, which are instances of this program. The first one is the leader.
+    pub fn floor(data: &Path, value_bytes: usize) -> Result<Self, String> {
+        let mut cluster = Self::new(data)?;
+        let (program, addresses) =
+            (std::env::current_exe().map_err(|error| error.to_string())?, cluster.addresses.clone());
+        for (place, address) in addresses.iter().enumerate() {
+            let mut command = Command::new(&program);
+            command.args([
+                "floor-server",
+                &format!("--listen={address}"),
+                &format!("--value-bytes={value_bytes}"),
+            ]);
+            command.arg("--log").arg(cluster.directory.path().join(place.to_string()));
+            if place == 0 {
+                command.args(addresses[1..].iter().map(|follower| format!("--follower={follower}")));
+            }
+            cluster.start(command, &place.to_string())?;
+        }
+        cluster.addresses.truncate(1);
+        Ok(cluster)
+    }
+
     fn start(&mut self, mut command: Command, name: &str) -> Result<(), String> {
         let log = File::create(self.directory.path().join(format!("{name}.log")));
         let log = log.and_then(|log| Ok((log.try_clone()?, log))).map_err(|error| error.to_string())?;

@@ -15,6 +15,8 @@ mod etcd_client;
 #[cfg(not(madsim))]
 mod failover;
 #[cfg(not(madsim))]
+mod floor;
+#[cfg(not(madsim))]
 mod load;
 #[cfg(not(madsim))]
 mod report;

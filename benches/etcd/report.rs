@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use super::load::{Kind, Load, Sample};
 
+/// The name of the floor, which is the last system if it is measured.
+pub const FLOOR: &str = "floor";
+
 /// The samples of all systems, for each kind of operation and each load.
 pub struct Results {
     names: Vec<String>,
@@ -37,15 +40,23 @@ fn seconds(time: Duration) -> f64 {
     time.as_secs_f64()
 }
 
-/// Prints the median of all rounds, and the ratios to the first system in the same round: median, least and most.
+/// Prints the median of all rounds, and the ratios to the first system in the same round: median, least and most. Also
+/// prints the median ratio to the floor.
 pub fn print(results: &Results) {
     println!(
-        "{:<12} {:<10} {:>9} {:>9} {:>9} {:>17} {:>11} {:>10} {:>10}",
-        "", "", "ops/s", "p50 ms", "p99 ms", "ops/s ratio", "p99 ratio", "client us", "server us"
+        "{:<12} {:<10} {:>9} {:>9} {:>9} {:>17} {:>9} {:>11} {:>10} {:>10}",
+        "", "", "ops/s", "p50 ms", "p99 ms", "ops/s ratio", "of floor", "p99 ratio", "client us", "server us"
     );
     for ((kind, load), systems) in &results.samples {
         let kind = if *kind == Kind::Put { "put" } else { "get" };
-        for (name, samples) in results.names.iter().zip(systems) {
+        let measured = || results.names.iter().zip(systems).filter(|(_, samples)| !samples.is_empty());
+        let floor = measured().find(|(name, _)| *name == FLOOR).map(|(_, samples)| samples);
+        for (name, samples) in measured() {
+            let of_floor = floor.map(|floor| {
+                median(
+                    samples.iter().zip(floor).map(|(own, floor)| own.per_second / floor.per_second).collect(),
+                )
+            });
             let of = |value: &dyn Fn(&Sample) -> f64| median(samples.iter().map(value).collect());
             let ratios = |value: &dyn Fn(&Sample) -> f64| -> Vec<f64> {
                 samples.iter().zip(&systems[0]).map(|(own, first)| value(own) / value(first)).collect()
@@ -54,13 +65,14 @@ pub fn print(results: &Results) {
             let least = rates.iter().copied().fold(f64::INFINITY, f64::min);
             let most = rates.iter().copied().fold(0.0, f64::max);
             println!(
-                "{:<12} {:<10} {:>9.0} {:>9.2} {:>9.2} {:>17} {:>11.2} {:>10.1} {:>10.1}",
+                "{:<12} {:<10} {:>9.0} {:>9.2} {:>9.2} {:>17} {:>9} {:>11.2} {:>10.1} {:>10.1}",
                 format!("{kind} {}x{}", load.clients, load.in_flight),
                 name,
                 of(&|sample| sample.per_second),
                 of(&|sample| seconds(sample.p50) * 1e3),
                 of(&|sample| seconds(sample.p99) * 1e3),
                 format!("{:.2} ({:.2}-{:.2})", median(rates), least, most),
+                of_floor.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
                 median(ratios(&|sample| seconds(sample.p99))),
                 of(&|sample| seconds(sample.own) * 1e6),
                 of(&|sample| seconds(sample.servers) * 1e6),

@@ -11,8 +11,8 @@ use tokio::runtime::Builder;
 use super::api::{throughput, watches};
 use super::cluster::Cluster;
 use super::load::{Data, Kind, Load, Store, fill, measure};
-use super::report::{Results, print};
-use super::{eraft_client, etcd_client, failover};
+use super::report::{FLOOR, Results, print};
+use super::{eraft_client, etcd_client, failover, floor};
 
 /// Measures this store beside etcd. The first system is what the others are compared with.
 #[derive(clap::Parser)]
@@ -29,6 +29,9 @@ struct Args {
     /// Leave etcd out, to compare binaries of this store.
     #[arg(long)]
     without_etcd: bool,
+    /// Leave the floor out.
+    #[arg(long)]
+    without_floor: bool,
     /// So many times each system has its turn.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -63,6 +66,9 @@ enum Mode {
     Watches(watches::Args),
     /// Compare the longest put when the leader is killed with SIGKILL.
     Failover(failover::Args),
+    /// Run one process of the floor.
+    #[command(hide = true)]
+    FloorServer(floor::server::Args),
 }
 
 /// The options for starting the nodes of a subcommand.
@@ -110,6 +116,7 @@ impl FromStr for Binary {
 enum System {
     Etcd,
     Eraft(Binary),
+    Floor,
 }
 
 pub fn main() -> ExitCode {
@@ -131,6 +138,9 @@ fn run(args: &Args) -> Result<(), String> {
             Some(Mode::Api(args)) => throughput::run(args).await,
             Some(Mode::Watches(args)) => watches::run(args).await,
             Some(Mode::Failover(args)) => failover::run(args).await,
+            Some(Mode::FloorServer(args)) => {
+                floor::server::run(args).await.map_err(|error| error.to_string())
+            }
             None => rounds(args).await.map(|results| print(&results)),
         }
     })
@@ -141,9 +151,11 @@ async fn rounds(args: &Args) -> Result<Results, String> {
     if !args.without_etcd {
         systems.insert(0, System::Etcd);
     }
+    systems.extend((!args.without_floor).then_some(System::Floor));
     let names = systems.iter().map(|system| match system {
         System::Etcd => "etcd".to_owned(),
         System::Eraft(binary) => binary.name.clone(),
+        System::Floor => FLOOR.to_owned(),
     });
     let mut results = Results::new(names.collect());
     for round in 0..args.rounds {
@@ -165,6 +177,12 @@ async fn rounds(args: &Args) -> Result<Results, String> {
                     let connect = || std::future::ready(eraft_client::connect(&cluster.addresses));
                     turn(args, place, &mut results, &cluster, connect).await?;
                 }
+                System::Floor => {
+                    let cluster = Cluster::floor(&args.data, args.value_bytes)?;
+                    cluster.listening().await?;
+                    let connect = || floor::connect(cluster.addresses[0], args.value_bytes);
+                    turn(args, place, &mut results, &cluster, connect).await?;
+                }
             }
         }
     }
@@ -181,7 +199,9 @@ async fn turn<S: Store, F: Future<Output = Result<S, String>>>(
 ) -> Result<(), String> {
     let data = Data { keys: args.keys, value_bytes: args.value_bytes };
     fill(&connect().await?, data).await?;
-    for load in &args.loads {
+    // The floor does not pipeline requests.
+    let is_floor = results.names()[place] == FLOOR;
+    for load in args.loads.iter().filter(|load| !is_floor || load.in_flight == 1) {
         let mut clients = Vec::new();
         for _ in 0..load.clients {
             clients.push(connect().await?);
