@@ -86,6 +86,9 @@ pub(super) struct Save {
     /// Save a full backup even though the directory holds backups of a different cluster, for example after a restore.
     #[arg(long)]
     new_cluster: bool,
+    /// Compression of the backup file: none, fast or best.
+    #[arg(long, value_name = "LEVEL", default_value = "fast", value_parser = compression)]
+    compression: backup::Compression,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -131,12 +134,22 @@ pub(super) struct Restore {
     client: ClientArgs,
 }
 
+fn compression(text: &str) -> Result<backup::Compression, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "none" => Ok(backup::Compression::None),
+        "fast" => Ok(backup::Compression::Fast),
+        "best" => Ok(backup::Compression::Best),
+        _ => Err("expected none, fast or best"),
+    }
+}
+
 impl Save {
     async fn run(self, output: Output) -> Result<(), Failure> {
         let mut options = SaveOptions::default();
         options.full = self.full;
         options.full_every = self.full_every;
         options.new_cluster = self.new_cluster;
+        options.compression = self.compression;
         let Saved { path, manifest, file_bytes, received_bytes, elapsed, .. } =
             backup::save(&self.client.connect(Fallback::Never).await?, &self.path, &options, &reporter())
                 .await?;

@@ -205,6 +205,7 @@ fn does(service: &str, command: &[u8]) -> Option<String> {
         Operation::Report(_) => return None,
         Operation::Execute(execute) => match execute.mutation?.operation? {
             Mutation::Put(put) => ("put", put.key),
+            Mutation::PutBatch(batch) => return Some(format!("put {} keys", batch.puts.len())),
             Mutation::Append(append) => ("append", append.key),
             Mutation::Delete(delete) => ("delete", delete.key),
             Mutation::Cas(cas) => ("cas", cas.key),

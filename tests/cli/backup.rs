@@ -79,6 +79,24 @@ fn saved(said: &Said) -> PathBuf {
 }
 
 #[test]
+fn backup_compression_changes_the_size_of_the_file_and_not_its_contents() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::single(&directory.path().join("data"), 1);
+    cluster.import(&keys("", 500, &"some text ".repeat(50)));
+    let [none, fast, best] = ["none", "fast", "best"].map(|level| {
+        let path = directory.path().join(format!("{level}.eraft"));
+        let path = path.to_str().unwrap();
+        let said = cluster.run(&["backup", "save", path, "--compression", level, "-o", "json"]);
+        assert_eq!(
+            (cluster.run(&["backup", "verify", path]).code, &said.json()["keys"]),
+            (Some(0), &json!(500))
+        );
+        fs::metadata(saved(&said)).unwrap().len()
+    });
+    assert!(none > 250_000 && fast < none / 10 && best <= fast, "{none} {fast} {best}");
+}
+
+#[test]
 fn what_was_acknowledged_is_there_after_everything_was_destroyed_and_in_a_cluster_of_another_shape() {
     let directory = tempfile::tempdir().unwrap();
     let (data, backups) = (directory.path().join("data"), directory.path().join("backups"));

@@ -34,6 +34,21 @@ fn import_writes_exactly_the_records_before_a_refused_value() {
 }
 
 #[test]
+fn import_writes_many_records_with_one_log_entry() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = strict_node(directory.path());
+    assert_eq!(
+        node.run(&["import", &input(directory.path(), &[10; 2_000]), "-o", "json"]).json()["written"],
+        2_000
+    );
+    let status = node.run(&["status", "-o", "json"]).json();
+    assert!(
+        status["nodes"][0]["keys"] == 2_000 && status["nodes"][0]["applied"].as_u64().unwrap() < 50,
+        "{status}"
+    );
+}
+
+#[test]
 fn import_dry_run_checks_the_input_although_the_tls_files_are_missing() {
     let directory = tempfile::tempdir().unwrap();
     let (file, cluster) = (input(directory.path(), &[1]), addresses(free_ports(1), 1));

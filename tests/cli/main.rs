@@ -37,6 +37,7 @@ mod prometheus;
 mod quickstart;
 mod quota;
 mod reach;
+mod rebalance;
 mod recover;
 mod rolling;
 mod round_trips;

@@ -130,6 +130,7 @@ pub(super) fn mutation(mutation: Option<&kv::Mutation>) -> String {
     let key = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     match mutation.and_then(|mutation| mutation.operation.as_ref()) {
         Some(Operation::Put(put)) => format!("put {}", key(&put.key)),
+        Some(Operation::PutBatch(batch)) => format!("put {} keys", batch.puts.len()),
         Some(Operation::Append(append)) => format!("append {}", key(&append.key)),
         Some(Operation::Delete(delete)) => format!("delete {}", key(&delete.key)),
         Some(Operation::Cas(cas)) => format!("cas {}", key(&cas.key)),
@@ -161,6 +162,7 @@ fn of_change(change: &ctrler::Change) -> String {
         Some(Change::Unpin(shard)) => format!("unpin shard {shard}"),
         Some(Change::Update(update)) => format!("new addresses of {}", groups(&update.groups)),
         Some(Change::Rollback(num)) => format!("roll back to config {num}"),
+        Some(Change::Reassign(plan)) => format!("reassign {} shards", plan.moves.len()),
         None => "change nothing".to_owned(),
     }
 }

@@ -8,6 +8,7 @@ mod advice;
 mod groups;
 mod plan;
 mod query;
+mod rebalance;
 mod visit;
 
 use serde_json::json;
@@ -77,22 +78,16 @@ Groups that are currently joined keep their current addresses.")]
 
 The default is 10 shards. Exit code 1 if the cluster's config has already been changed.")]
     Create(CreateCluster),
-    /// Preview shard rebalancing.
-    #[command(subcommand)]
-    Rebalance(Rebalance),
-}
-
-#[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum Rebalance {
-    /// Show which shards a change would move (dry run), or the current distribution if no change is given.
+    /// Balance shards between groups by measured requests and bytes.
     #[command(after_help = "Examples:
-  eraft rebalance plan
-  eraft rebalance plan --join 102=10.0.3.1:6001,10.0.3.2:6001,10.0.3.3:6001
-  eraft rebalance plan --leave 100 --move 3=101
+  eraft rebalance                        measure for 10s and print a plan
+  eraft rebalance --apply
+  eraft rebalance --continuous --window 1m
+  eraft rebalance plan --leave 100       preview the removal of a group
 
-Shards are always distributed as evenly as pins allow, so nothing moves without a change. Changes are applied in
-this order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.")]
-    Plan(plan::Plan),
+Busy shards are swapped with quiet ones, so the numbers of shards stay even. Pinned shards never move.
+Exit code 3 while a shard is migrating or a group has no leader.")]
+    Rebalance(Box<rebalance::Rebalance>),
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -194,7 +189,7 @@ impl PlacementCommand {
                 ("create".to_owned(), Change::Create(Create { shards }), ctrlers)
             }
             Self::Query(query) => return query.run(output).await,
-            Self::Rebalance(Rebalance::Plan(plan)) => return plan.run(output).await,
+            Self::Rebalance(rebalance) => return rebalance.run(output).await,
         };
         let ctrlers = ctrlers.resolve(Fallback::Never).await?;
         let mut notes = match to_visit {

@@ -43,6 +43,7 @@
 //! ```
 
 mod application;
+mod batch;
 mod connection;
 mod ctrler;
 mod discover;

@@ -150,6 +150,8 @@ fn controller_refusals_have_codes() {
     assert_code(controllers.execute(put("k", "v")), ErrorCode::WrongService);
     assert_code(controllers.execute(change(None)), ErrorCode::InvalidChange);
     assert_code(controllers.execute(change(Some(Change::Rollback(9)))), ErrorCode::ConfigNotFound);
+    let stale = Change::Reassign(eraft_proto::ctrler::Reassign { config: 9, moves: Vec::new() });
+    assert_code(controllers.execute(change(Some(stale))), ErrorCode::InvalidChange);
     assert_code(controllers.execute(create(0)), ErrorCode::InvalidShardCount);
     assert_eq!(controllers.execute(create(4)), None);
     assert_code(controllers.execute(create(4)), ErrorCode::ShardCountFixed);

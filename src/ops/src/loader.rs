@@ -1,6 +1,8 @@
-//! Writes many keys with concurrent requests, and keeps an exact count of the outcomes.
+//! Writes many keys in concurrent batches, and keeps an exact count of the outcomes.
 
-use std::collections::BTreeSet;
+mod batch;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,22 +11,20 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 
+use self::batch::{Batch, Record, Sent};
 use crate::Connection;
-use crate::error::{Error, ErrorKind, outcome};
-use crate::text::shown;
-use eraft_client::{Client, Outcome, Refused};
+use crate::error::{Error, ErrorKind};
+use eraft_base::types::ShardId;
+use eraft_client::{Client, Outcome};
+use eraft_machine::ctrler::shard_of;
 
-/// The maximum number of writes in flight.
-const PUTS_MAX: usize = 256;
-/// No new write starts while the writes in flight hold this many bytes.
-const BYTES_MAX: usize = 16 << 20;
-/// The number of clients. Each has its own sessions, and a session allows 64 writes in flight.
+/// The maximum number of requests in flight.
+const REQUESTS_MAX: usize = 256;
+/// No new write is accepted while this many keys, or bytes, are buffered or in flight.
+const KEYS_MAX: usize = 8 << 10;
+const BYTES_MAX: usize = 8 << 20;
+/// The number of clients. Each has its own sessions, and a session allows 64 requests in flight.
 const CLIENTS: usize = 4;
-/// The number of attempts for an unanswered write, each lasting up to the request timeout. Repeating a put is harmless.
-const TRIES: usize = 5;
-
-/// A completed write: its sequence number, key, size and result.
-type Completed = (u64, Bytes, usize, Result<(), Error>);
 
 /// The outcomes of a [`Loader`]'s writes. `Display` formats them for an error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,17 +53,28 @@ impl fmt::Display for WriteCounts {
     }
 }
 
-/// Writes keys with bounded concurrency. Writes make progress only while one of its methods is awaited.
+/// Writes keys in batches, with bounded concurrency. Writes make progress only while one of its methods is awaited, so the
+/// caller must end with [`Loader::finish`].
 pub struct Loader {
     clients: Vec<Arc<Client>>,
-    in_flight: FuturesUnordered<BoxFuture<'static, Completed>>,
-    /// The sequence numbers of the writes that are in flight or have failed.
+    /// The number of shards, which is 1 in an unsharded cluster, once it is known.
+    shards: Option<usize>,
+    /// False after the cluster has rejected a batch, for example during a rolling upgrade.
+    is_batching: bool,
+    /// The start of the error message for a line of the input.
+    input: Arc<str>,
+    /// The batches that have not been sent yet.
+    buffered: BTreeMap<ShardId, Batch>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Sent>>,
+    requests: usize,
+    /// The first sequence number of each batch that is buffered or in flight, and those of the failed writes.
     unacknowledged: BTreeSet<u64>,
-    /// The keys and total size of the writes in flight.
+    /// The keys and total size of the writes that are buffered or in flight.
     keys: BTreeSet<Bytes>,
     bytes: usize,
     started: u64,
-    /// The number of failed writes that may have taken effect.
+    written: u64,
+    /// The number of writes that are in flight, or have failed and may have taken effect.
     unknown: u64,
     /// The earliest failed write that has not been reported yet.
     failure: Option<(u64, Error)>,
@@ -74,52 +85,78 @@ impl Loader {
     pub fn new(connection: &Connection) -> Self {
         Self {
             clients: (0..CLIENTS).map(|_| Arc::new(connection.client(None))).collect(),
+            shards: (!connection.is_sharded).then_some(1),
+            is_batching: true,
+            input: "".into(),
+            buffered: BTreeMap::new(),
             in_flight: FuturesUnordered::new(),
+            requests: 0,
             unacknowledged: BTreeSet::new(),
             keys: BTreeSet::new(),
             bytes: 0,
             started: 0,
+            written: 0,
             unknown: 0,
             failure: None,
         }
+    }
+
+    /// Sets the name of the input that line numbers refer to.
+    #[cfg(not(madsim))]
+    pub(crate) fn reading(self, input: &str) -> Self {
+        Self { input: input.into(), ..self }
     }
 
     pub(crate) fn client(&self) -> &Client {
         &self.clients[0]
     }
 
-    /// Starts writing `key` as soon as the concurrency limits allow. Writes to the same key are applied in order.
+    /// Accepts a write of `key` as soon as the concurrency limits allow. Writes to the same key are applied in order.
     ///
-    /// If an earlier write has failed, starts nothing and returns the error of [`Self::finish`].
+    /// If an earlier write has failed, accepts nothing and returns the error of [`Self::finish`].
     pub async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.put_from(key, value, String::new()).await
+        self.put_from(key, value, None).await
     }
 
-    /// Like [`Self::put`]. If this write fails, its error message starts with `place`.
-    pub(crate) async fn put_from(&mut self, key: Bytes, value: Bytes, place: String) -> Result<(), Error> {
-        while self.in_flight.len() >= PUTS_MAX || self.bytes >= BYTES_MAX || self.keys.contains(&key) {
+    /// Like [`Self::put`]. If this write fails, its error message names `line`.
+    pub(crate) async fn put_from(
+        &mut self,
+        key: Bytes,
+        value: Bytes,
+        line: Option<u64>,
+    ) -> Result<(), Error> {
+        let shard = shard_of(&key, self.shards().await);
+        if self.keys.contains(&key) {
+            self.send(shard).await;
+        }
+        while self.keys.len() >= KEYS_MAX || self.bytes >= BYTES_MAX || self.keys.contains(&key) {
+            if self.in_flight.is_empty() {
+                self.send_all().await;
+            }
             self.complete_one().await;
         }
         if self.failure.is_some() {
             return self.finish().await;
         }
-        let (number, bytes) = (self.started, key.len() + value.len());
+        let record = Record { number: self.started, line, key, value };
         self.started += 1;
-        self.bytes += bytes;
-        self.unacknowledged.insert(number);
-        self.keys.insert(key.clone());
-        let client = self.clients[number as usize % CLIENTS].clone();
-        let write = async move {
-            let result = put(&client, &key, value, &place).await;
-            (number, key, bytes, result)
-        };
-        self.in_flight.push(write.boxed());
+        self.bytes += record.bytes();
+        self.keys.insert(record.key.clone());
+        let batch = self.buffered.entry(shard).or_insert_with(|| {
+            self.unacknowledged.insert(record.number);
+            Batch::default()
+        });
+        batch.push(record);
+        if batch.is_full() || !self.is_batching {
+            self.send(shard).await;
+        }
         Ok(())
     }
 
-    /// Waits for every write in flight, even after one has failed, so that the counts are final. Returns the error of the
-    /// earliest failed write.
+    /// Sends the buffered writes and waits for every write in flight, even after one has failed, so that the counts are final.
+    /// Returns the error of the earliest failed write.
     pub async fn finish(&mut self) -> Result<(), Error> {
+        self.send_all().await;
         while !self.in_flight.is_empty() {
             self.complete_one().await;
         }
@@ -128,11 +165,8 @@ impl Loader {
 
     /// Returns the outcomes of the writes so far.
     pub fn counts(&self) -> WriteCounts {
-        WriteCounts {
-            written: self.started - self.unacknowledged.len() as u64,
-            written_in_order: self.unacknowledged.first().copied().unwrap_or(self.started),
-            unknown: self.unknown + self.in_flight.len() as u64,
-        }
+        let written_in_order = self.unacknowledged.first().copied().unwrap_or(self.started);
+        WriteCounts { written: self.written, written_in_order, unknown: self.unknown }
     }
 
     /// Closes the loader's sessions, so that the cluster does not have to wait for them to expire.
@@ -140,32 +174,61 @@ impl Loader {
         join_all(self.clients.iter().map(|client| client.close())).await;
     }
 
-    async fn complete_one(&mut self) {
-        let Some((number, key, bytes, result)) = self.in_flight.next().await else { return };
-        self.bytes -= bytes;
-        self.keys.remove(&key);
-        let Err(failure) = result else {
-            self.unacknowledged.remove(&number);
-            return;
+    async fn shards(&mut self) -> usize {
+        if let Some(shards) = self.shards {
+            return shards;
+        }
+        // Without a config, single puts report the problem, or succeed if it goes away.
+        let shards = match self.client().config().await {
+            Outcome::Ok(config) if !config.groups.is_empty() => Some(config.shards.len()),
+            _ => None,
         };
-        self.unknown += u64::from(failure.kind == ErrorKind::OutcomeUnknown);
-        if self.failure.as_ref().is_none_or(|(earliest, _)| number < *earliest) {
-            self.failure = Some((number, failure));
-        }
+        self.is_batching = shards.is_some();
+        *self.shards.insert(shards.unwrap_or(1))
     }
-}
 
-async fn put(client: &Client, key: &Bytes, value: Bytes, place: &str) -> Result<(), Error> {
-    let mut result = client.put(key.clone(), value.clone()).await;
-    for _ in 1..TRIES {
-        if matches!(result, Outcome::Ok(()) | Outcome::Refused(Refused { unavailable: false, .. })) {
-            break;
-        }
-        let retry = client.put(key.clone(), value.clone()).await;
-        // A rejected retry does not prove that an earlier, unanswered attempt had no effect.
-        if !matches!((&result, &retry), (Outcome::Unknown(_), Outcome::Refused(_))) {
-            result = retry;
+    async fn send_all(&mut self) {
+        while let Some(&shard) = self.buffered.keys().next() {
+            self.send(shard).await;
         }
     }
-    outcome(&format!("{place}put {}", shown(key)), result, "read the key")
+
+    /// Sends the buffered batch of `shard`, if there is one.
+    async fn send(&mut self, shard: ShardId) {
+        while self.in_flight.len() >= REQUESTS_MAX {
+            self.complete_one().await;
+        }
+        let Some(batch) = self.buffered.remove(&shard) else { return };
+        // Everything before a rejected key is still written. An unavailable cluster is not waited for a second time.
+        if self.failure.as_ref().is_some_and(|(_, failure)| failure.kind != ErrorKind::Refused) {
+            return self.release(&batch);
+        }
+        self.requests += 1;
+        self.unknown += batch.records.len() as u64;
+        let client = self.clients[self.requests % CLIENTS].clone();
+        self.in_flight.push(batch.send(client, self.is_batching, self.input.clone()).boxed());
+    }
+
+    fn release(&mut self, batch: &Batch) {
+        for record in &batch.records {
+            self.bytes -= record.bytes();
+            self.keys.remove(&record.key);
+        }
+    }
+
+    async fn complete_one(&mut self) {
+        let Some(Sent { batch, failures, was_rejected }) = self.in_flight.next().await else { return };
+        self.release(&batch);
+        self.is_batching &= !was_rejected;
+        self.unacknowledged.remove(&batch.records[0].number);
+        self.written += (batch.records.len() - failures.len()) as u64;
+        self.unknown -= batch.records.len() as u64;
+        for (number, failure) in failures {
+            self.unacknowledged.insert(number);
+            self.unknown += u64::from(failure.kind == ErrorKind::OutcomeUnknown);
+            if self.failure.as_ref().is_none_or(|(earliest, _)| number < *earliest) {
+                self.failure = Some((number, failure));
+            }
+        }
+    }
 }

@@ -122,6 +122,13 @@ fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) ->
         Of::Unpin(shard) => {
             (!placement(*shard).is_some_and(|at| at.pinned)).then(|| format!("shard {shard} was not pinned"))
         }
+        Of::Reassign(plan) => {
+            let is_valid = |to: &eraft_proto::ctrler::Move| {
+                is_joined(to.group) && placement(to.shard).is_some_and(|at| !at.pinned)
+            };
+            (plan.config != config.num.0 || !plan.moves.iter().all(is_valid))
+                .then(|| "the plan does not fit the config".to_owned())
+        }
         Of::Rollback(num) => {
             let num = ConfigNum(*num);
             match kept.get(&num) {
@@ -165,6 +172,7 @@ fn contradiction(change: &Change, before: &Config, config: &Config, kept: &Kept)
         }
         Of::Move(to) => _ = pinned.insert(ShardId(to.shard), GroupId(to.group)),
         Of::Unpin(shard) => _ = pinned.remove(&ShardId(*shard)),
+        Of::Reassign(_) => {}
         Of::Rollback(num) => {
             let to = kept.get(&ConfigNum(*num))?;
             let owners =

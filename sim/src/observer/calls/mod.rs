@@ -202,6 +202,7 @@ pub(crate) fn describe(operation: &Operation) -> String {
             format!("put {:?} ({} bytes)", put.key, put.value.len())
         }
         Operation::Put(put) => format!("put {:?} {:?}", put.key, put.value),
+        Operation::PutBatch(batch) => format!("put {} keys", batch.puts.len()),
         Operation::Append(append) => format!("append {:?} {:?}", append.key, append.value),
         Operation::Delete(delete) => format!("delete {:?}", delete.key),
         Operation::Cas(cas) => format!("cas {:?} from {:?} to {:?}", cas.key, cas.expected, cas.new),
@@ -225,7 +226,7 @@ pub(crate) fn describe(operation: &Operation) -> String {
 /// Whether the quota applies to `operation`.
 pub(crate) fn grows(operation: &Operation) -> bool {
     match operation {
-        Operation::Put(_) | Operation::Append(_) | Operation::Cas(_) => true,
+        Operation::Put(_) | Operation::PutBatch(_) | Operation::Append(_) | Operation::Cas(_) => true,
         Operation::Write(write) => write.kind() != WriteKind::WriteDelete,
         Operation::Delete(_) | Operation::Application(_) | Operation::Change(_) => false,
     }

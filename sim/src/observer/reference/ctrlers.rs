@@ -110,6 +110,26 @@ impl Ctrlers {
             Change::Unpin(shard) => {
                 pins.remove(&existing(*shard)?).ok_or_else(|| format!("shard {shard} is not pinned"))?;
             }
+            Change::Reassign(plan) if plan.config != before.num => {
+                return Err(format!(
+                    "the moves were planned for config {}, but the latest is {}",
+                    plan.config, before.num
+                ));
+            }
+            Change::Reassign(plan) => {
+                let (mut moves, mut wished) = (BTreeMap::new(), before.clone());
+                moves.extend(plan.moves.iter().map(|to| (to.shard, to.group)));
+                if let Some(group) = moves.values().find(|group| !groups.contains_key(group)) {
+                    return Err(format!("group {group} is not joined"));
+                }
+                for (shard, group) in moves {
+                    if let Some(pin) = pins.get(&existing(shard)?) {
+                        return Err(format!("shard {shard} is pinned to group {pin} already"));
+                    }
+                    wished.owners[shard as usize] = group;
+                }
+                owners = Some(balance(&wished, &groups, &pins));
+            }
             Change::Rollback(num) => {
                 let missing =
                     || format!("config {num} is not there; {} to {} are kept", self.oldest, before.num);

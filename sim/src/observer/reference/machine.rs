@@ -223,6 +223,7 @@ impl<'a> Step<'a> {
             Operation::Cas(cas) => (&cas.key, WriteKind::WritePut, &cas.new[..]),
             Operation::Write(write) => (&write.key, write.kind(), &write.value[..]),
             Operation::Application(command) => return self.run_application(command),
+            Operation::PutBatch(batch) => return Some(self.put_all(batch)),
             Operation::Change(_) => return None,
         };
         if let Some(refused) = too_large("key", key.len(), self.limits.key_bytes_max) {
@@ -250,6 +251,18 @@ impl<'a> Step<'a> {
             self.changes.insert(key, new);
         }
         refused.or(Some(Did::Done(true)))
+    }
+
+    fn put_all(&mut self, batch: &eraft::proto::kv::PutBatch) -> Did {
+        let refused = batch.puts.iter().find_map(|put| {
+            too_large("key", put.key.len(), self.limits.key_bytes_max)
+                .or_else(|| too_large("value", put.value.len(), self.limits.value_bytes_max))
+        });
+        refused.unwrap_or_else(|| {
+            self.changes
+                .extend(batch.puts.iter().map(|put| ([USERS, &put.key].concat(), Some(put.value.to_vec()))));
+            Did::Done(true)
+        })
     }
 
     /// Runs the application on a plain map of its own keys.

@@ -46,6 +46,7 @@ pub(super) const PINNED: &[(&str, ErrorCode)] = &[
     ("* shards: the number must be 1 to *", InvalidShardCount),
     ("the number of shards is * and cannot be changed", ShardCountFixed),
     ("config * is not there; * to * are kept", ConfigNotFound),
+    ("the moves were planned for config *, but the latest is *", InvalidChange),
 ];
 
 /// Other messages of this version. To reword one that a node sends, move its pattern to [`EARLIER`] and add the new one
@@ -59,6 +60,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("this client exceeded the node's per-client rate limit *", RateLimited),
     ("the node is overloaded: *", Overloaded),
     ("conditional writes, idempotency keys and watches need a later version on *", UpgradeRequired),
+    ("this request needs a later version on *", UpgradeRequired),
     ("the session was closed", SessionExpired),
     ("the session is not open", SessionExpired),
     ("* sessions are open, and none is idle", TooManySessions),

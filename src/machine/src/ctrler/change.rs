@@ -203,6 +203,26 @@ fn roll_back(config: &Config, to: &Config) -> Result<Config, Refusal> {
     Ok(placed(config, groups, owners, &pins(to)))
 }
 
+/// Returns the next config, in which each unpinned shard of `moves` belongs to the given group, as far as balance allows.
+pub(super) fn reassign(config: &Config, moves: &BTreeMap<ShardId, GroupId>) -> Result<Config, Refusal> {
+    check_joined(config, moves.values())?;
+    for shard in moves.keys() {
+        if let Placement { pinned: true, owner: Some(owner), .. } = existing(config, *shard)? {
+            return Err(Refusal::AlreadyPinned(*shard, *owner));
+        }
+    }
+    let seat = |(shard, placement): (ShardId, &Placement)| match placement.owner {
+        Some(owner) if placement.pinned => Seat::Pinned(owner),
+        owner => Seat::Free(moves.get(&shard).copied().or(owner)),
+    };
+    let seats: Vec<Seat> = config.placements().map(seat).collect();
+    let owners = assign(&seats, &config.groups.keys().copied().collect());
+    if config.shards.iter().map(|placement| &placement.owner).eq(&owners) {
+        return Err(Refusal::NothingChanges);
+    }
+    Ok(placed(config, config.groups.clone(), owners, &pins(config)))
+}
+
 /// The pinned shards of a config, with their groups.
 fn pins(config: &Config) -> BTreeMap<ShardId, GroupId> {
     let pin = |(shard, placement): (ShardId, &Placement)| {

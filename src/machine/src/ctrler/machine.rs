@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
-use super::change::Change;
+use super::change::{Change, Refusal, reassign};
 use super::codec::decode_groups;
 use super::config::{Config, SHARDS_MAX};
 use super::past::{Past, past_of};
@@ -114,6 +114,15 @@ impl CtrlerMachine {
                 Some(to) => self.next(&latest, &Change::Rollback(to)),
                 None => Err(not_kept(&state, ConfigNum(*num))),
             },
+            Some(pb::change::Change::Reassign(plan)) if plan.config != latest.num.0 => Err(format!(
+                "the moves were planned for config {}, but the latest is {}",
+                plan.config, latest.num
+            )),
+            Some(pb::change::Change::Reassign(plan)) => {
+                let mut moves = BTreeMap::new();
+                moves.extend(plan.moves.iter().map(|to| (ShardId(to.shard), GroupId(to.group))));
+                within_limit(reassign(&latest, &moves))
+            }
             _ => parse(change).and_then(|change| self.next(&latest, &change)),
         };
         let next = match next {
@@ -139,13 +148,7 @@ impl CtrlerMachine {
     }
 
     fn next(&self, latest: &Config, change: &Change) -> Result<Config, String> {
-        let next = change.apply_with(latest, self.mutants).map_err(|refusal| refusal.to_string())?;
-        match pb::Config::from(&next).encoded_len() {
-            bytes if bytes > CONFIG_BYTES_MAX => {
-                Err(format!("the config would have {bytes} bytes; at most {CONFIG_BYTES_MAX} are allowed"))
-            }
-            _ => Ok(next),
-        }
+        within_limit(change.apply_with(latest, self.mutants))
     }
 
     /// Records which config a group has reached, and forgets the configs that are not needed any more.
@@ -267,6 +270,17 @@ fn create_with(state: &State, config: &Config, shards: u64) -> Result<Config, St
     }
 }
 
+/// Returns the next config, or the text of its refusal.
+fn within_limit(next: Result<Config, Refusal>) -> Result<Config, String> {
+    let next = next.map_err(|refusal| refusal.to_string())?;
+    match pb::Config::from(&next).encoded_len() {
+        bytes if bytes > CONFIG_BYTES_MAX => {
+            Err(format!("the config would have {bytes} bytes; at most {CONFIG_BYTES_MAX} are allowed"))
+        }
+        _ => Ok(next),
+    }
+}
+
 fn not_kept(state: &State, num: ConfigNum) -> String {
     format!("config {num} is not there; {} to {} are kept", state.oldest, state.latest)
 }
@@ -280,6 +294,8 @@ fn parse(change: &pb::Change) -> Result<Change, String> {
         Some(Of::Leave(leave)) => Change::Leave(leave.groups.iter().copied().map(GroupId).collect()),
         Some(Of::Move(to)) => Change::Move { shard: ShardId(to.shard), group: GroupId(to.group) },
         Some(Of::Unpin(shard)) => Change::Unpin { shard: ShardId(*shard) },
-        Some(Of::Create(_) | Of::Rollback(_)) | None => return Err("the command holds no change".to_owned()),
+        Some(Of::Create(_) | Of::Rollback(_) | Of::Reassign(_)) | None => {
+            return Err("the command holds no change".to_owned());
+        }
     })
 }

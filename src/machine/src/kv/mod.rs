@@ -50,7 +50,7 @@ pub use crate::session::Reply as KvReply;
 pub use etag::{ETag, InvalidETag};
 pub use machine::{KvAnswer, KvMachine, KvQuery, KvStatus};
 #[doc(hidden)]
-pub use operation::{USER_PREFIX, key_of, unconditional};
+pub use operation::{USER_PREFIX, key_of, keys_of, unconditional};
 
 /// The upper bound for `value_bytes_max`. A value must fit into a few 4 MiB messages.
 pub const VALUE_BYTES_CEILING: usize = 8 << 20;

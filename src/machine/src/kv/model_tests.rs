@@ -62,7 +62,10 @@ impl Model {
 
     fn execute(&mut self, operation: &Operation) -> Did {
         let (key, value) = match operation {
-            Operation::Write(_) | Operation::Change(_) | Operation::Application(_) => {
+            Operation::Write(_)
+            | Operation::PutBatch(_)
+            | Operation::Change(_)
+            | Operation::Application(_) => {
                 panic!("it is never generated")
             }
             Operation::Put(put) => (&put.key, put.value.to_vec()),

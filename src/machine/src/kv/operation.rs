@@ -1,9 +1,11 @@
-//! The key-value mutations: put, append, delete, compare-and-swap and conditional writes.
+//! The key-value mutations: put, append, delete, compare-and-swap, conditional writes and batches of puts.
 //!
 //! Invariants:
 //! - A missing key is always distinct from an empty value.
-//! - A mutation writes either its one key or nothing. A rejection depends only on the view, the mutation and
+//! - A mutation writes either all of its keys or nothing. A rejection depends only on the view, the mutation and
 //!   the limits, so all replicas reject the same mutations.
+
+use std::collections::BTreeMap;
 
 use super::{ETag, KvLimits};
 use crate::session::SessionCommand;
@@ -28,6 +30,9 @@ pub(super) fn execute(
     operation: Operation,
     batch: &mut Batch,
 ) -> Result<Did, ViewError> {
+    if let Operation::PutBatch(puts) = operation {
+        return Ok(put_all(limits, puts.puts, batch));
+    }
     let Some(key) = key_of(&operation) else {
         return Ok(Did::Refused("this group keeps keys; configs are made by the controllers".to_owned()));
     };
@@ -61,13 +66,31 @@ pub(super) fn execute(
             }
             return execute(view, limits, unconditional(*write), batch);
         }
-        Operation::Change(_) | Operation::Application(_) => unreachable!("it has no key"),
+        Operation::PutBatch(_) | Operation::Change(_) | Operation::Application(_) => {
+            unreachable!("it has no single key")
+        }
     };
     if value.len() > limits.value_bytes_max {
         return Ok(refused("value", value.len(), limits.value_bytes_max));
     }
     batch.put(stored, value);
     Ok(Did::Done(true))
+}
+
+/// Writes each key of `puts` once, unless one of them exceeds a limit.
+fn put_all(limits: &KvLimits, puts: Vec<Put>, batch: &mut Batch) -> Did {
+    for Put { key, value } in &puts {
+        if key.len() > limits.key_bytes_max {
+            return refused("key", key.len(), limits.key_bytes_max);
+        }
+        if value.len() > limits.value_bytes_max {
+            return refused("value", value.len(), limits.value_bytes_max);
+        }
+    }
+    let mut last = BTreeMap::new();
+    last.extend(puts.into_iter().map(|Put { key, value }| (key, value)));
+    last.into_iter().for_each(|(key, value)| batch.put(user_key(&key), value));
+    Did::Done(true)
 }
 
 /// Whether the value under `stored` satisfies the conditions of `write`.
@@ -99,13 +122,20 @@ pub fn unconditional(write: Write) -> Operation {
 }
 
 impl SessionCommand {
-    /// The key that the command modifies; `None` for session commands and for commands of another service.
-    pub(crate) fn key(&self) -> Option<&[u8]> {
-        self.operation().and_then(key_of)
+    /// The keys that the command modifies; none for session commands and for commands of another service.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.operation().into_iter().flat_map(keys_of)
     }
 }
 
-/// The key that an operation changes; `None` if it is of another service.
+/// All keys that an operation changes.
+#[doc(hidden)]
+pub fn keys_of(operation: &Operation) -> impl Iterator<Item = &[u8]> {
+    let puts = if let Operation::PutBatch(batch) = operation { &batch.puts[..] } else { &[] };
+    key_of(operation).into_iter().chain(puts.iter().map(|put| &put.key[..]))
+}
+
+/// The key that an operation changes; `None` if it is a batch or belongs to another service.
 #[doc(hidden)]
 pub fn key_of(operation: &Operation) -> Option<&[u8]> {
     match operation {
@@ -114,7 +144,7 @@ pub fn key_of(operation: &Operation) -> Option<&[u8]> {
         | Operation::Delete(Delete { key })
         | Operation::Cas(Cas { key, .. }) => Some(key),
         Operation::Write(write) => Some(&write.key),
-        Operation::Change(_) | Operation::Application(_) => None,
+        Operation::PutBatch(_) | Operation::Change(_) | Operation::Application(_) => None,
     }
 }
 
@@ -128,7 +158,6 @@ fn refused(what: &str, bytes: usize, bytes_max: usize) -> Did {
 mod tests {
     use super::*;
     use crate::session::SessionLimits;
-    use std::collections::BTreeMap;
 
     const LIMITS: KvLimits = KvLimits {
         value_bytes_max: 4,
@@ -221,6 +250,21 @@ mod tests {
             let operation = Operation::Put(Put { key: key.to_vec().into(), value: vec![0, 0xff].into() });
             assert_eq!(run(None, operation), (Did::Done(true), Some(vec![0, 0xff])));
         }
+    }
+
+    #[test]
+    fn put_batch_writes_each_key_once_or_nothing() {
+        let run = |pairs: &[(&'static str, &'static str)]| {
+            let puts =
+                pairs.iter().map(|&(key, value)| Put { key: key.into(), value: value.into() }).collect();
+            let (operation, mut batch) =
+                (Operation::PutBatch(eraft_proto::kv::PutBatch { puts }), Batch::new());
+            (execute(&BTreeMap::new(), &LIMITS, operation, &mut batch).unwrap(), batch.writes)
+        };
+        let written = vec![(user_key(b"a"), some("2")), (user_key(b"b"), some("3"))];
+        assert_eq!(run(&[("b", "1"), ("a", "2"), ("b", "3")]), (Did::Done(true), written));
+        assert_eq!(run(&[("a", "1"), ("b", "large")]), (refused("value", 5, 4), vec![]));
+        assert_eq!(run(&[("a", "1"), ("long", "1")]), (refused("key", 4, 3), vec![]));
     }
 
     /// Refusals are stored in session records, so their text is part of the replicated state.

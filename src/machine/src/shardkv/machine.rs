@@ -94,7 +94,7 @@ impl ShardMachine {
         let Some(shard) = known(shard, &adopted) else {
             return Ok(ShardReply::NotServed { why: NotServed::Elsewhere, config: adopted.config });
         };
-        if command.key().is_some_and(|key| shard_of(key, adopted.shards) != shard) {
+        if command.keys().any(|key| shard_of(key, adopted.shards) != shard) {
             return Ok(ShardReply::Refused(OTHER_SHARD.to_owned()));
         }
         let mut tenures = load_tenures(view, shard)?;

@@ -17,7 +17,8 @@ use eraft_proto::raft as pb;
 /// | 2 | group identities, and the controllers' record of them |
 /// | 3 | conditional writes and idempotency keys |
 /// | 4 | live shard migration |
-pub(super) const LOG_VERSION: u32 = 4;
+/// | 5 | batches of puts, and rebalancing by load |
+pub(super) const LOG_VERSION: u32 = 5;
 
 /// Separates the cluster name from a number in the name of a group that was force-recovered after losing its majority:
 /// `CLUSTER~2`. Peers compare the whole name, which excludes the lost members. Everyone else compares only the cluster

@@ -59,6 +59,9 @@ pub(super) fn placement(request: &Request) -> Option<String> {
         change::Change::Unpin(shard) => format!("unpin shard {shard}"),
         change::Change::Update(updated) => format!("update {}", groups(&updated.groups)),
         change::Change::Rollback(config) => format!("roll back to config {config}"),
+        change::Change::Reassign(plan) => {
+            format!("reassign {}", list(&plan.moves, |to| format!("{}={}", to.shard, to.group)))
+        }
     })
 }
 

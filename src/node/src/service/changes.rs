@@ -21,7 +21,7 @@ use eraft_env::Env;
 use eraft_env::observe::{Event, Observer};
 use eraft_env::random::Site;
 use eraft_env::timers::Moment;
-use eraft_machine::kv::{change_hash, key_of};
+use eraft_machine::kv::{change_hash, keys_of};
 use eraft_proto::kv::{self as pb, command, done, reply, request};
 use eraft_proto::shardkv;
 use eraft_raft::Payload;
@@ -56,8 +56,8 @@ struct Log {
 /// The effect of a log entry on the user keys.
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
-    /// The key with this hash may have been written.
-    Key(Option<ShardId>, u64),
+    /// The keys with these hashes may have been written.
+    Keys(Option<ShardId>, Vec<u64>),
     /// The shard's data or its availability in this group may have changed.
     Shard(ShardId),
     /// The same applies to every shard.
@@ -122,13 +122,11 @@ impl ChangeLogs {
     fn record(&self, change: Change) {
         let logs = &mut self.lock().logs;
         match change {
-            Change::Key(shard, hash) => match logs.get_mut(&shard) {
-                Some(log) if log.end - log.polled < CAPACITY as u64 => {
-                    if log.hashes.len() == CAPACITY {
-                        log.hashes.pop_front();
-                    }
-                    log.hashes.push_back(hash);
-                    log.end += 1;
+            Change::Keys(shard, hashes) => match logs.get_mut(&shard) {
+                Some(log) if log.end - log.polled + hashes.len() as u64 <= CAPACITY as u64 => {
+                    log.hashes.drain(..(log.hashes.len() + hashes.len()).saturating_sub(CAPACITY));
+                    log.end += hashes.len() as u64;
+                    log.hashes.extend(hashes);
                     log.changed.notify_waiters();
                 }
                 _ => drop(logs.remove(&shard)),
@@ -178,7 +176,8 @@ fn change_of(service: Service, entry: Bytes) -> Option<Change> {
     let command::Operation::Execute(execute) = pb::Command::decode(command).ok()?.operation? else {
         return None;
     };
-    Some(Change::Key(shard, change_hash(key_of(&execute.mutation?.operation?)?)))
+    let hashes: Vec<u64> = keys_of(&execute.mutation?.operation?).map(change_hash).collect();
+    (!hashes.is_empty()).then_some(Change::Keys(shard, hashes))
 }
 
 fn is_news(changes: &pb::ChangesResult) -> bool {
@@ -263,10 +262,10 @@ mod tests {
     #[test]
     fn change_log_returns_the_keys_after_each_cursor() {
         let (logs, start) = logs();
-        [7, 5, 7].into_iter().for_each(|hash| logs.record(Change::Key(None, hash)));
+        [7, 5, 7].into_iter().for_each(|hash| logs.record(Change::Keys(None, vec![hash])));
         let first = logs.peek(None, start).expect("the log is open");
         assert_eq!((first.reset, &first.keys[..]), (false, &[5, 7][..]));
-        logs.record(Change::Key(None, 9));
+        logs.record(Change::Keys(None, vec![9]));
         assert_eq!(logs.peek(None, first.next).expect("the log is open").keys, [9]);
         assert_eq!(logs.peek(None, start).expect("the log is open").keys, [5, 7, 9]);
     }
@@ -277,16 +276,16 @@ mod tests {
         let is_reset = |cursor| logs.peek(None, cursor).expect("the log is open").reset;
         assert!(is_reset(self::logs().1));
         assert!(is_reset(start.map(|cursor| pb::Cursor { position: u64::MAX, ..cursor })));
-        (0..CAPACITY as u64).for_each(|hash| logs.record(Change::Key(None, hash)));
+        (0..CAPACITY as u64).for_each(|hash| logs.record(Change::Keys(None, vec![hash])));
         assert!(!is_reset(start));
-        logs.record(Change::Key(None, 0));
+        logs.record(Change::Keys(None, vec![0]));
         assert!(is_reset(start));
     }
 
     #[test]
     fn change_log_is_discarded_when_nobody_polls_it() {
         let (logs, start) = logs();
-        (0..=CAPACITY as u64).for_each(|hash| logs.record(Change::Key(None, hash)));
+        (0..=CAPACITY as u64).for_each(|hash| logs.record(Change::Keys(None, vec![hash])));
         assert!(logs.peek(None, start).is_none() && !logs.is_active.load(Ordering::SeqCst));
     }
 }

@@ -102,6 +102,9 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
     let (key, value) = match operation {
         None => return Some(Refusal::malformed("the request contains no mutation")),
         Some(Operation::Put(put)) => (&put.key, put.value.len()),
+        Some(Operation::PutBatch(batch)) => {
+            return batch.puts.iter().find_map(|put| too_large(limits, &put.key, put.value.len()));
+        }
         Some(Operation::Append(append)) => (&append.key, append.value.len()),
         Some(Operation::Delete(delete)) => (&delete.key, 0),
         Some(Operation::Cas(cas)) => (&cas.key, cas.new.len()),
@@ -116,6 +119,10 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
             ));
         }
     };
+    too_large(limits, key, value)
+}
+
+fn too_large(limits: &KvLimits, key: &[u8], value: usize) -> Option<Refusal> {
     let checks = [("key", key.len(), limits.key_bytes_max), ("value", value, limits.value_bytes_max)];
     let (what, bytes, bytes_max) = checks.into_iter().find(|(_, bytes, bytes_max)| bytes > bytes_max)?;
     let detail = format!("the {what} has {bytes} bytes; at most {bytes_max} are allowed");

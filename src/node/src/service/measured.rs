@@ -39,7 +39,7 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
         Some(request::Operation::Execute(execute)) => {
             match execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref()) {
                 None => "none",
-                Some(mutation::Operation::Put(_)) => "put",
+                Some(mutation::Operation::Put(_) | mutation::Operation::PutBatch(_)) => "put",
                 Some(mutation::Operation::Append(_)) => "append",
                 Some(mutation::Operation::Delete(_)) => "delete",
                 Some(mutation::Operation::Cas(_)) => "cas",

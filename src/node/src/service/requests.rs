@@ -473,7 +473,8 @@ impl<M: Served> ClientService<M> {
         // times out closes the connection, and its retry on a new connection attaches to this command, which therefore
         // must not stall.
         let opens = matches!(command, command::Operation::OpenSession(_));
-        let delayed_until = self.live_migration.admit_write(shard, &self.surroundings.clock, deadline);
+        let delayed_until =
+            self.live_migration.admit_write(shard, &command, &self.surroundings.clock, deadline);
         if !opens && delayed_until.is_none() && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
             self.execute_in_loop(first, command, shard, deadline, responder);
             return None;
@@ -547,13 +548,8 @@ impl<M: Served> ClientService<M> {
         {
             return Err(Refusal::new(RefusedReason::RefusedFull, full.why));
         }
-        if writes::is_conditional(&operation) && !self.handle.accepts_conditional_writes() {
-            // A follower may not have heard from the other members. It must refuse too, because it may lead by the time its
-            // loop handles the proposal.
-            return Err(match self.handle.leadership().term() {
-                Some(_) => writes::not_upgraded(),
-                None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
-            });
+        if let Some(refusal) = writes::unsupported(&operation, &self.handle) {
+            return Err(refusal);
         }
         let clock = &self.surroundings.clock;
         let command = pb::Command {

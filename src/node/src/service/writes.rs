@@ -1,8 +1,12 @@
-//! Validates and completes conditional and idempotent writes before they are proposed.
+//! Validates and completes writes before they are proposed.
 
 use super::Refusal;
+use crate::replica::{Denial, Handle};
 use eraft_env::caller::Caller;
+use eraft_machine::StateMachine;
+use eraft_machine::kv::keys_of;
 use eraft_machine::session::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
+use eraft_proto::ctrler::{Change, change};
 use eraft_proto::kv::{self as pb, RefusedReason, command, mutation, request};
 
 /// The maximum size of an idempotency key.
@@ -46,17 +50,42 @@ pub(super) fn invalid(write: &pb::Write) -> Option<Refusal> {
     Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
 }
 
-/// Whether `command` is a conditional or idempotent write, which members of earlier versions cannot apply.
-pub(super) fn is_conditional(command: &command::Operation) -> bool {
-    let command::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) = command else {
-        return false;
-    };
-    matches!(mutation.operation, Some(mutation::Operation::Write(_)))
+fn mutation_of(command: &command::Operation) -> Option<&mutation::Operation> {
+    let command::Operation::Execute(execute) = command else { return None };
+    execute.mutation.as_ref()?.operation.as_ref()
 }
 
-/// The refusal of such a write during a rolling upgrade.
-pub(super) fn not_upgraded() -> Refusal {
-    let detail = "conditional writes, idempotency keys and watches need a later version on some members of the group; finish \
-                  the rolling upgrade";
-    Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
+/// The number of keys that `command` writes, and at least 1.
+pub(super) fn weight(command: &command::Operation) -> u32 {
+    let keys = mutation_of(command).map_or(0, |mutation| keys_of(mutation).count());
+    u32::try_from(keys).unwrap_or(u32::MAX).max(1)
+}
+
+/// Returns the refusal of `command` if some member of the group may be unable to apply it.
+pub(super) fn unsupported<M: StateMachine>(
+    command: &command::Operation,
+    handle: &Handle<M>,
+) -> Option<Refusal> {
+    const LOG_VERSION_BATCHES: u32 = 5;
+    let is_supported = || handle.all_apply(LOG_VERSION_BATCHES);
+    let detail = match mutation_of(command)? {
+        mutation::Operation::Write(_) if !handle.accepts_conditional_writes() => {
+            "conditional writes, idempotency keys and watches need a later version on some members of the group; finish the \
+             rolling upgrade"
+        }
+        mutation::Operation::PutBatch(_)
+        | mutation::Operation::Change(Change { change: Some(change::Change::Reassign(_)) })
+            if !is_supported() =>
+        {
+            "this request needs a later version on some members of the group, or a member has been down since the leader \
+             started; finish the rolling upgrade and start all members"
+        }
+        _ => return None,
+    };
+    // A follower may not have heard from the other members. It must refuse too, because it may lead by the time its loop
+    // handles the proposal.
+    Some(match handle.leadership().term() {
+        Some(_) => Refusal::new(RefusedReason::RefusedNotUpgraded, detail),
+        None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
+    })
 }

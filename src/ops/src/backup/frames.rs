@@ -1,17 +1,29 @@
 //! Frames, the checksummed units of a backup file.
 //!
 //! A frame consists of a little-endian header (kind, compression, stored length, uncompressed length, checksum) and its
-//! content, which is deflated if that makes it smaller. The checksum covers the header, the content and the frame's
+//! content, which may be deflated. The checksum covers the header, the content and the frame's
 //! file offset, so a modified, moved or missing frame is detected.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 
-use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use xxhash_rust::xxh3::Xxh3;
+
+/// The compression of a backup file. All versions of eraft can restore every setting.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compression {
+    /// No compression, which is fastest for values that are compressed or encrypted already.
+    None,
+    /// DEFLATE at level 2.
+    #[default]
+    Fast,
+    /// DEFLATE at level 9.
+    Best,
+}
 
 /// The type of a frame's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,12 +55,27 @@ pub(super) struct Frame {
 }
 
 /// Encodes `content` as a frame to be written at `offset`. Returns the frame and its checksum.
-pub(super) fn pack(kind: Kind, content: &[u8], offset: u64) -> std::io::Result<(Vec<u8>, u64)> {
-    let mut encoder = DeflateEncoder::new(Vec::with_capacity(content.len() / 2), Compression::fast());
-    encoder.write_all(content)?;
-    let deflated = encoder.finish()?;
-    let (packing, stored) =
-        if deflated.len() < content.len() { (DEFLATED, &deflated[..]) } else { (PLAIN, content) };
+pub(super) fn pack(
+    kind: Kind,
+    content: &[u8],
+    offset: u64,
+    compression: Compression,
+) -> std::io::Result<(Vec<u8>, u64)> {
+    let deflate = |level| {
+        let mut encoder =
+            DeflateEncoder::new(Vec::with_capacity(content.len() / 2), flate2::Compression::new(level));
+        encoder.write_all(content).and_then(|()| encoder.finish())
+    };
+    let deflated = match compression {
+        Compression::None => None,
+        // Level 1 uses fixed Huffman codes, and so does not shrink hexadecimal or base64 text.
+        Compression::Fast => Some(deflate(2)?),
+        Compression::Best => Some(deflate(9)?),
+    };
+    let (packing, stored) = match &deflated {
+        Some(deflated) if deflated.len() < content.len() => (DEFLATED, &deflated[..]),
+        _ => (PLAIN, content),
+    };
     let too_large = |_| std::io::Error::other("a frame exceeds 4 GiB");
     let length = u32::try_from(content.len()).map_err(too_large)?;
     let stored_length = u32::try_from(stored.len()).map_err(too_large)?;

@@ -56,6 +56,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 #[doc(hidden)] // shared with the command line
 pub use self::chain::try_lock;
+pub use self::frames::Compression;
 pub use self::keep::{Listing, PruneOptions, Pruned, Verified, list, prune, verify};
 pub use self::manifest::Manifest;
 pub use self::reader::Backup;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::before::Before;
 use super::chain::{self, Chain, is_in_series, name_in_series};
 use super::difference::{Difference, Trouble};
+use super::frames::Compression;
 use super::manifest::{Base, FORMAT, Manifest};
 use super::origin::{Origin, discontinuity};
 use super::reader::Backup;
@@ -43,7 +44,7 @@ const RESUMED_MAX: u32 = 20;
 /// The delay after a round in which no shard could be read.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The options of [`save`]. They apply only to a save into a directory.
+/// The options of [`save`]. All but `compression` apply only to a save into a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SaveOptions {
@@ -53,11 +54,18 @@ pub struct SaveOptions {
     pub full_every: Duration,
     /// Whether to save a full backup even though the directory holds backups of a different cluster.
     pub new_cluster: bool,
+    /// The compression of the new file.
+    pub compression: Compression,
 }
 
 impl Default for SaveOptions {
     fn default() -> Self {
-        Self { full: false, full_every: Duration::from_secs(7 * 24 * 3600), new_cluster: false }
+        Self {
+            full: false,
+            full_every: Duration::from_secs(7 * 24 * 3600),
+            new_cluster: false,
+            compression: Compression::default(),
+        }
     }
 }
 
@@ -225,6 +233,7 @@ impl Save<'_> {
         let base = if let Before::Base(base) = before { Some(*base) } else { None };
         let known = before.ranges(shards.unwrap_or(1)).map_err(Trouble::Base)?;
         let mut writer = Writer::create(path)?;
+        writer.compression = self.options.compression;
         if base.is_none() {
             writer.keep_partial();
         }

@@ -10,7 +10,7 @@ use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::chain::try_lock;
-use super::frames::{self, Kind};
+use super::frames::{self, Compression, Kind};
 use super::manifest::{Manifest, Part, Sum};
 use super::reader::{END, MAGIC};
 use crate::error::{Error, ErrorKind};
@@ -34,6 +34,7 @@ pub(super) struct Writer {
     open: Open,
     /// Whether an unfinished file is kept, so that the next save can resume from it.
     keeps_partial: bool,
+    pub compression: Compression,
 }
 
 /// An incomplete part.
@@ -65,8 +66,16 @@ impl Writer {
         }
         file.set_len(0).map_err(|error| failed(&temporary, &error))?;
         let (offset, parts, open) = (MAGIC.len() as u64, Vec::new(), Open::default());
-        let mut writer =
-            Self { path: path.to_owned(), temporary, file, offset, parts, open, keeps_partial: false };
+        let mut writer = Self {
+            path: path.to_owned(),
+            temporary,
+            file,
+            offset,
+            parts,
+            open,
+            keeps_partial: false,
+            compression: Compression::default(),
+        };
         writer.write(&MAGIC)?;
         Ok(writer)
     }
@@ -151,7 +160,7 @@ impl Writer {
     }
 
     fn write_frame(&mut self, kind: Kind, content: &[u8]) -> Result<u64, Error> {
-        let packed = frames::pack(kind, content, self.offset);
+        let packed = frames::pack(kind, content, self.offset, self.compression);
         let (frame, checksum) = packed.map_err(|error| failed(&self.temporary, &error))?;
         self.write(&frame)?;
         self.offset += frame.len() as u64;

@@ -190,9 +190,9 @@ async fn run(
     };
     let (known, is_dry_run) = (cluster_limits.as_ref().ok().copied(), loader.is_none());
     let mut run = Run {
+        loader: loader.map(|loader| loader.reading(&prefix)),
         prefix,
         strings_only,
-        loader,
         // In a real import the leader decides, and its limit may be higher than that of other nodes.
         limits: known.filter(|_| is_dry_run).unwrap_or(Sizes::CEILING),
         accepted: known.unwrap_or_default(),
@@ -268,7 +268,14 @@ impl Run {
         });
         let mut meter = reporter.start(Stage::Importing, 0);
         let (mut errors, mut first) = (0, None::<Error>);
-        while let Some(event) = events.recv().await {
+        let mut received = Vec::new();
+        loop {
+            // Taking all waiting records together wakes the parser less often.
+            if received.is_empty() {
+                events.recv_many(&mut received, RECORDS_MAX).await;
+                received.reverse();
+            }
+            let Some(event) = received.pop() else { break };
             let handled = self.handle(event).await;
             meter.advance(self.read - meter.progress.keys);
             let Err(failure) = handled else { continue };
@@ -330,7 +337,7 @@ impl Run {
             }
         };
         self.read += 1;
-        let place = format!("{}: line {line}: ", self.prefix);
+        let place = || format!("{}: line {line}: ", self.prefix);
         let value = match value {
             Ok(value) => value,
             Err(_) if self.strings_only => {
@@ -338,7 +345,7 @@ impl Run {
                 return Ok(());
             }
             Err(kind) => {
-                let (key, kind) = (shown(&key), shown(kind.as_bytes()));
+                let (place, key, kind) = (place(), shown(&key), shown(kind.as_bytes()));
                 return Err(Error::invalid_input(format!(
                     "{place}key {key} has the Redis type {kind}, but eraft stores only strings; add --strings-only to skip \
                      such keys"
@@ -349,10 +356,10 @@ impl Run {
         let sizes = Sizes { key: key.len(), value: value.len() };
         self.largest = self.largest.max(sizes);
         if let Some(excess) = sizes.excess(self.limits) {
-            return Err(Error::new(ErrorKind::Refused, format!("{place}key {}: {excess}", shown(&key))));
+            return Err(Error::new(ErrorKind::Refused, format!("{}key {}: {excess}", place(), shown(&key))));
         }
         let Some(loader) = &mut self.loader else { return Ok(()) };
-        loader.put_from(key.into(), value.into(), place).await?;
+        loader.put_from(key.into(), value.into(), Some(line)).await?;
         if sizes.excess(self.accepted).is_some() {
             // The cluster may reject this record. Wait for the result, so that no later record is written in that case.
             loader.finish().await?;

@@ -56,7 +56,7 @@ pub(super) fn check(found: &ClusterStatus, groups: &[RaftGroup<'_>]) -> Option<F
         "shards are balanced by count, not by load; shard {shard} receives {} requests per second",
         moved / 60
     );
-    let remedy = format!("if the imbalance persists, move shard {shard}");
+    let remedy = format!("if the imbalance persists, run `eraft rebalance`, or move shard {shard}");
     let command = placement(&["move", &shard.to_string(), &idlest.to_string()], ctrlers);
     Some(Finding::new(Advice, "hot", what, why, remedy).command(command))
 }

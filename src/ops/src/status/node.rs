@@ -218,7 +218,7 @@ impl Answer {
 
 impl From<ShardStatus> for Shard {
     fn from(status: ShardStatus) -> Self {
-        let ShardStatus { shard, state, epoch, keys, bytes, requests } = status;
+        let ShardStatus { shard, state, epoch, keys, bytes, requests, .. } = status;
         let (shard, epoch) = (ShardId(shard), ConfigNum(epoch));
         Self { shard, state, epoch, keys, bytes, requests_last_minute: requests }
     }

@@ -218,6 +218,7 @@ impl Reference {
             Is::Delete(delete) => (WriteKind::WriteDelete, &delete.key, &[][..]),
             Is::Cas(cas) => (WriteKind::WritePut, &cas.key, &cas.new[..]),
             Is::Write(write) => (write.kind(), &write.key, &write.value[..]),
+            Is::PutBatch(_) => unreachable!("the scheduler sends no batches"),
             Is::Change(_) | Is::Application(_) => return Did::Refused(String::new()),
         };
         let old = self.values.get(&key[..]).map(Vec::as_slice);

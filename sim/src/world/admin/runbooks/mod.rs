@@ -20,6 +20,7 @@ mod load;
 mod lost_group;
 mod members;
 mod network;
+mod rebalance;
 mod recovery;
 mod sandbox;
 mod sharded;
@@ -57,7 +58,12 @@ const RUNBOOKS: [(&str, Runbook); 18] = [
     ("sharded backup", |sandbox| Box::pin(backup_origin::of_shards(sandbox))),
     ("reused group ID", |sandbox| Box::pin(lost_group::reused_id(sandbox))),
     ("endpoints", |sandbox| Box::pin(endpoints::run(sandbox))),
-    ("bulk load", |sandbox| Box::pin(load::run(sandbox))),
+    ("bulk load and rebalancing", |sandbox| {
+        Box::pin(async {
+            load::run(sandbox).await?;
+            rebalance::run(sandbox).await
+        })
+    }),
 ];
 
 impl World {

@@ -105,7 +105,7 @@ impl Compared {
             groups: ids(draw).into_iter().map(|id| with_addresses(id, draw)).collect(),
         };
         let recent = |draw: &mut Draw| (latest + 1).saturating_sub(draw.one_of(&[0, 1, 1, 1, 2, 3, 5]));
-        self.change(match draw.below(24) {
+        self.change(match draw.below(27) {
             0..6 => Some(Change::Join(groups(draw))),
             6..9 => Some(Change::Leave(pb::GroupIds { groups: ids(draw) })),
             9..12 => Some(Change::Move(pb::Move { shard: draw.below(shards + 1), group: group(draw) })),
@@ -113,6 +113,11 @@ impl Compared {
             13 | 14 => Some(Change::Update(groups(draw))),
             15 | 16 => Some(Change::Rollback(recent(draw))),
             17 => draw.chance(0.5).then_some(Change::Create(pb::Create { shards: 2 })),
+            24.. => {
+                let to = |draw: &mut Draw| pb::Move { shard: draw.below(shards + 1), group: group(draw) };
+                let moves = (0..draw.below(3)).map(|_| to(draw)).collect();
+                Some(Change::Reassign(pb::Reassign { config: recent(draw), moves }))
+            }
             _ => {
                 let (group, reached, holds) = (group(draw), recent(draw), draw.chance(0.3));
                 return self.report(pb::Report { group, reached, holds, ..Default::default() });
@@ -165,7 +170,7 @@ fn dry_run(before: &pb::Config, change: &Change) -> Option<Result<Config, ctrler
         }
         Change::Move(to) => Ok(ctrler::Change::Move { shard: ShardId(to.shard), group: GroupId(to.group) }),
         Change::Unpin(shard) => Ok(ctrler::Change::Unpin { shard: ShardId(*shard) }),
-        Change::Create(_) | Change::Rollback(_) => return None,
+        Change::Create(_) | Change::Rollback(_) | Change::Reassign(_) => return None,
     };
     let before = Config::try_from(before.clone()).ok()?;
     Some(change.and_then(|change| change.apply(&before)))

@@ -88,8 +88,13 @@ impl Commands {
                 (0..draw.below(3)).map(|_| hash(&draw.one_of(&guesses).unwrap_or_default())).collect();
             draw.chance(0.35).then_some(pb::Tags { any: draw.chance(0.3), hashes })
         };
-        match draw.below(9) {
+        match draw.below(10) {
             0 => Operation::Put(pb::Put { key, value }),
+            9 => {
+                let other =
+                    pb::Put { key: short_bytes(draw, length_max).into(), value: short_bytes(draw, 4).into() };
+                Operation::PutBatch(pb::PutBatch { puts: vec![pb::Put { key, value }, other] })
+            }
             1 | 2 => Operation::Append(pb::Append { key, value }),
             3 => Operation::Delete(pb::Delete { key }),
             4 => Operation::Cas(pb::Cas { key, expected: draw.one_of(&guesses), new: value }),

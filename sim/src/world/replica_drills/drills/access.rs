@@ -170,9 +170,10 @@ pub(super) async fn client_streams(bench: &mut Bench) -> Verdict {
     same("that request after the others", client.outcome(waiting), Some(Outcome::Done))
 }
 
-/// A conditional write is refused while a member runs a version that cannot apply it.
+/// A conditional write or a batch is refused while a member runs a version that cannot apply it.
 pub(super) async fn older_member(bench: &mut Bench) -> Verdict {
     const CONDITIONAL_WRITES: u32 = 3;
+    const BATCHES: u32 = 5;
     let node = bench.start_leader().await?;
     let client = node.client();
     let write = async || {
@@ -187,6 +188,15 @@ pub(super) async fn older_member(bench: &mut Bench) -> Verdict {
         node.connect_as(pb::Hello { log_version, ..node.hello_of(N3) });
         settle().await;
         in_case(log_version, same("a conditional write", write().await, Some(outcome)))?;
+    }
+    for (log_version, outcome) in
+        [(BATCHES, Outcome::Done), (BATCHES - 1, Outcome::Refused(RefusedReason::RefusedNotUpgraded))]
+    {
+        node.connect_as(pb::Hello { log_version, ..node.hello_of(N3) });
+        settle().await;
+        let batch = kv::mutation::Operation::PutBatch(kv::PutBatch { puts: vec![kv::Put::default()] });
+        let answer = client.call(Operation::Execute(node.execute(batch))).await;
+        in_case(log_version, same("a batch of puts", answer, Some(outcome)))?;
     }
     node.follow().await?;
     same(

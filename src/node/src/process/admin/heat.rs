@@ -62,7 +62,7 @@ impl Heat {
     }
 
     /// Returns the total number of requests for each shard.
-    pub(super) fn in_all(&self) -> Vec<(ShardId, u64)> {
+    pub(super) fn in_all(&self) -> BTreeMap<ShardId, u64> {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.shards.iter().map(|(shard, counts)| (*shard, counts.all)).collect()
     }
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!([10, 59, 60, 90, 120].map(of_late), [100, 100, 100, 50, 0].map(Some));
         heat.count(shard, Duration::from_secs(130));
         assert_eq!([130, 1000].map(of_late), [1, 0].map(Some));
-        assert_eq!(heat.in_all(), [(shard, 101), (ShardId(4), 1)]);
+        assert_eq!(heat.in_all(), [(shard, 101), (ShardId(4), 1)].into());
     }
 
     #[test]
@@ -103,6 +103,6 @@ mod tests {
         for shard in [last, last + 1, u64::MAX] {
             heat.count(ShardId(shard), Duration::ZERO);
         }
-        assert_eq!(heat.in_all(), [(ShardId(last), 1)]);
+        assert_eq!(heat.in_all(), [(ShardId(last), 1)].into());
     }
 }

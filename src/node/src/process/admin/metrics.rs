@@ -516,10 +516,11 @@ impl Observer for Metrics {
 
     fn describe(&self, status: &mut Status) {
         status.process = Some(self.vitals.now());
-        let of_late = self.vitals.of_late();
+        let (of_late, totals) = (self.vitals.of_late(), self.vitals.heat.in_all());
         let is_served = |state: &str| ["Serving", "GCing", "Leaving"].contains(&state);
         for shard in status.shards.iter_mut().filter(|shard| is_served(&shard.state)) {
             shard.requests = of_late.get(&ShardId(shard.shard)).copied().unwrap_or_default();
+            shard.requests_total = totals.get(&ShardId(shard.shard)).copied().unwrap_or_default();
         }
     }
 }

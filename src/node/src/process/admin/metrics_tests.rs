@@ -31,7 +31,7 @@ fn a_scrape_says_what_the_status_says_and_what_was_observed() {
         keys: 2,
         epoch: 1,
         bytes: 9,
-        requests: 0,
+        ..ShardStatus::default()
     };
     let status = Status {
         node_id: 1,

@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::replica::Handle;
-use crate::service::DEADLINE_MS_MAX;
+use crate::service::{DEADLINE_MS_MAX, writes};
 use eraft_base::types::ShardId;
 use eraft_env::Env;
 use eraft_env::buggify::Point;
 use eraft_env::timers::{Clock, Moment};
 use eraft_machine::StateMachine;
-use eraft_proto::kv::{Done, Reply, done, reply};
+use eraft_proto::kv::{Done, Reply, command, done, reply};
 use eraft_proto::shardkv::{self as pb, pulled};
 
 /// The log version from which members support live migration.
@@ -124,25 +124,26 @@ impl LiveMigration {
         self.is_throttling.store(!throttles.is_empty(), Ordering::Relaxed);
     }
 
-    /// Returns the time until which a write to `shard` has to wait, if it is throttled.
+    /// Returns the time until which a write to `shard` has to wait, if it is throttled. A batch counts once per key.
     pub(in crate::service) fn admit_write(
         &self,
         shard: Option<ShardId>,
+        command: &command::Operation,
         clock: &Clock,
         deadline: Moment,
     ) -> Option<Moment> {
         let shard = shard.filter(|_| self.is_throttling.load(Ordering::Relaxed))?;
-        self.reserve(shard, clock.now(), deadline)
+        self.reserve(shard, writes::weight(command), clock.now(), deadline)
     }
 
-    fn reserve(&self, shard: ShardId, now: Moment, deadline: Moment) -> Option<Moment> {
+    fn reserve(&self, shard: ShardId, keys: u32, now: Moment, deadline: Moment) -> Option<Moment> {
         let mut throttles = self.throttles();
         self.expire(&mut throttles, now);
         let throttle = throttles.get_mut(&shard)?;
         let start = throttle.next.max(now);
         // A write that waits until its deadline is rejected, so it must not delay the later ones.
         if start < deadline {
-            throttle.next = start.after(throttle.interval);
+            throttle.next = start.after(throttle.interval.saturating_mul(keys));
         }
         (start > now).then_some(start.min(deadline))
     }
@@ -186,10 +187,14 @@ mod tests {
             pb::LivePull { needs_leader: true, write_interval_us: 10_000, lease_ms: 500 },
             at(100),
         );
-        let starts = [1000, 1000, 115, 1000].map(|deadline| live.reserve(shard, at(100), at(deadline)));
+        let starts = [1000, 1000, 115, 1000].map(|deadline| live.reserve(shard, 1, at(100), at(deadline)));
         assert_eq!(starts, [None, Some(at(110)), Some(at(115)), Some(at(120))]);
-        assert_eq!([(); 2].map(|()| live.reserve(ShardId(4), at(100), at(1000))), [None; 2]);
-        assert_eq!([(); 2].map(|()| live.reserve(shard, at(600), at(1000))), [None; 2]);
+        assert_eq!(
+            [5, 1].map(|keys| live.reserve(shard, keys, at(100), at(1000))),
+            [130, 180].map(|ms| Some(at(ms)))
+        );
+        assert_eq!([(); 2].map(|()| live.reserve(ShardId(4), 1, at(100), at(1000))), [None; 2]);
+        assert_eq!([(); 2].map(|()| live.reserve(shard, 1, at(600), at(1000))), [None; 2]);
     }
 
     #[test]

@@ -173,7 +173,7 @@ impl Served for ShardMachine {
             epoch: held.epoch.0,
             keys: held.user_keys,
             bytes: held.content.bytes,
-            requests: 0, // the node's observer counts them
+            ..admin::ShardStatus::default() // the node's observer counts the requests
         };
         status.shards = held.iter().map(shard).collect();
     }

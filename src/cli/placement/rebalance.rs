@@ -1,0 +1,160 @@
+//! `rebalance`: balances shards by measured load, once or continuously.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::super::client::{CtrlersArgs, signals};
+use super::super::failure::Failure;
+use super::super::output::{Output, note};
+use super::super::target::{Fallback, Target};
+use super::super::values::positive_ms;
+use super::plan;
+use crate::ops::rebalance::{Balancer, Metric, Plan, RebalanceOptions, apply, measure};
+use crate::ops::{Connection, ErrorKind};
+use crate::types::ConfigNum;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(in crate::cli) struct Rebalance {
+    #[command(subcommand)]
+    preview: Option<Preview>,
+    /// Make the planned moves. Without this flag or --continuous, nothing changes.
+    #[arg(long)]
+    apply: bool,
+    /// Keep measuring until interrupted, and move shards whenever three windows in a row are unbalanced.
+    #[arg(long, conflicts_with = "apply")]
+    continuous: bool,
+    /// Load to balance: requests, bytes or both.
+    #[arg(long, value_name = "METRIC", default_value = "both", value_parser = metric)]
+    by: Metric,
+    /// Time over which requests are counted.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = positive_ms)]
+    window: u64,
+    /// Move shards only if a group exceeds its fair share by more than this.
+    #[arg(long, value_name = "PERCENT", default_value = "10")]
+    threshold: u32,
+    /// Maximum number of shards to move in one config. A swap counts as two.
+    #[arg(long, value_name = "N", default_value = "8", value_parser = clap::value_parser!(u16).range(2..=256))]
+    moves_max: u16,
+    #[command(flatten)]
+    ctrlers: CtrlersArgs,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Preview {
+    /// Show which shards a change would move (dry run), or the current distribution if no change is given.
+    #[command(after_help = "Examples:
+  eraft rebalance plan
+  eraft rebalance plan --join 102=10.0.3.1:6001,10.0.3.2:6001,10.0.3.3:6001
+  eraft rebalance plan --leave 100 --move 3=101
+
+The numbers of shards are always as even as pins allow, so nothing moves without a change. Changes are applied in
+this order: join, leave, move, unpin. Exit code 1 if the controllers would refuse one of them.")]
+    Plan(plan::Plan),
+}
+
+fn metric(text: &str) -> Result<Metric, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "both" => Ok(Metric::Both),
+        "requests" => Ok(Metric::Requests),
+        "bytes" => Ok(Metric::Bytes),
+        _ => Err("expected requests, bytes or both"),
+    }
+}
+
+/// The JSON output. Fields may be added but are never renamed.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    plan: &'a Plan,
+    /// The config that the plan was applied in.
+    applied: Option<ConfigNum>,
+}
+
+impl Rebalance {
+    pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+        if let Some(Preview::Plan(plan)) = self.preview {
+            return plan.run(output).await;
+        }
+        let fallback = if self.apply || self.continuous { Fallback::Never } else { Fallback::Silent };
+        let ctrlers = self.ctrlers.resolve(fallback).await?;
+        let connect = || ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()));
+        let mut options = RebalanceOptions::default();
+        (options.metric, options.threshold_percent, options.moves_max) =
+            (self.by, self.threshold, self.moves_max.into());
+        let window = Duration::from_millis(self.window);
+        note(&format!("measuring the load for {}", humantime::format_duration(window)));
+        if self.continuous {
+            let mut signals = signals()?;
+            return tokio::select! {
+                biased;
+                _ = signals.next() => Ok(()),
+                failed = run_continuously(connect, options, window, output) => failed,
+            };
+        }
+        let connection = connect()?;
+        let plan = Plan::new(&measure(&connection, window).await?, &options);
+        let applied =
+            if self.apply && !plan.moves.is_empty() { Some(apply(&connection, &plan).await?) } else { None };
+        print(&Report { plan: &plan, applied }, output)
+    }
+}
+
+async fn run_continuously(
+    connect: impl Fn() -> Result<Connection, Failure>,
+    options: RebalanceOptions,
+    window: Duration,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut balancer = Balancer::new(options);
+    loop {
+        let connection = connect()?;
+        let error = match measure(&connection, window).await.map(|load| balancer.observe(load)) {
+            Ok(None) => continue,
+            Ok(Some(plan)) => match apply(&connection, &plan).await {
+                Ok(config) => {
+                    print(&Report { plan: &plan, applied: Some(config) }, output)?;
+                    continue;
+                }
+                Err(error) => error,
+            },
+            Err(error) if error.kind == ErrorKind::Unavailable => error,
+            Err(error) => return Err(error.into()),
+        };
+        note(&format!("waiting: {error}"));
+        tokio::time::sleep(window).await;
+    }
+}
+
+fn print(report: &Report<'_>, output: Output) -> Result<(), Failure> {
+    if output.is_json() {
+        return output.json(report);
+    }
+    let Plan { config, requests_per_second, moves, groups, .. } = report.plan;
+    let percent = |fraction: f64| format!("{:.1}%", fraction.abs() * 100.0);
+    output.line(&format!("config {config}: {requests_per_second:.0} requests per second"))?;
+    let rows = groups.iter().map(|it| {
+        let shares = [it.now.requests, it.after.requests, it.now.bytes, it.after.bytes];
+        std::iter::once(it.group.to_string()).chain(shares.map(percent)).collect()
+    });
+    output.rows(&["GROUP", "REQUESTS", "AFTER", "BYTES", "AFTER"], rows.collect())?;
+    if moves.is_empty() {
+        return output
+            .line("Nothing to move: the load is balanced or negligible, or no move would improve it.");
+    }
+    let rows = moves.iter().map(|it| {
+        vec![
+            it.shard.to_string(),
+            it.from.to_string(),
+            it.to.to_string(),
+            percent(it.load.requests),
+            percent(it.load.bytes),
+        ]
+    });
+    output.rows(&["SHARD", "FROM", "TO", "REQUESTS", "BYTES"], rows.collect())?;
+    output.line(&match report.applied {
+        Some(applied) => format!("OK: config {applied}. To undo it, run: eraft rollback {config}"),
+        None => "Nothing was changed. To move shards, run the command again with --apply.".to_owned(),
+    })
+}

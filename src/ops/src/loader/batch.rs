@@ -1,0 +1,107 @@
+//! One batch of a bulk load, with its retries and its fallback to single puts.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use crate::error::{Error, outcome};
+use crate::text::shown;
+use eraft_client::{Client, ErrorCode, Outcome, Refused};
+
+/// A batch is sent when it has this many keys, or bytes. Other clients of the group wait while it is applied.
+const KEYS_MAX: usize = 512;
+const BYTES_MAX: usize = 256 << 10;
+/// The number of attempts for an unanswered request, each lasting up to the request timeout. Repeating a put is harmless.
+const TRIES: usize = 5;
+
+pub(super) struct Record {
+    /// The position among all writes of the load.
+    pub number: u64,
+    pub line: Option<u64>,
+    pub key: Bytes,
+    pub value: Bytes,
+}
+
+/// Writes of different keys of one shard, in input order.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub records: Vec<Record>,
+    bytes: usize,
+}
+
+/// The result of sending a batch.
+pub(super) struct Sent {
+    pub batch: Batch,
+    /// The number and the error of each failed record.
+    pub failures: Vec<(u64, Error)>,
+    /// Whether the cluster rejected the batch, so that its records were sent one by one.
+    pub was_rejected: bool,
+}
+
+impl Record {
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
+    fn failure(&self, input: &str, result: Outcome<()>) -> Option<(u64, Error)> {
+        if result == Outcome::Ok(()) {
+            return None;
+        }
+        let place = self.line.map(|line| format!("{input}: line {line}: ")).unwrap_or_default();
+        let error = outcome(&format!("{place}put {}", shown(&self.key)), result, "read the key").err()?;
+        Some((self.number, error))
+    }
+}
+
+impl Batch {
+    pub(super) fn push(&mut self, record: Record) {
+        self.bytes += record.bytes();
+        self.records.push(record);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.records.len() >= KEYS_MAX || self.bytes >= BYTES_MAX
+    }
+
+    /// Writes the records, with one request if `is_batching`. If that is rejected, single puts find out which record is at
+    /// fault, or succeed on a group that does not support batches.
+    pub(super) async fn send(self, client: Arc<Client>, is_batching: bool, input: Arc<str>) -> Sent {
+        let is_batching = is_batching && self.records.len() > 1;
+        if is_batching {
+            let pairs =
+                || self.records.iter().map(|it| (it.key.clone(), it.value.clone())).collect::<Vec<_>>();
+            let result = retried(|| client.put_batch(pairs())).await;
+            if !is_rejection(&result) {
+                let failures =
+                    self.records.iter().filter_map(|it| it.failure(&input, result.clone())).collect();
+                return Sent { batch: self, failures, was_rejected: false };
+            }
+        }
+        let puts = self.records.iter().map(|it| retried(|| client.put(it.key.clone(), it.value.clone())));
+        let results = self.records.iter().zip(join_all(puts).await);
+        let failures = results.filter_map(|(record, result)| record.failure(&input, result)).collect();
+        Sent { batch: self, failures, was_rejected: is_batching }
+    }
+}
+
+/// Whether the request was not executed, and repeating it would not help.
+fn is_rejection(result: &Outcome<()>) -> bool {
+    matches!(result, Outcome::Refused(Refused { unavailable: false, .. }))
+        || result.code() == Some(ErrorCode::UpgradeRequired)
+}
+
+async fn retried<F: Future<Output = Outcome<()>>>(request: impl Fn() -> F) -> Outcome<()> {
+    let mut result = request().await;
+    for _ in 1..TRIES {
+        if result == Outcome::Ok(()) || is_rejection(&result) {
+            break;
+        }
+        let retry = request().await;
+        // A rejected retry does not prove that an earlier, unanswered attempt had no effect.
+        if !matches!((&result, &retry), (Outcome::Unknown(_), Outcome::Refused(_))) {
+            result = retry;
+        }
+    }
+    result
+}
