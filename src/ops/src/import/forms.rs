@@ -20,6 +20,9 @@ const VALUELESS_MAX: usize = 100_000;
 /// The maximum length of a message from the JSON parser, which may quote the input.
 const EXCERPT_CHARS: usize = 200;
 
+/// The size of the read buffer. A line that crosses its end is parsed more slowly.
+const BUFFER_BYTES: usize = 1 << 20;
+
 /// The hint for input that has the wrong structure.
 const CHECK_FROM: &str = "check that --from matches the tool that wrote the file";
 
@@ -50,7 +53,7 @@ type Sink<'a> = dyn FnMut(Event) -> bool + 'a;
 /// Parses `input` and passes its records and errors to `sink`. Returns false if parsing stopped before the end.
 pub(super) fn read(input: impl Read, options: &Options, sink: &mut Sink<'_>) -> bool {
     let input = match input::open(input, options.form, &options.file) {
-        Ok(input) => BufReader::new(input),
+        Ok(input) => BufReader::with_capacity(BUFFER_BYTES, input),
         Err(problem) => {
             sink(Event::Invalid(problem));
             return false;
@@ -59,6 +62,14 @@ pub(super) fn read(input: impl Read, options: &Options, sink: &mut Sink<'_>) -> 
     let position = &Position::default();
     let mut parser = Parser { options, position, sink, state: State::default() };
     parser.parse(Tracked::new(input, position, options.record_bytes_max)).is_ok()
+}
+
+/// A line as `eraft export` writes it.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PlainRecord {
+    key: Field,
+    value: Field,
 }
 
 /// Parsing has stopped, and the reason has been reported.
@@ -103,6 +114,12 @@ impl Parser<'_, '_> {
         while let Some((first, line)) = input.next_value().map_err(|error| self.fatal(&error.to_string()))? {
             is_empty = false;
             self.position.start_record();
+            if (self.options.form, first) == (Format::Eraft, b'{')
+                && let Some(PlainRecord { key, value }) = input.parse_line()
+            {
+                self.record([("key".to_owned(), key), ("value".to_owned(), value)].into())?;
+                continue;
+            }
             let parsed =
                 Node(self, shape).deserialize(&mut serde_json::Deserializer::from_reader(&mut input));
             let Err(error) = parsed else { continue };

@@ -5,7 +5,9 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 
 use bytesize::ByteSize;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor,
+};
 
 use super::input::BOM;
 
@@ -109,6 +111,21 @@ impl<'a, R: BufRead> Tracked<'a, R> {
         }
     }
 
+    /// Parses the rest of the line in one piece if it is already buffered, which is ten times as fast as reading single bytes.
+    /// If that is not possible or the line is not a `T`, consumes nothing and returns `None`.
+    pub(super) fn parse_line<T: DeserializeOwned>(&mut self) -> Option<T> {
+        let buffered = self.input.fill_buf().ok().filter(|_| self.unread.is_none())?;
+        let length =
+            memchr::memchr(b'\n', buffered).filter(|length| (*length as u64) < self.record_bytes_max)?;
+        let parsed = serde_json::from_slice(&buffered[..length]).ok()?;
+        // The first byte may start a line.
+        self.next_byte().ok()?;
+        self.input.consume(length - 1);
+        self.position.column.set(self.position.column.get() + length as u64 - 1);
+        self.line_start = None;
+        Some(parsed)
+    }
+
     /// Skips to the next line that starts with an object, to continue after a syntax error.
     pub(super) fn skip_to_next_object(&mut self) -> io::Result<()> {
         while self.peek()?.is_some_and(|byte| byte != b'{' || !self.position.is_at_line_end.get()) {
@@ -140,6 +157,12 @@ pub(super) enum Field {
     Tagged(String, String),
     Object,
     Array,
+}
+
+impl<'de> Deserialize<'de> for Field {
+    fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
+        FieldSeed(None).deserialize(value)
+    }
 }
 
 /// Parses a [`Field`]. If it has a position, the size limit applies to each element of a collection separately.
