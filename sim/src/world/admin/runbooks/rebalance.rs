@@ -56,7 +56,9 @@ pub(super) async fn run(sandbox: &Sandbox) -> Checked {
     // The second load meets the migrations, and a restart of one group.
     let restart = async {
         sleep_ms(sandbox.between(0, 200)).await;
-        cluster.groups[&sandbox.pick(&[100, 101])].start(1);
+        let group = &cluster.groups[&sandbox.pick(&[100, 101])];
+        group.stop(1).await;
+        group.start(1);
     };
     futures_util::future::join(load(&mut pairs), restart).await.0?;
     let after = cluster.settle().await?;
