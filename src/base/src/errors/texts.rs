@@ -56,6 +56,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the value has * bytes; at most * are allowed", ValueTooLarge),
     ("the command has * bytes; at most * are allowed", RequestTooLarge),
     ("the request has * bytes; at most * are allowed", RequestTooLarge),
+    ("the batch has * puts and * bytes; at most *", RequestTooLarge),
     ("the answer has * bytes; at most * are allowed", ReplyTooLarge),
     ("this client exceeded the node's per-client rate limit *", RateLimited),
     ("the node is overloaded: *", Overloaded),

@@ -70,6 +70,11 @@ fn oversized_requests_and_answers_have_codes() {
     let put = |key, value| execute(mutation::Operation::Put(pb::Put { key, value }));
     assert_eq!(code_of(&kv, put(large().into(), "v".into())), Some(ErrorCode::KeyTooLarge));
     assert_eq!(code_of(&kv, put("k".into(), large().into())), Some(ErrorCode::ValueTooLarge));
+    for (count, bytes) in [(5_000, 0), (10, 1 << 20)] {
+        let puts = vec![pb::Put { key: "k".into(), value: vec![0; bytes].into() }; count];
+        let batch = execute(mutation::Operation::PutBatch(pb::PutBatch { puts }));
+        assert_eq!(code_of(&kv, batch), Some(ErrorCode::RequestTooLarge));
+    }
     let command = execute(mutation::Operation::Application(large().into()));
     assert_eq!(code_of(&ApplicationMachine(Empty), command), Some(ErrorCode::RequestTooLarge));
     let answer = ApplicationMachine::<Empty>::answered(ApplicationAnswer::Read(large()), Index(1));

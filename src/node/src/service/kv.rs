@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use crate::service::{Action, Refusal, Served, of_reply};
 use eraft_base::types::{Index, ShardId};
-use eraft_machine::kv::{KvAnswer, KvLimits, KvMachine, KvQuery, KvReply, USER_PREFIX};
+use eraft_machine::kv::{KvAnswer, KvLimits, KvMachine, KvQuery, KvReply, USER_PREFIX, VALUE_BYTES_CEILING};
 use eraft_machine::view::{PageLimit, View, ViewError};
 use eraft_proto::admin;
 use eraft_proto::kv::mutation::Operation;
-use eraft_proto::kv::{Execute, GetResult, Limits, Pair, RefusedReason, ScanResult, command, done, request};
+use eraft_proto::kv::{
+    Execute, GetResult, Limits, Pair, Put, RefusedReason, ScanResult, command, done, request,
+};
 
 impl Served for KvMachine {
     fn take(&self, operation: request::Operation, _: Option<ShardId>) -> Action<KvQuery> {
@@ -102,9 +104,7 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
     let (key, value) = match operation {
         None => return Some(Refusal::malformed("the request contains no mutation")),
         Some(Operation::Put(put)) => (&put.key, put.value.len()),
-        Some(Operation::PutBatch(batch)) => {
-            return batch.puts.iter().find_map(|put| too_large(limits, &put.key, put.value.len()));
-        }
+        Some(Operation::PutBatch(batch)) => return batch_too_large(limits, &batch.puts),
         Some(Operation::Append(append)) => (&append.key, append.value.len()),
         Some(Operation::Delete(delete)) => (&delete.key, 0),
         Some(Operation::Cas(cas)) => (&cas.key, cas.new.len()),
@@ -120,6 +120,22 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
         }
     };
     too_large(limits, key, value)
+}
+
+/// The limits of a batch, which keep its entry from stalling the group.
+const BATCH_PUTS_MAX: usize = 4 << 10;
+const BATCH_BYTES_MAX: usize = VALUE_BYTES_CEILING + (1 << 20);
+
+fn batch_too_large(limits: &KvLimits, puts: &[Put]) -> Option<Refusal> {
+    let bytes: usize = puts.iter().map(|put| put.key.len() + put.value.len()).sum();
+    if puts.len() > BATCH_PUTS_MAX || bytes > BATCH_BYTES_MAX {
+        let detail = format!(
+            "the batch has {} puts and {bytes} bytes; at most {BATCH_PUTS_MAX} puts and {BATCH_BYTES_MAX} bytes are allowed",
+            puts.len()
+        );
+        return Some(Refusal::new(RefusedReason::RefusedTooLarge, detail));
+    }
+    puts.iter().find_map(|put| too_large(limits, &put.key, put.value.len()))
 }
 
 fn too_large(limits: &KvLimits, key: &[u8], value: usize) -> Option<Refusal> {
