@@ -111,14 +111,18 @@ impl<'a, R: BufRead> Tracked<'a, R> {
         }
     }
 
-    /// Parses the rest of the line in one piece if it is already buffered, which is ten times as fast as reading single bytes.
+    /// Parses the next line in one piece if it is already buffered, which is faster than reading single bytes.
     /// If that is not possible or the line is not a `T`, consumes nothing and returns `None`.
     pub(super) fn parse_line<T: DeserializeOwned>(&mut self) -> Option<T> {
-        let buffered = self.input.fill_buf().ok().filter(|_| self.unread.is_none())?;
+        // Inside a line that holds many records, each of them would search for the same line end.
+        if self.unread.is_some() || !self.position.is_at_line_end.get() {
+            return None;
+        }
+        let buffered = self.input.fill_buf().ok()?;
         let length =
             memchr::memchr(b'\n', buffered).filter(|length| (*length as u64) < self.record_bytes_max)?;
         let parsed = serde_json::from_slice(&buffered[..length]).ok()?;
-        // The first byte may start a line.
+        // The first byte advances the line number.
         self.next_byte().ok()?;
         self.input.consume(length - 1);
         self.position.column.set(self.position.column.get() + length as u64 - 1);
