@@ -6,7 +6,9 @@
 use std::process::Command;
 
 fn main() {
-    for path in ["src", "../src", "../proto", "../checker/src", "../Cargo.lock"] {
+    for path in
+        ["src", "pure/src", "testbed/core/src", "../src", "../proto", "../checker/src", "../Cargo.lock"]
+    {
         println!("cargo:rerun-if-changed={path}");
     }
     let commit = said("git", &["rev-parse", "--short=12", "HEAD"]);

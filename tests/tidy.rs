@@ -104,7 +104,7 @@ const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 /// The layers of `sim/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
-    &["cpu", "digest", "trace", "coverage", "outcome"],
+    &["digest", "trace", "cpu", "coverage", "outcome"],
     &["invariants"],
     &["core", "shards", "model"],
     &["counterexample"],
@@ -308,7 +308,7 @@ fn every_select_is_biased() {
 #[test]
 fn nothing_is_left_unfinished() {
     let banned = ["todo!", "unimplemented!", "dbg!", "#[ignore", "FIXME", "XXX"];
-    for directory in ["src", "sim/src", "sim/pure/src", "checker/src", "torture/src"] {
+    for directory in ["src", "sim/src", "sim/pure/src", "sim/testbed", "checker/src", "torture/src"] {
         ban(&code_below(directory), &banned, "finish it or leave it out", nowhere);
     }
 }

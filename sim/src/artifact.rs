@@ -5,13 +5,13 @@
 #[cfg(madsim)]
 pub(crate) mod finding;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use eraft::untrusted::{self, excerpt};
+use eraft::untrusted::excerpt;
+pub(crate) use eraft_testbed_core::files::file_word;
+pub use eraft_testbed_core::files::{ArtifactError, shell_word};
+use eraft_testbed_core::files::{create_directory, json_text, malformed_at, read_text, write_text};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -26,8 +26,6 @@ use crate::trace::{Record, TRACE_VERSION};
 pub const ARTIFACT_FORMAT: u32 = 1;
 /// The maximum number of history lines in an artifact.
 const HISTORY_LINES_MAX: usize = 400;
-/// The size limit of an artifact file. Most are below 1 MB, but the plan lists every operation of every client.
-const FILE_BYTES_MAX: usize = 1 << 30;
 
 /// Build information of the simulator that produced a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,39 +158,12 @@ pub struct RunRequest {
     pub plan: Plan,
 }
 
-/// Quotes a file name for the shell if necessary.
-pub fn shell_word(name: &str) -> Cow<'_, str> {
-    shlex::try_quote(name).unwrap_or(Cow::Borrowed(name))
-}
-
 impl RunRequest {
     /// Returns the command that reruns this seed from the scenario file.
     pub fn command(&self) -> String {
         let mutant = self.mutant.as_ref().map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
         format!("cargo sim run {} --seed {}{mutant}", shell_word(&self.scenario_file), self.seed)
     }
-}
-
-/// Why an artifact cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ArtifactError {
-    /// An I/O error.
-    #[error("{0}")]
-    Io(String),
-    /// The file is not an artifact, or is corrupt.
-    #[error("{0}")]
-    Malformed(String),
-    /// A different artifact with this name exists. It is not overwritten.
-    #[error(
-        "{0}: a different artifact with this name exists; remove it to replace it, or rename it to keep both"
-    )]
-    Taken(String),
-}
-
-/// Converts text to a safe file name. In particular, most commands would parse a leading `-` as an option.
-pub(crate) fn file_word(text: &str) -> String {
-    let words = text.split(|character: char| !character.is_alphanumeric());
-    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")
 }
 
 /// Returns the prefix of a scenario's artifact names: the scenario name, plus the file stem if it differs. Copies of a
@@ -340,33 +311,6 @@ impl Head {
     }
 }
 
-/// Formats a JSON error so that it can follow the file's name.
-fn malformed_at(error: serde_json::Error) -> String {
-    format!(":{}:{}: not an artifact: {error}", error.line(), error.column())
-}
-
-fn json_text(artifact: &impl Serialize) -> Result<String, ArtifactError> {
-    let text = serde_json::to_string_pretty(artifact);
-    text.map(|text| text + "\n").map_err(|error| ArtifactError::Malformed(error.to_string()))
-}
-
-fn create_directory(directory: &Path) -> Result<(), ArtifactError> {
-    std::fs::create_dir_all(directory)
-        .map_err(|error| ArtifactError::Io(format!("{}: {error}", directory.display())))
-}
-
-fn write_text(path: &Path, text: &str) -> Result<(), ArtifactError> {
-    let failed = |error: std::io::Error| ArtifactError::Io(format!("{}: {error}", path.display()));
-    let mut file = File::create(path).map_err(failed)?;
-    file.write_all(text.as_bytes()).map_err(|error| {
-        // A partial artifact is useless, and the disk may be full.
-        if path.is_file() {
-            let _ = std::fs::remove_file(path);
-        }
-        failed(error)
-    })
-}
-
 /// Reads the file at `path` and parses it. An error from `parse` is appended to the file's name.
 fn read_with<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, ArtifactError> {
     let file = path.display();
@@ -380,15 +324,6 @@ fn read_with<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> R
         let note = if is_scenario { "; to run a scenario, use `cargo sim run`" } else { "" };
         ArtifactError::Malformed(format!("{file}{reason}{note}"))
     })
-}
-
-/// Reads an artifact file. An oversized regular file is rejected without being read.
-fn read_text(path: &Path) -> std::io::Result<String> {
-    let file = File::open(path)?;
-    if file.metadata()?.len() > FILE_BYTES_MAX as u64 {
-        return Err(untrusted::too_large("the file", FILE_BYTES_MAX));
-    }
-    untrusted::read_text(file, FILE_BYTES_MAX)
 }
 
 /// Adds to `found` the settings that are in `written` but not in `understood`, which is the same plan as serialized by
@@ -489,7 +424,7 @@ mod tests {
     #[test]
     fn artifact_read_rejects_an_oversized_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        file.as_file().set_len(FILE_BYTES_MAX as u64 + 1).unwrap();
+        file.as_file().set_len(eraft_testbed_core::files::FILE_BYTES_MAX as u64 + 1).unwrap();
         let error = Artifact::read(file.path()).unwrap_err().to_string();
         assert!(error.ends_with("size limit of 1 GiB"), "{error}");
     }

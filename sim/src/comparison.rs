@@ -2,74 +2,22 @@
 //! that no longer occur.
 
 use eraft::env::buggify::Point;
+use eraft_testbed_core::comparison::Recorded;
+pub use eraft_testbed_core::comparison::{Difference, Told};
 
 use crate::artifact::Artifact;
 use crate::outcome::{Hit, Outcome};
 use crate::scenario::oracles;
-use crate::trace::Record;
-
-/// Where a run went another way than the first time.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Difference {
-    /// At least this many events from the beginning are the same.
-    pub same_until: u64,
-    /// The first event that differs, counted from 1, is this one or an earlier one.
-    pub differs_by: u64,
-    /// The event at `differs_by` in the artifact's run.
-    pub then: Told,
-    /// The event at `differs_by` in the new run.
-    pub now: Told,
-}
-
-/// What the end of a trace tells about one event.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Told {
-    /// The event is known.
-    Event(Box<Record>),
-    /// There is no such event: the run had ended.
-    Over,
-    /// The event is not among the last ones that are kept; it takes a trace to know it.
-    Unknown,
-}
-
-impl Difference {
-    /// Is it known which event is the first that differs?
-    pub fn is_exact(&self) -> bool {
-        self.differs_by == self.same_until + 1
-    }
-}
 
 impl Artifact {
-    /// Compares the artifact's run with `again`, the same run made again. Returns `None` if they do not differ.
+    /// Compares the artifact's run with a replay of it. Returns `None` if they do not differ.
     pub fn difference(&self, again: &Artifact) -> Option<Difference> {
-        if (self.digest, self.records) == (again.digest, again.records) {
-            return None;
-        }
-        let shorter = self.records.min(again.records);
-        let compared = self.trail.records().min(again.trail.records());
-        let (same_until, differs_by) = match self.trail.same(&again.trail) {
-            Some(same) => (same, same + 1),
-            None if compared == shorter => (shorter, shorter + 1),
-            None => self.between_checkpoints(again, compared, shorter + 1),
-        };
-        let is_exact = differs_by == same_until + 1;
-        let told =
-            |records, tail: &[Record]| if is_exact { told(differs_by, records, tail) } else { Told::Unknown };
-        let (then, now) = (told(self.records, &self.trace_tail), told(again.records, &again.trace_tail));
-        Some(Difference { same_until, differs_by, then, now })
+        self.recorded().difference(&again.recorded())
     }
 
-    /// The last checkpoint at which both runs have the same digest, and the first one at which they do not.
-    /// `same_until` and `differs_by` are what is known without checkpoints.
-    fn between_checkpoints(&self, again: &Artifact, same_until: u64, differs_by: u64) -> (u64, u64) {
-        // Both runs have checkpoints at the same places unless one is much longer; only places that both have are
-        // compared.
-        let ours = |records| self.checkpoints.iter().find(|checkpoint| checkpoint.records == records);
-        let both = again.checkpoints.iter().filter_map(|theirs| Some((ours(theirs.records)?, theirs)));
-        let (same, other): (Vec<_>, Vec<_>) = both.partition(|(ours, theirs)| ours.digest == theirs.digest);
-        let last_same = same.last().map_or(0, |(ours, _)| ours.records);
-        let first_other = other.first().map_or(differs_by, |(ours, _)| ours.records);
-        (same_until.max(last_same), differs_by.min(first_other))
+    fn recorded(&self) -> Recorded<'_> {
+        let Self { digest, records, checkpoints, trail, trace_tail: tail, .. } = self;
+        Recorded { digest: *digest, records: *records, checkpoints, trail, tail }
     }
 
     /// In words: the parts of the plan that this build does not know, and the faults that did not fire in `outcome` or
@@ -107,22 +55,11 @@ impl Artifact {
     }
 }
 
-/// The event `number` (counted from 1) of a run with `records` events, if it is in `tail`, the last ones.
-fn told(number: u64, records: u64, tail: &[Record]) -> Told {
-    if number > records {
-        return Told::Over;
-    }
-    let before_tail = records - tail.len() as u64;
-    let place = number.checked_sub(before_tail + 1).and_then(|place| usize::try_from(place).ok());
-    place
-        .and_then(|place| tail.get(place))
-        .map_or(Told::Unknown, |record| Told::Event(Box::new(record.clone())))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::digest::{Digest, Trail};
+    use crate::trace::Record;
 
     /// An artifact of a run with these events, one letter each. It keeps the last `tail` of them.
     fn artifact(events: &str, tail: usize) -> Artifact {

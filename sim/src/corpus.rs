@@ -5,6 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use eraft_testbed_core::files;
+
 use crate::artifact::{Artifact, ArtifactError};
 use crate::digest::Trail;
 use crate::outcome::{Outcome, Verdict};
@@ -69,17 +71,8 @@ impl Entry {
 
 /// All entries below `directory`, by name.
 pub fn entries(directory: &Path) -> Result<Vec<Entry>, ArtifactError> {
-    let named = |error: std::io::Error| ArtifactError::Io(format!("{}: {error}", directory.display()));
-    let mut paths = Vec::new();
-    for entry in std::fs::read_dir(directory).map_err(named)? {
-        let path = entry.map_err(named)?.path();
-        if path.extension().is_some_and(|extension| extension == "json") {
-            paths.push(path);
-        }
-    }
-    paths.sort();
     let read = |path: PathBuf| Artifact::read(&path).map(|artifact| Entry { path, artifact });
-    paths.into_iter().map(read).collect()
+    files::corpus(directory)?.into_iter().map(read).collect()
 }
 
 /// Puts `artifact` into the corpus, without the traces, which a replay regenerates. Never replaces another artifact.
@@ -88,12 +81,7 @@ pub fn add(directory: &Path, artifact: &Artifact) -> Result<PathBuf, ArtifactErr
     small.trace_tail.clear();
     small.history_tail.clear();
     small.trail = Trail::default();
-    let path = directory.join(small.file_name());
-    let text = small.text()?;
-    if std::fs::read(&path).is_ok_and(|there| there != text.as_bytes()) {
-        return Err(ArtifactError::Taken(path.display().to_string()));
-    }
-    small.write_into(directory)
+    files::add_to_corpus(directory, &small.file_name(), &small.text()?)
 }
 
 /// Entries that are not needed, because a smaller entry shows the same finding.

@@ -2,6 +2,10 @@
 //!
 //! A [`scenario`] and a seed generate a [`schedule::Plan`]. The simulator executes the plan inside madsim, and oracles
 //! check the run. The same plan and seed always produce the same digest.
+//!
+//! The simulator has three parts. `eraft-testbed-core` has the general tools: campaigns, digests, shrinking and timelines.
+//! `eraft-sim-pure` has the invariants and the schedulers that need no node. This crate has the simulated cluster, its
+//! scenarios and the commands.
 
 pub mod artifact;
 #[cfg(madsim)]
@@ -14,7 +18,6 @@ pub mod corpus;
 pub mod disk;
 pub mod explain;
 mod failed_write;
-pub mod failure;
 pub mod forever;
 pub mod fuzz;
 pub mod mutants;
@@ -22,9 +25,7 @@ pub mod mutants;
 pub mod net;
 #[cfg(madsim)]
 pub mod observer;
-pub mod parallel;
 pub mod partition;
-mod plural;
 mod recorded;
 pub mod runner;
 pub mod scenario;
@@ -41,6 +42,9 @@ pub mod world;
 
 #[doc(inline)]
 pub use eraft_sim_pure::{core, coverage, digest, invariants, model, outcome, shards, trace};
+use eraft_testbed_core::plural;
+#[doc(inline)]
+pub use eraft_testbed_core::{failure, parallel};
 pub use scenario::oracles;
 #[cfg(madsim)]
 pub use world::workload;

@@ -2,22 +2,23 @@
 //!
 //! Determinism requires a fresh thread per run, so that thread-local state such as hash seeds is reset.
 
-use std::cell::RefCell;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use eraft_testbed_core::panics;
 
 use crate::artifact::RunRequest;
 use crate::outcome::Outcome;
 use crate::scene::Stage;
 
 pub use eraft_sim_pure::cpu::thread_core_seconds;
+pub use eraft_testbed_core::RunError;
 
 /// The stack of a run's thread; deep futures of several nodes live on it.
 const STACK_BYTES: usize = 8 << 20;
 /// Panics in files below these directories are the simulator's own.
-const OWN_SOURCES: [&str; 2] = ["sim/src/", "sim/pure/src/"];
+const OWN_SOURCES: [&str; 3] = ["sim/src/", "sim/pure/src/", "sim/testbed/core/src/"];
 
 /// Options of a run besides its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,36 +64,8 @@ pub struct Panicked {
     pub message: String,
 }
 
-/// Why a run has no outcome. This is never a finding about the simulated code.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RunError {
-    /// The simulator itself failed.
-    #[error("internal error: {0}")]
-    Internal(String),
-    /// The trace that was asked for cannot be written.
-    #[error("{path}: cannot be written: {reason}")]
-    Trace {
-        /// The path that was asked for.
-        path: String,
-        /// The error of the file system.
-        reason: String,
-    },
-}
-
-impl RunError {
-    /// The trace at `path` cannot be written.
-    pub fn trace(path: &Path, reason: impl fmt::Display) -> Self {
-        Self::Trace { path: path.display().to_string(), reason: reason.to_string() }
-    }
-}
-
 /// Runs a plan on the current thread. The real one is the world inside madsim; tests have smaller ones.
 pub type Simulate = fn(&RunRequest, &RunOptions) -> Result<Outcome, RunError>;
-
-thread_local! {
-    /// `Some(_)` while this thread runs code under [`catch`]; it holds the first panic.
-    static CAUGHT: RefCell<Option<Option<Panicked>>> = const { RefCell::new(None) };
-}
 
 /// The largest resident memory of this process so far; `None` where the system does not tell.
 pub fn peak_memory_bytes() -> Option<u64> {
@@ -123,16 +96,7 @@ pub fn run(simulate: Simulate, request: &RunRequest, options: &RunOptions) -> Re
 
 /// Runs `body`; a panic in it is not printed but returned.
 pub fn catch<T>(body: impl FnOnce() -> T) -> Result<T, Panicked> {
-    install_hook();
-    let outer = CAUGHT.replace(Some(None));
-    let result = catch_unwind(AssertUnwindSafe(body));
-    let caught = CAUGHT.replace(outer).flatten();
-    result.map_err(|_| {
-        caught.unwrap_or(Panicked {
-            location: "unknown".to_owned(),
-            message: "a panic without a message".to_owned(),
-        })
-    })
+    panics::catch(body).map_err(|panic| Panicked { location: panic.location, message: panic.message })
 }
 
 impl Panicked {
@@ -141,53 +105,6 @@ impl Panicked {
         let is_below = |path| self.location.starts_with(path) || self.location.contains(&format!("/{path}"));
         OWN_SOURCES.into_iter().any(is_below)
     }
-}
-
-fn install_hook() {
-    static INSTALLED: Once = Once::new();
-    INSTALLED.call_once(|| {
-        let before = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            let is_caught = CAUGHT.with_borrow_mut(|caught| match caught {
-                None => false,
-                Some(first) => {
-                    // The first panic is the finding; others come from tearing the world down.
-                    first.get_or_insert_with(|| Panicked {
-                        location: info.location().map_or_else(|| "unknown".to_owned(), location_of),
-                        message: message_of(info.payload()),
-                    });
-                    true
-                }
-            });
-            if !is_caught {
-                before(info);
-            }
-        }));
-    });
-}
-
-/// The place of a panic. If that is in the standard library (as for a thread that is refused), the place in other code
-/// that led to it.
-fn location_of(location: &std::panic::Location<'_>) -> String {
-    let is_foreign = |place: &str| place.starts_with("/rustc/") || place.contains("/library/");
-    let place = location.to_string();
-    if !is_foreign(&place) {
-        return place;
-    }
-    let trace = std::backtrace::Backtrace::force_capture().to_string();
-    let mut frames = trace.lines().filter_map(|line| line.trim().strip_prefix("at "));
-    let is_ours =
-        |frame: &&str| frame.contains(".rs:") && !is_foreign(frame) && !frame.contains("src/runner.rs:");
-    match frames.find(is_ours) {
-        Some(caller) => format!("{place}, called from {caller}"),
-        None => place,
-    }
-}
-
-fn message_of(payload: &(dyn std::any::Any + Send)) -> String {
-    let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| payload.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 #[cfg(test)]

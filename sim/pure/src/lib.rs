@@ -6,9 +6,10 @@ pub mod core;
 pub mod counterexample;
 pub mod coverage;
 pub mod cpu;
-pub mod digest;
 pub mod invariants;
 pub mod model;
 pub mod outcome;
 pub mod shards;
-pub mod trace;
+
+#[doc(inline)]
+pub use eraft_testbed_core::{digest, trace};

@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
-use std::time::Duration;
 
-use eraft::untrusted::escaped_lines;
-use eraft_checker::text::xml_safe;
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use eraft_testbed_core::ci::{self, FailedRun, Suite};
 
 use super::Failure;
 use crate::fuzz::{Line, Run, Summary};
@@ -19,58 +16,32 @@ pub(super) fn junit(path: &Path, runs: &[Run], summary: &Summary) -> Result<(), 
     for run in runs {
         scenarios.entry(&run.line.scenario).or_default().push(&run.line);
     }
-    let mut report = Report::new("eraft-sim fuzz");
-    report.add_test_suites(scenarios.iter().map(|(scenario, lines)| suite(scenario, lines, summary)));
+    let mut suites: Vec<Suite> =
+        scenarios.iter().map(|(scenario, lines)| suite(scenario, lines, summary)).collect();
     if summary.is_interrupted {
+        let mut suite = Suite::new("campaign");
         let message = format!("not through: {} runs were made", summary.runs_of_planned());
-        let status = problem(NonSuccessKind::Error, "interrupted", &message);
-        let mut suite = TestSuite::new("campaign");
-        suite.add_test_case(case("campaign", "through", status, None));
-        report.add_test_suite(suite);
+        suite.add_error("through", "interrupted", &message);
+        suites.push(suite);
     }
-    let text = report.to_string().map_err(|error| Failure::internal(error.to_string()))?;
-    std::fs::write(path, text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+    ci::junit(path, "eraft-sim fuzz", suites)
 }
 
-/// Builds the suite of one scenario. Each run that did not pass is a test case, and all passing runs share one.
-fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> TestSuite {
-    // The seconds may come from a results file, so they can be out of range.
-    let duration = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    let time = duration(lines.iter().map(|line| line.wall_seconds).sum());
+fn suite(scenario: &str, lines: &[&Line], summary: &Summary) -> Suite {
     let (passed, failed): (Vec<&Line>, Vec<&Line>) =
         lines.iter().partition(|line| line.verdict == Verdict::Pass);
-    let mut suite = TestSuite::new(xml_safe(scenario));
-    suite.set_time(time);
-    let name = format!("{} seeds pass", passed.len());
-    suite.add_test_case(case(scenario, &name, TestCaseStatus::success(), Some(time)));
-    for line in failed {
-        let (oracle, message) =
-            line.violation.as_ref().map_or(("", ""), |found| (found.oracle.as_str(), found.message.as_str()));
-        let mut status =
-            problem(NonSuccessKind::Failure, oracle, &format!("{}: {oracle}", line.verdict.word()));
-        status.set_description(xml_safe(&format!("{message}\n{}", line.commands().join("\n"))));
-        let name = format!("seed {}", line.seed);
-        suite.add_test_case(case(scenario, &name, status, Some(duration(line.wall_seconds))));
-    }
+    let mut suite = Suite::new(scenario);
+    suite.add_passed(passed.len() as u64, lines.iter().map(|line| line.wall_seconds).sum());
+    failed.iter().for_each(|line| suite.add_failed(&failed_run(line), line.wall_seconds));
     let prefix = format!("{scenario}: ");
     for id in summary.vacuous.iter().filter(|id| id.starts_with(&prefix)) {
-        suite.add_test_case(case(scenario, "vacuous", problem(NonSuccessKind::Failure, "vacuous", id), None));
+        suite.add_failure("vacuous", id);
     }
     suite
 }
 
-fn case(class: &str, name: &str, status: TestCaseStatus, time: Option<Duration>) -> TestCase {
-    let mut case = TestCase::new(name, status);
-    case.set_classname(xml_safe(class));
-    case.time = time;
-    case
-}
-
-/// Returns the status of a test case that did not pass. `name` becomes the `type` attribute.
-fn problem(kind: NonSuccessKind, name: &str, message: &str) -> TestCaseStatus {
-    let mut status = TestCaseStatus::non_success(kind);
-    status.set_type(xml_safe(name)).set_message(xml_safe(message));
-    status
+fn failed_run(line: &Line) -> FailedRun {
+    FailedRun::new(line.seed, line.verdict, line.violation.as_ref(), &line.commands())
 }
 
 /// Writes the campaign summary as JSON.
@@ -81,21 +52,7 @@ pub(super) fn summary(path: &Path, summary: &Summary) -> Result<(), Failure> {
 
 /// Prints a GitHub annotation for a run that did not pass.
 pub(super) fn github(out: &mut impl Write, line: &Line) -> Result<(), Failure> {
-    // Escape control characters, and the characters that are special in a workflow command.
-    let plain = |text: &str| escaped_lines(text).replace('%', "%25").replace('\n', "%0A");
-    let property = |text: &str| plain(text).replace(':', "%3A").replace(',', "%2C");
-    let (oracle, message) =
-        line.violation.as_ref().map_or(("", ""), |found| (found.oracle.as_str(), found.message.as_str()));
-    let title = format!("{} seed {}: {} {oracle}", line.scenario, line.seed, line.verdict.word());
-    let text = format!("{message}\n{}", line.commands().join("\n"));
-    writeln!(
-        out,
-        "::error file={},title={}::{}",
-        property(&line.scenario_file),
-        property(&title),
-        plain(&text)
-    )?;
-    Ok(())
+    failed_run(line).annotate(out, &line.scenario, &line.scenario_file)
 }
 
 #[cfg(test)]

@@ -31,10 +31,10 @@ use clap::{CommandFactory, Parser, Subcommand};
 use eraft::mutants::{CATALOGUE, Layer, Mutant};
 use eraft::untrusted;
 
-use crate::artifact::{Artifact, ArtifactError, RunRequest};
+use crate::artifact::{Artifact, RunRequest};
 use crate::failure::Failure;
 use crate::fuzz::Source;
-use crate::runner::{RunError, Simulate};
+use crate::runner::Simulate;
 use crate::scenario::suggestion;
 
 /// The deterministic simulator of eraft.
@@ -102,28 +102,6 @@ enum Command {
         /// The shell to generate the script for.
         shell: clap_complete::Shell,
     },
-}
-
-impl From<RunError> for Failure {
-    fn from(error: RunError) -> Self {
-        match error {
-            RunError::Internal(_) => Self::internal(error.to_string()),
-            RunError::Trace { .. } => Self::usage(error.to_string()),
-        }
-    }
-}
-
-impl From<ArtifactError> for Failure {
-    fn from(error: ArtifactError) -> Self {
-        Self::usage(error.to_string())
-    }
-}
-
-/// I/O errors without a path come from writing to standard output.
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Self {
-        Self::internal(format!("standard output: {error}"))
-    }
 }
 
 /// Runs the command line; `simulate` executes a single run.

@@ -10,6 +10,7 @@ use super::*;
 use crate::fuzz::results;
 use crate::fuzz::tests::{TEXT, fake};
 use crate::outcome::{Outcome, Verdict};
+use crate::runner::RunError;
 use crate::runner::RunOptions;
 use crate::trace::TRACE_VERSION;
 

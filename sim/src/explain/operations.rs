@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use eraft_checker::{Format, Interval, Role, read_history};
-use serde::Serialize;
+pub use eraft_testbed_core::timeline::Asked;
 
 use crate::failed_write::FailedWrite;
 use crate::recorded::Line;
@@ -15,30 +15,6 @@ use crate::scene::Scene;
 
 /// Steps of the search for the order of one key's operations, at most. If it finds none, they are shown without an order.
 const ORDER_STEPS_MAX: u64 = 5_000_000;
-
-/// A client operation with the checker's findings about it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Asked {
-    /// The client's lane.
-    pub lane: usize,
-    /// The time of the invocation.
-    pub begin: u64,
-    /// The time at which the client got a result or gave up; `None` if the run ended first.
-    pub end: Option<u64>,
-    /// The request and result, formatted for display.
-    pub text: String,
-    /// Whether the operation is part of the linearizability check. Rejected operations are not.
-    pub is_judged: bool,
-    /// The key.
-    #[serde(skip)]
-    pub partition: String,
-    /// The operation's position in the longest valid linearization of its key.
-    pub place: Option<usize>,
-    /// The state after it, in that order.
-    pub state: Option<String>,
-    /// The operation's role in the evidence for a violation.
-    pub role: Option<Role>,
-}
 
 /// The operations of `history`, which the run of `scene` left, in its order.
 pub(super) fn of(scene: &mut Scene, history: &[u8]) -> Vec<Asked> {

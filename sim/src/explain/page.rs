@@ -1,10 +1,9 @@
-//! Assembles the timeline into one self-contained HTML file.
+//! Describes eraft's node states and message kinds to the testbed's timeline page.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use eraft_checker::html;
-use serde_json::json;
+use eraft_testbed_core::timeline::{Colour, Column, Family, Page};
 
 use super::evidence;
 use super::operations::Asked;
@@ -12,21 +11,22 @@ use crate::artifact::Artifact;
 use crate::fuzz::{replay_command, shrink_command};
 use crate::outcome::Violation;
 use crate::scenario::places;
-use crate::scene::Scene;
+use crate::scene::{STATE_NUMBERS, Scene};
 use crate::words;
 
-const PAGE: &str = include_str!("assets/page.html");
-const STYLE: &str = include_str!("assets/style.css");
-
-/// The script, in the order in which its parts need each other.
-const SCRIPT: [&str; 7] = [
-    html::SCRIPT,
-    include_str!("assets/data.js"),
-    include_str!("assets/places.js"),
-    include_str!("assets/filter.js"),
-    include_str!("assets/draw.js"),
-    include_str!("assets/panel.js"),
-    include_str!("assets/main.js"),
+/// The fields of a node's state in a scene.
+const STATE: [&str; STATE_NUMBERS] =
+    ["term", "vote", "role", "leader", "last index", "last term", "log starts after", "commit", "applying"];
+const TERM: usize = 0;
+const VOTE: usize = 1;
+const ROLE: usize = 2;
+const LEADER: usize = 3;
+/// The values of the role field.
+const ROLES: [(&str, Colour); 4] = [
+    ("follower", Colour::LightGrey),
+    ("pre-candidate", Colour::Amber),
+    ("candidate", Colour::Amber),
+    ("leader", Colour::Green),
 ];
 
 /// Renders the page for `artifact`. `scene` and `operations` come from its run, and `file` is the artifact's
@@ -59,32 +59,34 @@ pub(super) struct Content<'a> {
 impl Content<'_> {
     pub fn page(self, scene: &Scene, operations: &[Asked]) -> String {
         let Self { title, violation, story, again, nodes } = self;
-        let (style, script) = ([html::STYLE, STYLE].concat(), html::script(&SCRIPT));
-        let oracle = violation.map_or("the run passes", |violation| &violation.oracle);
-        let data = json!({
-            "story": story,
-            "again": again,
-            "evidence": violation.map(|violation| evidence::of(scene, violation, operations)).unwrap_or_default(),
-            "operations": operations,
-            // Which lanes are nodes, and what a node's number in another's state is called.
-            "isNode": scene.lanes.iter().map(|lane| nodes.iter().any(|node| node == lane)).collect::<Vec<_>>(),
-            "names": names(&nodes),
-            "stateNames": ["term", "vote", "role", "leader", "last index", "last term", "log starts after", "commit", "applying"],
-            "roleNames": ["follower", "pre-candidate", "candidate", "leader"],
-            "scene": scene,
-        });
-        html::fill(PAGE, |name| match name {
-            "policy" => html::policy(&style, &script),
-            "oracle" => html::escape(oracle),
-            "title" => html::escape(&title),
-            "message" => html::escape(violation.map_or("", |violation| &violation.message)),
-            "version" => env!("CARGO_PKG_VERSION").to_owned(),
-            "style" => style.clone(),
-            "data" => html::json(&json!(html::compressed(&data))),
-            "script" => script.clone(),
-            other => unreachable!("the page has no part {other}"),
-        })
+        let mut page = Page::default();
+        page.evidence =
+            violation.map(|violation| evidence::of(scene, violation, operations)).unwrap_or_default();
+        (page.title, page.violation, page.story, page.again) = (title, violation.cloned(), story, again);
+        page.columns = STATE.map(Column::new).to_vec();
+        for column in [VOTE, LEADER] {
+            let names = names(&nodes).into_iter().chain([(0, "none")]);
+            page.columns[column].texts = names.map(|(id, name)| (id, name.to_owned())).collect();
+        }
+        page.columns[ROLE].texts = (0..).zip(ROLES.map(|(name, _)| name.to_owned())).collect();
+        page.role_colours = (0..).zip(ROLES.map(|(_, colour)| colour)).collect();
+        (page.band, page.role, page.families, page.nodes) = (vec![TERM], ROLE, families(), nodes);
+        page.render(scene, operations)
     }
+}
+
+fn families() -> Vec<Family> {
+    let mut heartbeats = Family::new("heartbeats", &["heartbeat", "hello", "part"], Some(Colour::Grey));
+    heartbeats.is_hidden = true;
+    vec![
+        Family::new("requests", &["request", "reply", "client"], Some(Colour::Teal)),
+        Family::new("votes", &["vote", "pre-vote"], Some(Colour::Brown)),
+        Family::new("appends", &["append"], Some(Colour::Blue)),
+        heartbeats,
+        Family::new("snapshots", &["snapshot"], Some(Colour::Purple)),
+        Family::new("log", &["applied", "commit", "proposed", "read", "log"], None),
+        Family::new("disk", &["write", "flushed", "compacted"], None),
+    ]
 }
 
 /// The nodes' names by their numbers.
@@ -110,10 +112,5 @@ mod tests {
     fn nodes_are_called_by_their_names_and_not_by_their_numbers() {
         let nodes = ["s2", "g101n2"].map(str::to_owned);
         assert_eq!(names(&nodes), [(502, "s2"), (1012, "g101n2")].into());
-    }
-
-    #[test]
-    fn the_assets_cannot_end_their_elements_or_make_markup_of_data() {
-        SCRIPT.iter().chain([&html::STYLE, &STYLE]).for_each(|asset| assert_eq!(html::danger(asset), None));
     }
 }

@@ -8,13 +8,14 @@ mod lock;
 pub mod results;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use eraft::random::Draws;
+use eraft_testbed_core::campaign;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub use line::{Line, replay_command, shrink_command};
@@ -27,8 +28,7 @@ pub use results::{Head, ResultsError, Run, Writer, merge};
 
 use crate::artifact::RunRequest;
 use crate::coverage::Coverage;
-use crate::digest::hex;
-use crate::outcome::{Outcome, Verdict, Violation};
+use crate::outcome::{Outcome, Verdict};
 use crate::runner::{self, RunError, RunOptions, Simulate};
 use crate::scenario::{self, Scenario};
 use crate::schedule::Plan;
@@ -171,7 +171,6 @@ struct Counts {
 }
 
 struct Finished {
-    position: u64,
     request: RunRequest,
     outcome: Outcome,
     same_twice: Option<bool>,
@@ -184,99 +183,28 @@ pub fn fuzz(
     mut each: impl FnMut(&Run),
 ) -> Result<Summary, RunError> {
     let begun = Instant::now();
-    let next = Mutex::new(campaign.done.len() as u64);
-    let stop = AtomicBool::new(false);
     let mut tally = Tally::default();
     campaign.done.iter().for_each(|run| tally.count(run));
-    let (sender, receiver) = mpsc::sync_channel(campaign.jobs.max(1) * 4);
-    let failure = std::thread::scope(|scope| {
-        for _ in 0..campaign.jobs.max(1) {
-            let sender = sender.clone();
-            let (next, stop) = (&next, &stop);
-            scope.spawn(move || worker(simulate, campaign, begun, next, stop, &sender));
-        }
-        drop(sender);
-        let mut waiting = BTreeMap::new();
-        let mut due = campaign.done.len() as u64;
-        let mut failure = None;
-        let mut is_over = false;
-        for message in receiver {
-            match message {
-                Err(error) => {
-                    stop.store(true, Ordering::SeqCst);
-                    failure.get_or_insert(error);
-                }
-                Ok(finished) => {
-                    waiting.insert(finished.position, finished);
-                }
-            }
-            while let Some(finished) = waiting.remove(&due) {
-                due += 1;
-                // Runs that other jobs made after the first failure are dropped, so that the output does not depend on
-                // `jobs`.
-                if is_over {
-                    continue;
-                }
-                let run = finished.into_run(&campaign.out);
-                tally.count(&run);
-                each(&run);
-                if run.line.verdict != Verdict::Pass && !campaign.keep_going {
-                    is_over = true;
-                    stop.store(true, Ordering::SeqCst);
-                }
-            }
-        }
-        failure
-    });
-    match failure {
-        Some(error) => Err(error),
-        None => {
-            let mut summary = tally.summary(campaign.mutant.as_deref(), begun.elapsed());
-            summary.planned = Head::of(campaign).planned();
-            let is_through = summary.planned == Some(summary.runs);
-            summary.is_interrupted = campaign.stop.load(Ordering::SeqCst) && !is_through;
-            Ok(summary)
-        }
-    }
-}
-
-fn worker(
-    simulate: Simulate,
-    campaign: &Campaign,
-    begun: Instant,
-    next: &Mutex<u64>,
-    stop: &AtomicBool,
-    sender: &mpsc::SyncSender<Result<Finished, RunError>>,
-) {
-    loop {
-        let position = {
-            let mut next = next.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-            let is_stopped = stop.load(Ordering::SeqCst) || campaign.stop.load(Ordering::SeqCst);
-            if is_stopped || campaign.time.is_some_and(|time| begun.elapsed() >= time) {
-                return;
-            }
-            *next += 1;
-            *next - 1
-        };
-        let Some((source, seed)) = campaign.at(position) else { return };
-        let result = one(simulate, campaign, position, source, seed);
-        let is_error = result.is_err();
-        if sender.send(result).is_err() || is_error {
-            return;
-        }
-    }
-}
-
-fn one(
-    simulate: Simulate,
-    campaign: &Campaign,
-    position: u64,
-    source: usize,
-    seed: u64,
-) -> Result<Finished, RunError> {
-    let request = campaign.sources[source].request(seed, campaign.mutant.as_deref());
-    let (outcome, same_twice) = run(simulate, campaign, &request)?;
-    Ok(Finished { position, request, outcome, same_twice })
+    let is_stopped =
+        || campaign.stop.load(Ordering::SeqCst) || campaign.time.is_some_and(|time| begun.elapsed() >= time);
+    let work = |position| {
+        let (source, seed) = campaign.at(position)?;
+        let request = campaign.sources[source].request(seed, campaign.mutant.as_deref());
+        let result = run(simulate, campaign, &request);
+        Some(result.map(|(outcome, same_twice)| Finished { request, outcome, same_twice }))
+    };
+    campaign::run(campaign.jobs, campaign.done.len() as u64, is_stopped, work, |finished| {
+        let run = finished.into_run(&campaign.out);
+        tally.count(&run);
+        each(&run);
+        let is_over = run.line.verdict != Verdict::Pass && !campaign.keep_going;
+        if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let mut summary = tally.summary(campaign.mutant.as_deref(), begun.elapsed());
+    summary.planned = Head::of(campaign).planned();
+    let is_through = summary.planned == Some(summary.runs);
+    summary.is_interrupted = campaign.stop.load(Ordering::SeqCst) && !is_through;
+    Ok(summary)
 }
 
 /// One run of a campaign, and whether it was the same when it was made a second time, if it was.
@@ -290,15 +218,12 @@ pub(crate) fn run(
     if chosen >= campaign.check_determinism_percent {
         return Ok((outcome, None));
     }
-    let digest = runner::run(simulate, request, &RunOptions::default())?.digest;
-    let is_same = digest == outcome.digest;
-    if !is_same {
-        let digests = format!("{} and {}", hex::text(outcome.digest), hex::text(digest));
+    let second = runner::run(simulate, request, &RunOptions::default())?;
+    let violation = campaign::nondeterminism(request.seed, &outcome, &second);
+    let is_same = violation.is_none();
+    if let Some(violation) = violation {
         outcome.verdict = Verdict::Fail;
-        outcome.violation.get_or_insert(Violation::new(
-            "sim.determinism",
-            format!("seed {} run twice has two digests: {digests}", request.seed),
-        ));
+        outcome.violation.get_or_insert(violation);
     }
     Ok((outcome, Some(is_same)))
 }

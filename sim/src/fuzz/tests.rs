@@ -1,6 +1,7 @@
 use super::*;
 use crate::artifact::Artifact;
 use crate::outcome::Hit;
+use crate::outcome::Violation;
 use std::sync::atomic::AtomicU64;
 
 pub(crate) const TEXT: &str =

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::scenario::fault::{Decision, Effect};
 use crate::scenario::places::Place;
 use crate::scenario::{Direction, MessageKind};
-use crate::scene::traffic::{Message, Numbering, Sent};
+use crate::scene::traffic::{Log, Message, Numbering, Sent};
 use crate::scene::{Stage, label};
 
 /// A decision that waits for its message.
@@ -33,8 +34,8 @@ pub(super) struct Decisions {
     pending: Vec<Pending>,
     /// The writes that await a reply, by client, node and request ID.
     writes: BTreeMap<(Party, Party, u64), u64>,
-    /// The stage that holds the log of messages, if the log is enabled.
-    log: Option<Stage>,
+    /// The log of messages, if it is enabled.
+    log: Option<Arc<Log>>,
 }
 
 impl Decisions {
@@ -51,7 +52,7 @@ impl Decisions {
     }
 
     pub(super) fn log_to(&mut self, stage: Option<&Stage>) {
-        self.log = stage.filter(|stage| stage.lock().sent.is_some()).cloned();
+        self.log = stage.and_then(Stage::attachment);
     }
 
     /// Counts a message that enters the network, and returns the effects of the decisions that name it. `is_first` is
@@ -63,8 +64,8 @@ impl Decisions {
             return Vec::new();
         }
         let message = self.classify(route, frame);
-        if let Some(stage) = &self.log {
-            stage.lock().sent.get_or_insert_default().push(Sent { at, message, effects: Vec::new() });
+        if let Some(log) = &self.log {
+            log.lock().push(Sent { at, message, effects: Vec::new() });
         }
         let mut effects: Vec<Effect> = Vec::new();
         for mut pending in std::mem::take(&mut self.pending) {
@@ -90,9 +91,9 @@ impl Decisions {
 
     /// Adds `effect` to the log entry of the latest message on `route`.
     pub(super) fn log_effect(&self, route: Route, effect: Effect) {
-        let Some(stage) = &self.log else { return };
+        let Some(log) = &self.log else { return };
         let is_on_route = |sent: &&mut Sent| (sent.message.from, sent.message.to) == (route.from, route.to);
-        if let Some(sent) = stage.lock().sent.iter_mut().flatten().rev().find(is_on_route) {
+        if let Some(sent) = log.lock().iter_mut().rev().find(is_on_route) {
             sent.effects.push(effect);
         }
     }

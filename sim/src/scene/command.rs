@@ -4,21 +4,13 @@
 use bytes::Bytes;
 use eraft::proto::{ctrler, kv, shardkv};
 use eraft::types::NodeId;
+pub use eraft_testbed_core::timeline::About;
 use prost::Message as _;
 
 use crate::scenario::places::{self, Place};
 
 /// Groups or shards that are named; if there are more, only their number is given.
 const NAMED_MAX: usize = 4;
-
-/// The shards and the config that a command is about, for the evidence.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
-    /// The shards that come to the group or leave it. Clients' operations in them do not count.
-    pub shards: Vec<u64>,
-    /// The config that is adopted.
-    pub config: Option<u64>,
-}
 
 /// What `command` does in the log of a group at `place`.
 pub fn words(place: Place, command: &Bytes) -> String {

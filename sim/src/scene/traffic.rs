@@ -7,6 +7,7 @@
 #![cfg_attr(not(madsim), allow(dead_code, reason = "only the simulation build sends messages"))]
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use eraft::env::link::Party;
@@ -32,6 +33,16 @@ pub(crate) struct Sent {
     pub(crate) message: Message,
     /// What the network did to the message at random.
     pub(crate) effects: Vec<Effect>,
+}
+
+/// The log of messages. A run fills it if it is attached to the run's stage.
+#[derive(Debug, Default)]
+pub(crate) struct Log(Mutex<Vec<Sent>>);
+
+impl Log {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Vec<Sent>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Numbers the messages of one kind from or to some parties.

@@ -20,7 +20,7 @@ const SIZES: [fn(&mut Cluster) -> &mut u64; 4] = [
 /// Smaller sizes of one kind that are tried, from 1 on.
 const TRIED_MAX: usize = 8;
 
-impl Shrinker<'_> {
+impl Shrinker<'_, '_> {
     /// Tries smaller clusters. A fault or command that names a missing part keeps the other parts that it names, or is
     /// removed.
     pub(super) fn cluster(&mut self) -> Result<(), RunError> {

@@ -7,8 +7,9 @@ use std::ops::Range;
 
 use eraft::env::link::Party;
 
+use eraft_testbed_core::Case;
+
 use super::Shrinker;
-use crate::artifact::RunRequest;
 use crate::runner::RunError;
 use crate::scenario::fault::{Decision, Effect};
 use crate::scenario::{Action, Direction, FaultKind, MessageKind, Target};
@@ -29,17 +30,17 @@ const WRITERS_MAX: usize = 2;
 /// does not change its message.
 const GAP_MS_MIN: u64 = 4;
 
-impl Shrinker<'_> {
+impl Shrinker<'_, '_> {
     /// Replaces all rates by the few decisions that the failure needs, if there are such decisions.
     pub(super) fn explicit_decisions(&mut self) -> Result<(), RunError> {
         let Some(calm) = without_rates(&self.best.plan).filter(|_| !self.is_over()) else { return Ok(()) };
-        let sent = self.record()?.sent.unwrap_or_default();
+        let sent = self.record()?.1;
         let effects = effects_in(&sent, &calm);
-        let with = |effects: &[(usize, Effect)]| RunRequest {
+        let with = |effects: &[(usize, Effect)]| Case {
             plan: with_decisions(&calm, &sent, effects),
-            ..self.best.clone()
+            seed: self.best.seed,
         };
-        let mut candidates: Vec<RunRequest> = effects.chunks(1).rev().take(ALONE_MAX).map(with).collect();
+        let mut candidates: Vec<Case<Plan>> = effects.chunks(1).rev().take(ALONE_MAX).map(with).collect();
         let alone = candidates.len();
         if (2..=MINIMIZED_MAX).contains(&effects.len()) {
             candidates.push(with(&effects));
@@ -84,10 +85,10 @@ impl Shrinker<'_> {
             };
             let plan =
                 Plan { kinds: vec![fault.kind().id().to_owned()], faults: vec![fault], ..calm.clone() };
-            RunRequest { plan, ..self.best.clone() }
+            Case { plan, seed: self.best.seed }
         };
         let writers = (1..).zip(&plan.operations).filter(|(_, operations)| operations.iter().any(is_write));
-        let candidates: Vec<RunRequest> =
+        let candidates: Vec<Case<Plan>> =
             writers.take(WRITERS_MAX).map(|(client, _)| of_client(client)).collect();
         self.try_first(&candidates).map(drop)
     }

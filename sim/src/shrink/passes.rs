@@ -21,11 +21,11 @@ const SECTIONS: [(&str, &[&str]); 4] = [
     ("cluster", &["nodes", "ctrlers", "groups", "shards", "election_timeout_ms", "heartbeat_ms"]),
 ];
 
-impl Shrinker<'_> {
+impl Shrinker<'_, '_> {
     /// Tries a shorter safety phase, nothing after it, and no faults after the violation.
     pub(super) fn time(&mut self) -> Result<(), RunError> {
-        let failed_at_ms = self.failed_at_ms();
-        let is_judged_at_end = self.until_ms().is_none();
+        let failed_at_ms = super::failed_at_ms(&self.outcome);
+        let is_judged_at_end = self.outcome.is_complete;
         self.each(|plan, _| {
             let phases = &plan.configuration.phases;
             let mut shorter = Vec::new();

@@ -14,7 +14,7 @@ const GRIDS_MS: [u64; 3] = [1_000, 100, 10];
 /// Fractions of a fault's duration that are tried, in eighths.
 const EIGHTHS: [u64; 3] = [1, 2, 4];
 
-impl Shrinker<'_> {
+impl Shrinker<'_, '_> {
     /// Simplifies each fault, one after the other, and then the pauses between operations.
     pub(super) fn simpler_faults(&mut self) -> Result<(), RunError> {
         for place in 0..self.best.plan.faults.len() {

@@ -1,5 +1,8 @@
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+
 use super::*;
-use crate::outcome::{Hit, Violation};
+use crate::outcome::{Hit, Verdict, Violation};
 use crate::scenario::{CommandKind, FaultKind, Heal, Scenario, Target};
 use crate::schedule::{Operation, OperationKind};
 

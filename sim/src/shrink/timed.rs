@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
+use eraft_testbed_core::Case;
+
 use super::Shrinker;
 use super::work::Work;
-use crate::artifact::RunRequest;
 use crate::runner::RunError;
 use crate::scenario::places;
 use crate::scene::Scene;
@@ -16,7 +17,7 @@ use crate::schedule::Plan;
 /// Longer lists of operations are left to the ordinary removal, which needs no extra run after each success.
 const OPERATIONS_MAX: usize = 128;
 
-impl Shrinker<'_> {
+impl Shrinker<'_, '_> {
     /// Removes series of each client's operations, long series first, and keeps the start times of the others.
     pub(super) fn operations_in_place(&mut self) -> Result<(), RunError> {
         let plan = &self.best.plan;
@@ -27,13 +28,13 @@ impl Shrinker<'_> {
         for client in 0..plan.operations.len() {
             let mut size = usize::MAX;
             while (2..=OPERATIONS_MAX).contains(&self.best.plan.operations[client].len()) && !self.is_over() {
-                let starts = start_times(&self.record()?, client);
+                let starts = start_times(&self.record()?.0, client);
                 let series = series(self.best.plan.operations[client].len().min(starts.len()), size);
-                let without = |removed: &Range<usize>| RunRequest {
+                let without = |removed: &Range<usize>| Case {
                     plan: without(&self.best.plan, client, removed.clone(), &starts),
-                    ..self.best.clone()
+                    seed: self.best.seed,
                 };
-                let candidates: Vec<RunRequest> = series.iter().map(without).collect();
+                let candidates: Vec<Case<Plan>> = series.iter().map(without).collect();
                 let Some(place) = self.try_first(&candidates)? else { break };
                 size = series[place].len();
             }

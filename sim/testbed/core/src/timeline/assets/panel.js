@@ -7,7 +7,22 @@ function element(name, text, className) {
   return made;
 }
 
+// Adds the roles and the families of messages to the legend.
+function fillLegend(data) {
+  const entry = (form, property, colour, text) => {
+    const [item, sample] = [element('li'), element('i', undefined, form)];
+    sample.style[property] = `var(--${colour})`;
+    item.append(sample, text);
+    return item;
+  };
+  const roles = Object.entries(data.role_colours).map(([value, colour]) => entry('box', 'background', colour, data.columns[data.role].texts[value]));
+  const families = data.families.filter((family) => family.colour).map((family) => entry('line', 'color', family.colour, family.is_hidden ? `${family.name} (select under Kinds)` : family.name));
+  const band = data.band.filter((column) => column !== data.role).map((column) => element('li', `A node's band shows its ${data.columns[column].name}.`));
+  byId('legend').prepend(...roles, ...band, ...families);
+}
+
 function fillPanels(data, things, select) {
+  fillLegend(data);
   byId('story').replaceChildren(...data.story.map((sentence) => element('li', sentence)));
   byId('again').replaceChildren(...data.again.map((command) => element('li', command)));
   const link = (thing, text, className) => {
@@ -40,13 +55,13 @@ function stateTable(data, columns) {
   const head = element('tr');
   head.append(element('th', ''), ...columns.map(({ title }) => element('th', title)));
   table.append(head);
-  data.stateNames.forEach((name, number) => {
+  data.columns.forEach(({ name }, number) => {
     const row = element('tr');
     row.append(element('th', name));
     for (const { lane, at, since } of columns) {
       const state = stateAt(data.scene, lane, at);
       const before = since === undefined ? null : stateAt(data.scene, lane, since);
-      const value = state && (name === 'role' ? data.roleNames[state[number]] : (name === 'vote' || name === 'leader') ? (state[number] ? data.names[state[number]] ?? state[number] : 'none') : String(state[number]));
+      const value = state && fieldText(data, state, number);
       row.append(element('td', value ?? '–', state && before && state[number] !== before[number] ? 'changed' : undefined));
     }
     table.append(row);

@@ -1,10 +1,9 @@
 // What is shown: lanes, kinds, words, time.
 
-const FAMILIES = ['operations', 'requests', 'votes', 'appends', 'heartbeats', 'snapshots', 'log', 'nodes', 'disk', 'faults'];
-const HIDDEN_AT_FIRST = new Set(['heartbeats']);
-
 function makeFilter(data, changed, show) {
-  const filter = { lanes: new Set(data.scene.lanes.keys()), families: new Set(FAMILIES.filter((family) => !HIDDEN_AT_FIRST.has(family))), words: [], from: 0, to: data.scene.end };
+  const families = ['operations', ...data.families.map((family) => family.name), 'nodes', 'faults'];
+  const hidden = data.families.filter((family) => family.is_hidden).map((family) => family.name);
+  const filter = { lanes: new Set(data.scene.lanes.keys()), families: new Set(families.filter((family) => !hidden.includes(family))), words: [], from: 0, to: data.scene.end };
   const boxes = (id, names, has, set) => {
     const list = byId(id).querySelector('fieldset');
     return names.map((name, place) => {
@@ -21,7 +20,7 @@ function makeFilter(data, changed, show) {
   };
   const put = (group, value, isIn) => (isIn ? group.add(value) : group.delete(value));
   boxes('lanes', data.scene.lanes, () => true, (place, name, isIn) => put(filter.lanes, place, isIn));
-  const kinds = boxes('kinds', FAMILIES, (place, name) => filter.families.has(name), (place, name, isIn) => put(filter.families, name, isIn));
+  const kinds = boxes('kinds', families, (place, name) => filter.families.has(name), (place, name, isIn) => put(filter.families, name, isIn));
   filter.setFamilies = (names) => {
     filter.families = new Set(names);
     kinds.forEach((box) => { box.checked = filter.families.has(box.value); });

@@ -9,6 +9,7 @@ const FIRST_MESSAGES = 150;
 async function start() {
   const data = await inflate(JSON.parse(byId('data').textContent));
   const { scene } = data;
+  scene.states = data.states ?? scene.states;
   scene.end = Math.max(scene.end, 1);
   const things = makeThings(data);
   const canvas = byId('canvas');

@@ -4,17 +4,13 @@ const seconds = (micros) => `${(micros / 1e6).toFixed(6)} s`;
 const count = (number, what) => `${number.toLocaleString('en')} ${what}${number === 1 ? '' : 's'}`;
 
 // The family of a kind decides its colour and its box among the filters.
-function familyOf(kind) {
-  if (kind === 'vote' || kind === 'pre-vote') return 'votes';
-  if (kind === 'append') return 'appends';
-  if (kind === 'heartbeat' || kind === 'hello' || kind === 'part') return 'heartbeats';
-  if (kind === 'snapshot') return 'snapshots';
-  if (kind === 'request' || kind === 'reply' || kind === 'client') return 'requests';
-  if (kind === 'write' || kind === 'flushed' || kind === 'compacted') return 'disk';
-  if (kind === 'applied' || kind === 'commit' || kind === 'proposed' || kind === 'read' || kind === 'log') return 'log';
+function familyOf(data, kind) {
   if (kind === 'operation') return 'operations';
-  return 'nodes';
+  return data.families.find((family) => family.kinds.includes(kind))?.name ?? 'nodes';
 }
+
+// Formats one field of a node's state.
+const fieldText = (data, state, column) => data.columns[column].texts[state[column]] ?? String(state[column] ?? '–');
 
 // Everything that can be selected, by time: messages, events, spans and operations, as things of one form.
 function makeThings(data) {
@@ -43,7 +39,7 @@ function makeThings(data) {
   }
   placeOperations(data, things);
   for (const thing of things) {
-    thing.family = thing.form === 'fault' || thing.form === 'down' ? 'faults' : familyOf(thing.kind);
+    thing.family = thing.form === 'fault' || thing.form === 'down' ? 'faults' : familyOf(data, thing.kind);
     thing.words = `${thing.kind} ${thing.text}`.toLowerCase();
   }
   things.sort((left, right) => left.begin - right.begin || left.end - right.end);

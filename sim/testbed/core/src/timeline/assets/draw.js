@@ -142,20 +142,20 @@ function makePainter(data, canvas) {
   function drawBand(place, view, x, width, downs) {
     const samples = scene.states[place.lane] ?? [];
     const top = lineOf(place, view) - BAND / 2;
-    samples.forEach(([at, state], number) => {
-      const next = samples.find((sample, other) => other > number && (sample[1][0] !== state[0] || sample[1][2] !== state[2]));
-      const before = samples[number - 1];
-      if (before && before[1][0] === state[0] && before[1][2] === state[2]) return;
-      const until = next ? next[0] : scene.end;
+    const changes = samples.filter(([, state], number) => number === 0 || [data.role, ...data.band].some((column) => state[column] !== samples[number - 1][1][column]));
+    changes.forEach(([at, state], number) => {
+      const until = changes[number + 1]?.[0] ?? scene.end;
       if (until < view.left || at > view.right) return;
       const left = Math.max(painter.gutter, x(at));
       const right = Math.min(width, x(until));
-      context.fillStyle = [colours.follower, colours.candidate, colours.candidate, colours.leader][state[2]];
+      const colour = data.role_colours[state[data.role]] ?? 'follower';
+      context.fillStyle = colours[colour];
       context.fillRect(left, top, Math.max(1, right - left), BAND);
       painter.bands += 1;
-      if (right - left > 18) {
-        context.fillStyle = state[2] ? colours['band-ink'] : colours.ink;
-        context.fillText(String(state[0]), left + 7, top + BAND / 2 + 0.5);
+      const text = data.band.map((column) => fieldText(data, state, column)).join(' ');
+      if (right - left > context.measureText(text).width + 10) {
+        context.fillStyle = colour === 'follower' ? colours.ink : colours['band-ink'];
+        context.fillText(text, left + 7, top + BAND / 2 + 0.5);
       }
     });
     // A node that is down has no role.
@@ -272,10 +272,11 @@ function makePainter(data, canvas) {
     painter.visible += 1;
   }
 
+  const families = new Map(data.families.map((family) => [family.name, family]));
   const isLost = (thing) => thing.fate !== 'delivered' && thing.fate !== 'in flight';
   const colourOf = (thing) => {
     if (isLost(thing)) return colours.lost;
-    return { votes: colours.vote, appends: colours.append, heartbeats: colours.beat, snapshots: colours.snapshot, requests: colours.client }[thing.family] ?? colours.soft;
+    return colours[families.get(thing.family)?.colour] ?? colours.soft;
   };
 
   function drawMessage(thing, view, x) {
@@ -290,7 +291,7 @@ function makePainter(data, canvas) {
     if (!hasArrived) [line[2], line[3]] = [Math.max(line[2], line[0] + 6), line[1] + (line[3] - line[1]) * 0.55];
     context.strokeStyle = colourOf(thing);
     context.fillStyle = context.strokeStyle;
-    context.lineWidth = thing.family === 'heartbeats' ? 0.8 : 1.3;
+    context.lineWidth = families.get(thing.family)?.is_hidden ? 0.8 : 1.3;
     context.setLineDash(hasArrived ? [] : [4, 3]);
     context.beginPath();
     context.moveTo(line[0], line[1]);

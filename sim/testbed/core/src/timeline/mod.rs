@@ -1,0 +1,10 @@
+//! Renders a run as a self-contained HTML timeline of messages, node states, faults and operations.
+//!
+//! A simulator records a [`Scene`], and describes its states and message kinds in a [`Page`].
+
+pub mod lexicon;
+mod page;
+mod scene;
+
+pub use page::{Asked, Colour, Column, Family, Page, States};
+pub use scene::{About, Flight, Happening, IN_FLIGHT, STATE_NUMBERS, Sample, Scene, Span, Stage};
