@@ -95,7 +95,7 @@ clippy-real:
 	cargo clippy -p eraft --all-targets -- -D warnings
 
 clippy-sim:
-	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-torture --all-targets -- -D warnings
+	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-torture --exclude 'eraft-testbed*' --all-targets -- -D warnings
 
 docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --lib

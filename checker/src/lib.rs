@@ -169,7 +169,7 @@ pub use model::{Class, Content, Entry, Model, Passage, Reveal, Tally};
 pub use models::ModelKind;
 pub use models::event::{Event, EventType, FieldError, Wire};
 pub use online::{Online, OnlineOptions};
-pub use picture::{Interval, html, picture};
+pub use picture::{Interval, html, intervals, picture};
 pub use read::jsonl::write_jsonl;
 pub use read::lines::Malformed;
 pub use read::witness::WITNESS_FORMAT;

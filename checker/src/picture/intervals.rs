@@ -31,8 +31,8 @@ pub struct Interval {
     pub role: Option<Role>,
 }
 
-/// All operations, in the order of the history.
-pub(crate) fn intervals<M: Model>(
+/// Returns the operations of `history` in order, with their linearization and their roles in `report`.
+pub fn intervals<M: Model>(
     model: &M,
     history: &History<M::Op, M::Ret>,
     report: &Report,

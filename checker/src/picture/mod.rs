@@ -17,8 +17,7 @@ mod order;
 mod page;
 mod text;
 
-pub use intervals::Interval;
-pub(crate) use intervals::intervals;
+pub use intervals::{Interval, intervals};
 
 use crate::check::Options;
 use crate::history::History;

@@ -1,0 +1,63 @@
+//! The assertions of a program, with their counters. They are registered at start-up, so that unreached ones are known too.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+
+pub use inventory::submit;
+
+/// The macro of an assertion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// `always!`
+    Always,
+    /// `sometimes!`
+    Sometimes,
+    /// `reachable!`
+    Reachable,
+}
+
+/// One assertion in the source.
+#[derive(Debug)]
+pub struct Site {
+    /// The macro.
+    pub kind: Kind,
+    /// The description.
+    pub name: &'static str,
+    /// The source file.
+    pub file: &'static str,
+    /// The line in that file.
+    pub line: u32,
+    reached: AtomicU64,
+    held: AtomicU64,
+}
+
+impl Site {
+    /// Creates an assertion that has not been reached.
+    pub const fn new(kind: Kind, name: &'static str, file: &'static str, line: u32) -> Self {
+        Self { kind, name, file, line, reached: AtomicU64::new(0), held: AtomicU64::new(0) }
+    }
+
+    /// Counts one evaluation.
+    #[track_caller]
+    pub fn evaluate(&self, holds: bool) {
+        self.reached.fetch_add(1, Ordering::Relaxed);
+        self.held.fetch_add(u64::from(holds), Ordering::Relaxed);
+        assert!(holds || self.kind != Kind::Always, "always! failed: {}", self.name);
+    }
+
+    /// How often the assertion was evaluated, and how often its condition was true.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.reached.load(Ordering::Relaxed), self.held.load(Ordering::Relaxed))
+    }
+}
+
+/// An entry of the registry.
+#[derive(Debug)]
+pub struct Registered(pub &'static Site);
+
+inventory::collect!(Registered);
+
+/// All assertions. The order is the same in each process of one binary.
+pub fn sites() -> impl Iterator<Item = &'static Site> {
+    inventory::iter::<Registered>.into_iter().map(|registered| registered.0)
+}

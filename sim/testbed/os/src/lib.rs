@@ -1,0 +1,13 @@
+//! The part of `eraft-testbed` that needs `unsafe`: a process for each run, and libc functions that return simulated time and
+//! entropy. Use it through `eraft-testbed`; its interface is not stable.
+//!
+//! A binary that links this crate defines `getrandom`, `clock_gettime` and a few more libc functions itself. They behave as
+//! usual, except in the process of a run. madsim defines the same functions, so a binary cannot link both.
+
+pub mod ambient;
+pub mod clock;
+#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+mod overrides;
+pub mod process;
+#[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
+mod raw;

@@ -1,0 +1,168 @@
+//! Gives each run its own process, so that statics do not leak from one run to the next.
+//!
+//! A *worker* is a new instance of the test binary. It forks for each request and allocates nothing in between, so all runs
+//! start from the same memory, whatever ran before them. The worker's standard input is a socket to its parent.
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
+
+/// The first byte of a response, which the process of a run writes.
+const RESPONSE: u8 = 1;
+/// The first byte of the report that the worker writes when that process has ended.
+const EXIT: u8 = 0;
+
+/// How the process of a run ended.
+#[derive(Debug)]
+pub struct Ended {
+    /// The response, unless the process died before it was complete.
+    pub response: Option<Vec<u8>>,
+    /// The exit status. A run that exceeds its time limit ends with `SIGALRM`.
+    pub status: ExitStatus,
+    /// The CPU time of the process.
+    pub cpu: Duration,
+}
+
+impl Ended {
+    /// Whether the time limit ended the run.
+    pub fn is_timed_out(&self) -> bool {
+        self.status.signal() == Some(libc::SIGALRM)
+    }
+}
+
+/// The parent's handle to a worker. Dropping it ends the worker.
+#[derive(Debug)]
+pub struct Worker {
+    child: Child,
+    socket: UnixStream,
+}
+
+impl Worker {
+    /// Starts a worker. `command` must lead to a call of [`serve`].
+    pub fn spawn(mut command: Command) -> io::Result<Self> {
+        let (socket, theirs) = UnixStream::pair()?;
+        #[cfg(target_os = "linux")]
+        // SAFETY: `personality` is a plain system call, which is allowed between `fork` and `exec`.
+        unsafe {
+            // Some hashers are seeded with addresses. Containers may forbid this call, and most runs repeat without it.
+            std::os::unix::process::CommandExt::pre_exec(&mut command, || {
+                libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);
+                Ok(())
+            });
+        }
+        Ok(Self { child: command.stdin(OwnedFd::from(theirs)).spawn()?, socket })
+    }
+
+    /// Handles `request` in a new process, which is killed after `seconds` of real time. If the response is missing, the
+    /// worker cannot be used again.
+    pub fn run(&mut self, request: &[u8], seconds: u32) -> io::Result<Ended> {
+        self.socket.write_all(&[&seconds.to_le_bytes()[..], &frame(request)].concat())?;
+        let mut response = None;
+        while read::<1>(&mut self.socket)? == [RESPONSE] {
+            response = Some(read_frame(&mut self.socket)?);
+        }
+        let status = ExitStatus::from_raw(i32::from_le_bytes(read(&mut self.socket)?));
+        Ok(Ended {
+            response,
+            status,
+            cpu: Duration::from_micros(u64::from_le_bytes(read(&mut self.socket)?)),
+        })
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Sends the response of a run.
+#[derive(Debug)]
+pub struct Responder(UnixStream);
+
+impl Responder {
+    /// Sends the response and ends the process, without running destructors.
+    pub fn finish(mut self, response: &[u8]) -> ! {
+        let _ = io::stdout().flush();
+        let result = self.0.write_all(&[&[RESPONSE][..], &frame(response)].concat());
+        // `exit` rather than `_exit`, so that coverage instrumentation writes its counters.
+        std::process::exit(i32::from(result.is_err()))
+    }
+}
+
+/// Fails if the process has a second thread, because a forked process could then inherit a held lock.
+pub fn check_single_thread() -> io::Result<()> {
+    if std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() > 1) {
+        return Err(io::Error::other(
+            "the testbed was called from a process with several threads; set `harness = false` for this test in \
+             Cargo.toml, and call the testbed first in `fn main`",
+        ));
+    }
+    Ok(())
+}
+
+/// The main function of a worker. Calls `run` in a new process for each request, until the parent closes the socket.
+pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
+    check_single_thread()?;
+    let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    while let Ok(seconds) = read(&mut socket) {
+        // SAFETY: The process has one thread, so the child may do anything that the parent could.
+        let child = unsafe { libc::fork() };
+        if child < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        if child == 0 {
+            // SAFETY: These calls take no pointers.
+            unsafe {
+                libc::alarm(u32::from_le_bytes(seconds));
+                #[cfg(target_os = "linux")]
+                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+            }
+            run(read_frame(&mut socket)?, Responder(socket));
+            return Err(io::Error::other("the run sent no response"));
+        }
+        let (status, micros) = wait(child)?;
+        let mut report = [EXIT; 13];
+        report[1..5].copy_from_slice(&status.to_le_bytes());
+        report[5..].copy_from_slice(&micros.to_le_bytes());
+        socket.write_all(&report)?;
+        if status != 0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Waits for a child. Returns its raw status and its CPU time in microseconds.
+fn wait(child: libc::pid_t) -> io::Result<(i32, u64)> {
+    let mut status = 0;
+    // SAFETY: `rusage` consists of integers, for which zero is valid.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: Both pointers refer to local variables.
+    while unsafe { libc::wait4(child, &raw mut status, 0, &raw mut usage) } < 0 {
+        let error = io::Error::last_os_error();
+        if error.kind() != io::ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
+    let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
+    Ok((status, micros(usage.ru_utime) + micros(usage.ru_stime)))
+}
+
+fn frame(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u64).to_le_bytes()[..], bytes].concat()
+}
+
+fn read<const N: usize>(socket: &mut UnixStream) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    socket.read_exact(&mut bytes).map(|()| bytes)
+}
+
+fn read_frame(socket: &mut UnixStream) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; u64::from_le_bytes(read(socket)?) as usize];
+    socket.read_exact(&mut bytes).map(|()| bytes)
+}

@@ -1,0 +1,196 @@
+//! The commands that work on one artifact: `replay`, `shrink`, `explain` and `keep`.
+
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
+use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
+use eraft_testbed_core::trace::Reader;
+use eraft_testbed_core::{RunResult, files, output};
+
+use super::paths;
+use crate::artifact::Artifact;
+use crate::observer::describe;
+use crate::outcome::{Events, Outcome};
+use crate::plan::Plan;
+use crate::story;
+use crate::system::{AsSubject, Attachment, Test};
+
+const SHRINK_RUNS_MAX: u64 = 10_000;
+
+#[derive(Debug, Args)]
+pub(super) struct Replay {
+    /// The JSON file that a failed run wrote.
+    artifact: PathBuf,
+    /// Print every event of the run.
+    #[arg(long)]
+    trace: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Shrink {
+    /// The JSON file that a failed run wrote.
+    artifact: PathBuf,
+    /// The file to write. The default is the artifact's name with the extension .min.json.
+    #[arg(short, long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Stop after this time, and keep the smallest plan so far.
+    #[arg(long, default_value_t = SECONDS_MAX)]
+    seconds: u64,
+    /// The number of parallel runs. The default is the number of CPUs.
+    #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    jobs: Option<u16>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Explain {
+    /// The JSON file that a failed run wrote. Shrink it first for a readable timeline.
+    artifact: PathBuf,
+    /// The file to write. The default is the artifact's name with the extension .html.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Keep {
+    /// The JSON file that a failed run wrote.
+    artifact: PathBuf,
+}
+
+/// Reads an artifact, and finds its test.
+pub(super) fn read<'a>(path: &Path, tests: &'a [Test]) -> Result<(Artifact, &'a Test), Failure> {
+    let artifact = Artifact::read(path)?;
+    let named = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let test = super::find(tests, &artifact.test).map_err(|failure| named(failure.message))?;
+    test.validate(&artifact.case.plan).map_err(named)?;
+    Ok((artifact, test))
+}
+
+fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) -> Result<(), Failure> {
+    story::of(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
+    match &outcome.violation {
+        Some(found) => {
+            output::line(out, format!("{}: {}", found.oracle, eraft_checker::text::message(&found.message)))
+        }
+        None => output::line(out, "the run passes"),
+    }
+}
+
+/// Exits with the verdict of the new run.
+pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
+    let (artifact, test) = read(&arguments.artifact, tests)?;
+    test.show_output();
+    let outcome = test.execute(&artifact.case, &Attachment::Trace)?;
+    let mut reader = Reader::new(outcome.attachment.as_slice()).ok();
+    let records: Vec<_> = std::iter::from_fn(|| reader.as_mut()?.read().ok()?).collect();
+    if arguments.trace {
+        records.iter().try_for_each(|record| output::line(out, record))?;
+    }
+    print_run(out, &artifact.case.plan, &outcome)?;
+    // A passing run has no trail, so it is rebuilt from the trace.
+    let mut digest = eraft_testbed_core::digest::Digest::default();
+    records
+        .iter()
+        .for_each(|record| digest.update(record.at_ns, &record.node, &record.kind, &record.payload));
+    let events = Events {
+        trail: digest.trail().clone(),
+        checkpoints: digest.checkpoints().to_vec(),
+        ..outcome.events.clone()
+    };
+    let comparison = match artifact.events.recorded().difference(&events.recorded()) {
+        None => format!("the replay is identical to the recorded run ({})", count(events.records, "event")),
+        Some(difference) if difference.is_exact() => {
+            let event =
+                records.get(difference.same_until as usize).map_or_else(|| "the end".to_owned(), describe);
+            format!(
+                "the replay differs from the recorded run at event {}, which is now: {event}",
+                difference.differs_by
+            )
+        }
+        Some(difference) => {
+            format!("the replay differs from the recorded run after event {}", difference.same_until)
+        }
+    };
+    output::line(out, comparison)?;
+    Ok(outcome.verdict().exit_code())
+}
+
+fn size(plan: &Plan) -> String {
+    let (faults, operations) = plan.size();
+    let nodes = count(plan.nodes().len() as u64, "node");
+    format!("{}, {}, {nodes}", count(faults as u64, "fault"), count(operations as u64, "operation"))
+}
+
+pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
+    let (artifact, test) = read(&arguments.artifact, tests)?;
+    let named =
+        |why: &dyn std::fmt::Display| Failure::usage(format!("{}: {why}", arguments.artifact.display()));
+    let wanted =
+        artifact.violation.as_ref().ok_or_else(|| named(&"the run passed, so there is nothing to shrink"))?;
+    let (subject, begun) = (AsSubject(test), Instant::now());
+    let effort = Effort { jobs: super::jobs(arguments.jobs), runs_max: SHRINK_RUNS_MAX };
+    let progress = |_, _: &Plan| match begun.elapsed().as_secs() < arguments.seconds {
+        true => ControlFlow::Continue(()),
+        false => ControlFlow::Break(()),
+    };
+    let mut search =
+        match Search::new(&subject, artifact.case.clone(), &wanted.fingerprint, effort, &progress) {
+            Err(ShrinkError::Run(error)) => return Err(error.into()),
+            search => search.map_err(|error| named(&error))?,
+        };
+    search.repeat(crate::shrink::round)?;
+    search.confirm()?;
+    let path = arguments.out.clone().unwrap_or_else(|| arguments.artifact.with_extension("min.json"));
+    Artifact::new(&artifact.test, artifact.found_by, &search.best, &search.outcome).write(&path)?;
+    let (before, after) = (size(&artifact.case.plan), size(&search.best.plan));
+    let limit = if search.is_over() { ", stopped at the limit" } else { "" };
+    output::line(out, format!("shrunk from {before} to {after} ({}{limit})", count(search.runs, "run")))?;
+    print_run(out, &search.best.plan, &search.outcome)?;
+    ["explain", "keep"]
+        .iter()
+        .try_for_each(|command| output::line(out, format!("  {}", paths::command(command, &path))))?;
+    Ok(0)
+}
+
+pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
+    let (artifact, test) = read(&arguments.artifact, tests)?;
+    let path = arguments.html.clone().unwrap_or_else(|| arguments.artifact.with_extension("html"));
+    if path
+        .canonicalize()
+        .is_ok_and(|path| arguments.artifact.canonicalize().is_ok_and(|input| input == path))
+    {
+        return Err(Failure::usage(format!(
+            "{}: this is the artifact itself; choose another --html",
+            path.display()
+        )));
+    }
+    let again = vec![paths::command("replay", &arguments.artifact)];
+    let outcome = test.execute(&artifact.case, &Attachment::Timeline(again))?;
+    print_run(out, &artifact.case.plan, &outcome)?;
+    if outcome.attachment.is_empty() {
+        return Err(Failure::usage(
+            "the process of the run died, so there is no timeline; `replay` shows its output",
+        ));
+    }
+    files::write_text(&path, &String::from_utf8_lossy(&outcome.attachment))?;
+    if outcome.digest() != artifact.events.digest {
+        output::line(out, "this run differs from the recorded one; `replay` shows where")?;
+    }
+    output::line(out, format!("wrote {}", path.display()))?;
+    Ok(0)
+}
+
+pub(super) fn keep(arguments: &Keep, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
+    let (mut artifact, _) = read(&arguments.artifact, tests)?;
+    // The fix changes the events, so their record would only take up space.
+    artifact.events =
+        Events { digest: artifact.events.digest, records: artifact.events.records, ..Events::default() };
+    let directory = paths::regressions(&artifact.test);
+    let path = files::add_to_corpus(&directory, &artifact.file_name(), &files::json_text(&artifact)?)?;
+    output::line(out, format!("wrote {}; `cargo test` fails until this plan passes", path.display()))?;
+    Ok(0)
+}

@@ -1,0 +1,51 @@
+//! Plain `cargo test` and nextest: one test case for the seeds of each test, and one for each saved regression.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::{files, output};
+use libtest_mimic::{Arguments, Failed, Trial};
+
+use super::{artifacts, fuzz, paths};
+use crate::system::{Attachment, Test};
+
+pub(super) fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
+    let mut trials = Vec::new();
+    for test in tests.into_iter().map(Arc::new) {
+        let name = test.config.name.clone();
+        let directory = paths::regressions(&name);
+        for path in if directory.exists() { files::corpus(&directory)? } else { Vec::new() } {
+            let (test, stem) =
+                (test.clone(), path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
+            trials
+                .push(trial(format!("{name}::regression::{stem}"), move |out| regression(&test, &path, out)));
+        }
+        trials.push(trial(format!("{name}::seeds"), move |out| {
+            fuzz::execute(&fuzz::Arguments::fixed(test.config.seeds), std::slice::from_ref(&*test), out)
+        }));
+    }
+    Ok(libtest_mimic::run(&Arguments::from_args(), trials).exit_code())
+}
+
+/// A test case that fails with the output of `command` unless its exit code is 0.
+fn trial(name: String, command: impl FnOnce(&mut Vec<u8>) -> Result<u8, Failure> + Send + 'static) -> Trial {
+    Trial::test(name, || {
+        let mut out = Vec::new();
+        match command(&mut out) {
+            Ok(0) => Ok(()),
+            Ok(_) => Err(Failed::from(String::from_utf8_lossy(&out))),
+            Err(failure) => Err(Failed::from(eraft_checker::text::message(&failure.message))),
+        }
+    })
+}
+
+/// A regression records a bug that has been fixed, so its plan must pass.
+fn regression(test: &Test, path: &Path, out: &mut Vec<u8>) -> Result<u8, Failure> {
+    let (artifact, test) = artifacts::read(path, std::slice::from_ref(test))?;
+    let Some(violation) = test.execute(&artifact.case, &Attachment::None)?.violation else { return Ok(0) };
+    output::line(out, format!("{}: {}", violation.oracle, violation.message))?;
+    output::line(out, format!("  {}", paths::command("explain", path)))?;
+    Ok(1)
+}

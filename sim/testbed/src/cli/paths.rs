@@ -1,0 +1,44 @@
+//! The locations of artifacts and regressions, and the commands that are printed for them.
+
+use std::path::{Path, PathBuf};
+
+use eraft_testbed_core::files::{file_word, shell_word};
+
+/// If Cargo built this binary as a test, returns its target name and the directory of its profile.
+fn cargo_test() -> Option<(String, PathBuf)> {
+    let binary = std::env::current_exe().ok()?;
+    let deps = binary.parent().filter(|directory| directory.ends_with("deps"))?;
+    let (name, _hash) = binary.file_name()?.to_str()?.rsplit_once('-')?;
+    Some((name.to_owned(), deps.parent()?.to_owned()))
+}
+
+/// The words that run this binary with a command.
+pub(super) fn invocation() -> String {
+    let Some((name, profile)) = cargo_test() else {
+        return shell_word(&std::env::args_os().next().unwrap_or_default().to_string_lossy()).into_owned();
+    };
+    // The binary's name has underscores where the target's name has hyphens.
+    let hyphenated = name.replace('_', "-");
+    let name =
+        if Path::new("tests").join(&hyphenated).with_extension("rs").exists() { hyphenated } else { name };
+    format!("cargo test{} --test {name} --", if profile.ends_with("release") { " --release" } else { "" })
+}
+
+/// The command line that applies `command` to an artifact.
+pub(super) fn command(command: &str, artifact: &Path) -> String {
+    format!("{} {command} {}", invocation(), shell_word(&artifact.to_string_lossy()))
+}
+
+/// The default directory for artifacts: `testbed` in Cargo's target directory.
+pub(super) fn artifacts() -> PathBuf {
+    let target = cargo_test().and_then(|(_, profile)| Some(profile.parent()?.to_owned()));
+    let directory = target.unwrap_or_else(|| "target".into()).join("testbed");
+    let relative =
+        std::env::current_dir().ok().and_then(|here| Some(directory.strip_prefix(here).ok()?.to_owned()));
+    relative.unwrap_or(directory)
+}
+
+/// The directory of a test's regressions. Cargo runs tests in the root of their package.
+pub(super) fn regressions(test: &str) -> PathBuf {
+    Path::new("tests/regressions").join(file_word(test))
+}

@@ -1,0 +1,208 @@
+//! The clients of a run: the state of each operation, retries, and the checks of the history.
+
+use std::collections::BTreeMap;
+
+use eraft_checker::{Role, Verdict};
+use eraft_testbed_core::timeline::Asked;
+
+use crate::config::Config;
+use crate::observer::Observer;
+use crate::plan::{MS, Operation, Plan, name};
+use crate::workload::Event;
+use crate::{Checked, History, NodeId, RequestId, Workload};
+
+/// A client with retries tries each node this many times.
+const ROUNDS: usize = 2;
+/// The pause before a rejected operation is retried, in nanoseconds.
+pub(crate) const BACKOFF: u64 = 20 * MS;
+
+struct Call<W: Workload> {
+    planned: Operation,
+    op: W::Op,
+    began: Option<u64>,
+    attempts: usize,
+    /// The number of attempts that were rejected, and so have had no effect.
+    rejections: usize,
+    /// The time of the end, with the result, or `None` if all attempts were rejected.
+    ended: Option<(u64, Option<W::Ret>)>,
+    has_given_up: bool,
+}
+
+pub(crate) struct Clients<W: Workload> {
+    calls: BTreeMap<RequestId, Call<W>>,
+    history: History<W>,
+    nodes: Vec<NodeId>,
+    attempts_max: usize,
+    faults_end: u64,
+    checks_recovery: bool,
+    /// The number of final operations that have neither ended nor been given up.
+    open_final: usize,
+}
+
+/// The start time of an operation, in nanoseconds.
+pub(crate) fn start_time(config: &Config, plan: &Plan, operation: &Operation) -> u64 {
+    let offset = if operation.is_final { calm_end(config, plan) } else { 0 };
+    offset + operation.at_us * 1_000
+}
+
+/// The end of the calm phase, in nanoseconds.
+pub(crate) fn calm_end(config: &Config, plan: &Plan) -> u64 {
+    plan.fault_phase_ms * MS + config.calm_phase().as_nanos() as u64
+}
+
+impl<W: Workload> Clients<W> {
+    pub fn new(config: &Config, plan: &Plan) -> Self {
+        let call = |planned: &Operation| {
+            let op =
+                serde_json::from_value(planned.op.clone()).expect("operations are validated before a run");
+            let (began, attempts, rejections, ended, has_given_up) = (None, 0, 0, None, false);
+            (
+                planned.id,
+                Call { planned: planned.clone(), op, began, attempts, rejections, ended, has_given_up },
+            )
+        };
+        let nodes = plan.nodes();
+        Self {
+            calls: plan.operations.iter().map(call).collect(),
+            history: History { events: Vec::new(), wants_intervals: false },
+            attempts_max: if config.retries { ROUNDS * nodes.len() } else { 1 },
+            nodes,
+            faults_end: plan.fault_phase_ms * MS,
+            checks_recovery: config.recovery.is_some(),
+            open_final: plan.operations.iter().filter(|operation| operation.is_final).count(),
+        }
+    }
+
+    /// Whether all final operations are over.
+    pub fn are_done(&self) -> bool {
+        self.open_final == 0
+    }
+
+    /// The number of attempts that an operation has started.
+    pub fn attempts(&self, id: RequestId) -> usize {
+        self.calls.get(&id).map_or(0, |call| call.attempts)
+    }
+
+    /// Starts the next attempt of an operation, and returns its node and request. Returns `None` if the operation has ended or
+    /// its client gives up.
+    pub fn attempt(&mut self, id: RequestId, observer: &mut Observer) -> Option<(NodeId, W::Op)> {
+        let call = self.calls.get_mut(&id).filter(|call| call.ended.is_none() && !call.has_given_up)?;
+        // No retry starts in the calm phase, so that the nodes can converge.
+        let is_late = call.began.is_some() && !call.planned.is_final && observer.now >= self.faults_end;
+        if call.attempts == self.attempts_max || is_late {
+            call.has_given_up = true;
+            if call.rejections == call.attempts {
+                call.ended = Some((observer.now, None));
+                self.history.events.push((id, observer.now, Event::Fail));
+            }
+            self.open_final -= usize::from(call.planned.is_final);
+            if call.planned.is_final && self.checks_recovery {
+                let (op, node) = (&call.op, name(call.planned.node));
+                let how = if call.ended.is_some() { "was rejected" } else { "got no answer" };
+                let after = (call.began.unwrap_or(0) - self.faults_end) as f64 / 1e9;
+                let attempts = eraft_testbed_core::plural::count(call.attempts as u64, "attempt");
+                let message = format!(
+                    "request {id}, {op:?}, {how} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
+                );
+                observer.violate(call.planned.node, "recovery", how, message);
+            }
+            return None;
+        }
+        if call.began.is_none() {
+            call.began = Some(observer.now);
+            self.history.events.push((id, observer.now, Event::Invoke(call.op.clone())));
+        }
+        let first = self.nodes.iter().position(|node| *node == call.planned.node).unwrap_or(0);
+        let node = self.nodes[(first + call.attempts) % self.nodes.len()];
+        call.attempts += 1;
+        observer.event(node, "request", format_args!("request {id}: {:?}", call.op));
+        Some((node, call.op.clone()))
+    }
+
+    /// Records a result. It also counts if it arrives after the timeout.
+    pub fn answer(&mut self, id: RequestId, node: NodeId, ret: W::Ret, observer: &mut Observer) {
+        let Some(call) = self.calls.get_mut(&id).filter(|call| call.ended.is_none()) else { return };
+        observer.event(node, "answer", format_args!("answer {id}: {ret:?}"));
+        self.open_final -= usize::from(call.planned.is_final && !call.has_given_up);
+        self.history.events.push((id, observer.now, Event::Ok(call.op.clone(), ret.clone())));
+        call.ended = Some((observer.now, Some(ret)));
+    }
+
+    /// Records that one attempt has had no effect and never will.
+    pub fn reject(&mut self, id: RequestId, node: NodeId, observer: &mut Observer) {
+        observer.event(node, "answer", format_args!("reject {id}"));
+        if let Some(call) = self.calls.get_mut(&id) {
+            call.rejections += 1;
+        }
+    }
+
+    /// Checks the history unless the run has already failed, and reports the operations to the observer.
+    pub fn finish(&mut self, observer: &mut Observer) {
+        self.history.wants_intervals = observer.drawing.is_some();
+        let has_passed = observer.outcome.violation.is_none();
+        let checked = (has_passed || self.history.wants_intervals).then(|| W::check(&self.history)).flatten();
+        if let Some(checked) =
+            checked.as_ref().filter(|checked| checked.report.verdict != Verdict::Linearizable)
+        {
+            observer.violate_history(self.explain(checked), checked.report.verdict == Verdict::Undecided);
+        }
+        let begun = || self.calls.iter().filter_map(|(id, call)| Some((*id, call.began?, call)));
+        let succeeded = begun().filter(|(.., call)| matches!(call.ended, Some((_, Some(_)))));
+        observer.outcome.operations = (begun().count() as u64, succeeded.count() as u64);
+        if observer.outcome.violation.is_some() || self.history.wants_intervals {
+            observer.outcome.calls =
+                begun().map(|(_, began, call)| (began / 1_000, call.describe())).collect();
+        }
+        let Some(drawing) = &mut observer.drawing else { return };
+        let intervals = checked.iter().flat_map(|checked| &checked.intervals);
+        let intervals: BTreeMap<_, _> = intervals.map(|interval| (interval.process, interval)).collect();
+        for (id, began, call) in begun() {
+            let interval = intervals.get(&id);
+            let placed = interval.filter(|interval| interval.role != Some(Role::Unplaceable));
+            drawing.operations.push(Asked {
+                lane: drawing.scene.lane(&format!("c{}", call.planned.client)),
+                begin: began / 1_000,
+                end: call.ended.as_ref().map(|(at, _)| at / 1_000),
+                text: call.describe(),
+                is_judged: interval.is_some(),
+                partition: interval.map(|interval| interval.partition.clone()).unwrap_or_default(),
+                place: placed.and_then(|interval| interval.place),
+                state: placed.and_then(|interval| interval.state.clone()),
+                role: interval.and_then(|interval| interval.role),
+            });
+        }
+    }
+
+    /// Describes a violation in terms of the workload's own operations.
+    fn explain(&self, checked: &Checked) -> String {
+        let with = |wanted: fn(Role) -> bool| {
+            let evidence = checked.report.core.iter().filter(|evidence| wanted(evidence.role));
+            evidence
+                .filter_map(|evidence| self.calls.get(&evidence.process))
+                .map(Call::describe)
+                .collect::<Vec<_>>()
+        };
+        let (impossible, others) =
+            (with(|role| role == Role::Unplaceable), with(|role| role != Role::Unplaceable));
+        match (impossible.first(), &others[..others.len().min(3)]) {
+            (None, _) => checked.report.reason.clone().unwrap_or_default(),
+            (Some(call), []) => format!("no order of the operations explains {call}"),
+            (Some(call), others) => {
+                format!("no order of the operations explains {call}, given {}", others.join(" and "))
+            }
+        }
+    }
+}
+
+impl<W: Workload> Call<W> {
+    fn describe(&self) -> String {
+        let result = match &self.ended {
+            Some((_, Some(ret))) => format!("{ret:?}"),
+            Some((_, None)) => "rejected".to_owned(),
+            None => "no answer".to_owned(),
+        };
+        let retried =
+            if self.attempts > 1 { format!(" ({} attempts)", self.attempts) } else { String::new() };
+        format!("{:?} at {}{retried} -> {result}", self.op, name(self.planned.node))
+    }
+}

@@ -1,0 +1,159 @@
+//! Records a run for its timeline, under the names that the tested code uses.
+
+use std::collections::BTreeSet;
+
+use eraft_checker::text::message;
+use eraft_testbed_core::timeline::lexicon::Words;
+use eraft_testbed_core::timeline::{Asked, Colour, Column, Family, Page, Scene, States};
+
+use crate::NodeId;
+use crate::plan::{FaultKind, Plan, name};
+
+/// The colors of message kinds, which are used in turn.
+const MESSAGE_COLOURS: [Colour; 6] =
+    [Colour::Blue, Colour::Brown, Colour::Teal, Colour::Purple, Colour::Green, Colour::Amber];
+/// The colors of labels other than the leader's.
+const LABEL_COLOURS: [Colour; 5] =
+    [Colour::LightGrey, Colour::Amber, Colour::Teal, Colour::Purple, Colour::Blue];
+/// The maximum number of restarts and changes of label in the evidence.
+const CONTEXT_MAX: usize = 12;
+/// The first column of a node's state, and the text of a field that has no value.
+const LABEL: &str = "label";
+const NO_VALUE: &str = "–";
+
+pub(crate) struct Drawing {
+    pub scene: Scene,
+    pub operations: Vec<Asked>,
+    /// The log index on which nodes disagree.
+    pub disputed: Option<u64>,
+    nodes: Vec<String>,
+    fields: Words,
+    /// For each field, its values.
+    values: Vec<Words>,
+    states: States,
+    message_kinds: BTreeSet<String>,
+}
+
+impl Drawing {
+    pub fn new(plan: &Plan) -> Self {
+        let nodes: Vec<String> = plan.nodes().into_iter().map(name).collect();
+        let clients: BTreeSet<u64> = plan.operations.iter().map(|operation| operation.client).collect();
+        let lanes = nodes.iter().cloned().chain(clients.iter().map(|client| format!("c{client}")));
+        let (operations, fields, values, states, message_kinds) = Default::default();
+        let scene = Scene::new(lanes);
+        let mut drawing =
+            Self { scene, operations, disputed: None, nodes, fields, values, states, message_kinds };
+        drawing.column(LABEL);
+        drawing
+    }
+
+    /// Adds an event. One that belongs to no node is drawn on the first node.
+    pub fn event(&mut self, now: u64, node: NodeId, kind: &str, text: &str) {
+        let lane = if node == 0 { self.nodes[0].clone() } else { name(node) };
+        self.scene.happened(now / 1_000, &lane, kind, &message(text), 0, (0, 0));
+    }
+
+    /// Notes that the last event is about a log index.
+    pub fn mark_index(&mut self, index: u64) {
+        if let Some(last) = self.scene.happenings.last_mut() {
+            last.indexes = (index, index);
+        }
+    }
+
+    /// Adds a message that has arrived or was lost. Its kind is the first word of `text`.
+    pub fn message(&mut self, (sent, ended): (u64, u64), from: &str, to: &str, fate: &str, text: &str) {
+        let word = text.split(|it: char| !it.is_alphanumeric() && it != '_').find(|word| !word.is_empty());
+        let kind = word.filter(|word| word.starts_with(char::is_alphabetic)).unwrap_or("message");
+        if !self.message_kinds.contains(kind) {
+            self.message_kinds.insert(kind.to_owned());
+        }
+        self.scene.message((sent / 1_000, ended / 1_000), from, to, kind, fate, &message(text));
+    }
+
+    pub fn fault(&mut self, now: u64, place: usize, kind: FaultKind, nodes: &[NodeId], text: &str) {
+        // The downtime of a node is drawn separately.
+        if !matches!(kind, FaultKind::Crash | FaultKind::Kill) {
+            let names: Vec<String> = nodes.iter().copied().map(name).collect();
+            let lanes: Vec<&str> = names.iter().map(String::as_str).collect();
+            self.scene.begin(now / 1_000, &lanes, kind.id(), &format!("fault {place}"), text);
+        }
+    }
+
+    pub fn label(&mut self, now: u64, node: NodeId, label: &str) {
+        self.show(now, node, LABEL, label);
+    }
+
+    pub fn show(&mut self, now: u64, node: NodeId, field: &str, value: &str) {
+        let column = self.column(field);
+        let value = self.values[column].place(&message(value)) as u64;
+        let samples = self.states.entry(self.scene.lane(&name(node))).or_default();
+        let mut state = samples.last().map(|(_, state)| state.clone()).unwrap_or_default();
+        if state.get(column) == Some(&value) {
+            return;
+        }
+        state.resize(state.len().max(column + 1), 0);
+        state[column] = value;
+        samples.pop_if(|(at, _)| *at == now / 1_000);
+        samples.push((now / 1_000, state));
+    }
+
+    fn column(&mut self, field: &str) -> usize {
+        let column = self.fields.place(field);
+        if column == self.values.len() {
+            self.values.push(Words::default());
+            self.values[column].place(NO_VALUE);
+        }
+        column
+    }
+
+    /// Completes `page` with the nodes' states and the evidence, and renders it.
+    pub fn render(mut self, mut page: Page, now: u64, leader_label: &str) -> String {
+        self.scene.close(now / 1_000);
+        self.scene.flights.sort_by_key(|flight| flight.ended);
+        let is_unplaceable = |operation: &&Asked| operation.role == Some(eraft_checker::Role::Unplaceable);
+        self.scene.trim(self.operations.iter().find(is_unplaceable).map(|operation| operation.begin));
+        page.evidence = self.evidence();
+        for (field, values) in self.fields.iter().zip(&self.values) {
+            let mut column = Column::new(field);
+            column.texts = (0..).zip(values.iter().map(str::to_owned)).collect();
+            page.columns.push(column);
+        }
+        let mut colours = LABEL_COLOURS.into_iter().cycle();
+        for (value, label) in (0..).zip(self.values[0].iter()).skip(1) {
+            let colour = if label == leader_label { Some(Colour::Green) } else { colours.next() };
+            page.role_colours.extend(colour.map(|colour| (value, colour)));
+        }
+        // A band shows the label, if there is one, and the first field.
+        page.band = (usize::from(page.role_colours.is_empty())..page.columns.len().min(2)).collect();
+        let mut colours = MESSAGE_COLOURS.into_iter().cycle();
+        for kind in &self.message_kinds {
+            let is_hidden = kind.to_lowercase().contains("heartbeat");
+            let mut family =
+                Family::new(kind, &[kind], if is_hidden { Some(Colour::Grey) } else { colours.next() });
+            family.is_hidden = is_hidden;
+            page.families.push(family);
+        }
+        page.families.push(Family::new("log", &["decided"], None));
+        (page.nodes, page.states) = (self.nodes, Some(self.states));
+        page.render(&self.scene, &self.operations)
+    }
+
+    /// Selects the violation, the decisions that contradict each other, and the last restarts and changes of label.
+    fn evidence(&self) -> Vec<usize> {
+        let (mut evidence, mut context) = (Vec::new(), 0);
+        for (place, event) in self.scene.happenings.iter().enumerate().rev() {
+            let is_evidence = match self.scene.kinds.word(event.kind) {
+                "violation" => true,
+                "decided" => self.disputed == Some(event.indexes.0),
+                "label" | "down" | "up" | "action" if event.at > 0 => {
+                    context += 1;
+                    context <= CONTEXT_MAX
+                }
+                _ => false,
+            };
+            evidence.extend(is_evidence.then_some(place));
+        }
+        evidence.reverse();
+        evidence
+    }
+}

@@ -1,0 +1,81 @@
+//! The result of a run, which its process sends to the campaign.
+
+use std::collections::BTreeMap;
+
+use eraft_testbed_core::RunResult;
+use eraft_testbed_core::comparison::Recorded;
+use eraft_testbed_core::digest::{Checkpoint, Trail, hex};
+use eraft_testbed_core::verdict::{Verdict, Violation};
+use serde::{Deserialize, Serialize};
+
+use crate::NodeId;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub violation: Option<Violation>,
+    /// Whether `violation` only says that the checker reached its limit.
+    pub is_undecided: bool,
+    pub events: Events,
+    /// For each fault that began, its position in the plan and the nodes that it hit.
+    pub hits: BTreeMap<usize, Vec<NodeId>>,
+    /// The settings that nodes asked for.
+    pub settings: BTreeMap<String, Setting>,
+    /// The numbers of operations that started and that succeeded.
+    pub operations: (u64, u64),
+    /// In a failed or drawn run, the start time in microseconds and the description of each operation.
+    pub calls: Vec<(u64, String)>,
+    /// For each assertion, how often it was evaluated and how often it held.
+    pub assertions: Vec<(u64, u64)>,
+    pub sim_seconds: f64,
+    pub core_seconds: f64,
+    /// The whole trace or the HTML timeline, if one was requested.
+    pub attachment: Vec<u8>,
+}
+
+/// The record of a run's events. A passing run has only the first two fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Events {
+    #[serde(with = "hex")]
+    pub digest: u64,
+    pub records: u64,
+    pub checkpoints: Vec<Checkpoint>,
+    pub trail: Trail,
+}
+
+impl Events {
+    pub fn recorded(&self) -> Recorded<'_> {
+        let Self { digest, records, checkpoints, trail } = self;
+        Recorded { digest: *digest, records: *records, checkpoints, trail, tail: &[] }
+    }
+}
+
+/// The value that was chosen for a setting.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Setting {
+    pub position: usize,
+    pub text: String,
+}
+
+impl RunResult for Outcome {
+    fn verdict(&self) -> Verdict {
+        match self.violation {
+            None => Verdict::Pass,
+            Some(_) if self.is_undecided => Verdict::Undecided,
+            Some(_) => Verdict::Fail,
+        }
+    }
+
+    fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
+    }
+
+    fn digest(&self) -> u64 {
+        self.events.digest
+    }
+}
+
+/// Creates a violation. Violations with the same `oracle` and `class` count as the same failure when a run is shrunk.
+pub(crate) fn violation(oracle: &str, class: &str, message: String) -> Violation {
+    let fingerprint = if class.is_empty() { oracle.to_owned() } else { format!("{oracle}: {class}") };
+    Violation { oracle: oracle.to_owned(), fingerprint, message }
+}

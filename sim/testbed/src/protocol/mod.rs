@@ -1,0 +1,212 @@
+//! Sans-IO protocols: nodes that only react to inputs and return their outputs.
+
+mod disk;
+mod engine;
+mod network;
+
+use std::cell::RefCell;
+use std::fmt::Debug;
+use std::rc::Rc;
+
+pub use disk::Disk;
+
+use crate::config::{Config, Network};
+use crate::observer::Observer;
+use crate::plan::FaultKind;
+use crate::system::Test;
+use crate::{NodeId, RequestId, Sim, Workload};
+
+/// The request type of a protocol's workload.
+pub type Op<P> = <<P as Protocol>::Workload as Workload>::Op;
+/// The result type of a protocol's workload.
+pub type Ret<P> = <<P as Protocol>::Workload as Workload>::Ret;
+
+/// One node of a protocol.
+///
+/// The testbed calls [`drain`](Self::drain) after every other method. Within these methods, `Instant::now` and
+/// `SystemTime::now` read the node's simulated clock, and `HashMap` and `thread_rng` are seeded from the run.
+pub trait Protocol: Sized + 'static {
+    /// A message between nodes.
+    type Message: Clone + Debug;
+    /// The client operations.
+    type Workload: Workload;
+
+    /// Starts a node, also after a crash. Only the node's [`Disk`] survives a crash.
+    fn start(node: Start<'_>) -> Self;
+
+    /// Called every [`Sim::tick`] of the node's clock.
+    fn tick(&mut self);
+
+    /// Handles a message.
+    fn receive(&mut self, from: NodeId, message: Self::Message);
+
+    /// Handles a client request. Answer it, now or later, with [`Out::answer`] or [`Out::reject`].
+    fn request(&mut self, id: RequestId, op: Op<Self>);
+
+    /// Hands over the node's outputs.
+    fn drain(&mut self, out: &mut Out<'_, Self>);
+
+    /// With [`Network::Streams`], reports that the connection to `peer` was lost and is open again.
+    fn reconnected(&mut self, _peer: NodeId) {}
+
+    /// Performs one of the [`Sim::actions`]. `subject` is a random node, such as the one to add or remove.
+    fn action(&mut self, _name: &str, _subject: NodeId) {}
+
+    /// Describes a message for the digest and the timeline. The first word is its kind, which selects its color and filter.
+    fn describe(message: &Self::Message) -> String {
+        format!("{message:?}")
+    }
+}
+
+/// The environment of a node that is starting.
+#[non_exhaustive]
+pub struct Start<'a> {
+    /// The node's ID.
+    pub id: NodeId,
+    /// The initial members of the cluster. A spare node is not among them.
+    pub members: &'a [NodeId],
+    /// The number of times that the node has been started before.
+    pub restarts: u64,
+    device: &'a Rc<disk::Device>,
+    observer: RefCell<&'a mut Observer>,
+}
+
+impl Start<'_> {
+    /// The initial members other than this node.
+    pub fn peers(&self) -> Vec<NodeId> {
+        self.members.iter().copied().filter(|member| *member != self.id).collect()
+    }
+
+    /// Opens the node's log of records of type `R`. A node can have logs of several types, which are synced independently.
+    pub fn disk<R: Clone + 'static>(&self) -> Disk<R> {
+        self.device.open()
+    }
+
+    /// Returns one of `values`, chosen for the whole run. Shrinking prefers the first value, so list the simplest one first.
+    #[track_caller]
+    pub fn setting<T: Debug>(&self, name: &str, values: impl IntoIterator<Item = T>) -> T {
+        self.observer.borrow_mut().setting(name, values)
+    }
+}
+
+enum Output<P: Protocol> {
+    Send(NodeId, P::Message),
+    Answer(RequestId, Ret<P>),
+    Reject(RequestId),
+}
+
+/// Collects the outputs of a node.
+pub struct Out<'a, P: Protocol> {
+    node: NodeId,
+    outputs: &'a mut Vec<Output<P>>,
+    observer: &'a mut Observer,
+    device: &'a disk::Device,
+    wants_state: bool,
+}
+
+impl<P: Protocol> Out<'_, P> {
+    fn push(&mut self, output: Output<P>) {
+        // The node has lost power during a sync, so the code after that sync has no effect.
+        if !self.device.has_failed() {
+            self.outputs.push(output);
+        }
+    }
+
+    /// Sends a message. A message to an ID that is not a node fails the run.
+    pub fn send(&mut self, to: NodeId, message: P::Message) {
+        self.push(Output::Send(to, message));
+    }
+
+    /// Answers a request. The call is ignored unless this node has received the request since it started, so every replica
+    /// may call it when it applies an entry.
+    pub fn answer(&mut self, id: RequestId, result: Ret<P>) {
+        self.push(Output::Answer(id, result));
+    }
+
+    /// Rejects a request, which promises that this attempt never takes effect.
+    pub fn reject(&mut self, id: RequestId) {
+        self.push(Output::Reject(id));
+    }
+
+    /// Reports an entry of the replicated log. The run fails if any node ever reports a different entry for that index.
+    /// Entries are compared by their `Debug` text.
+    pub fn decided(&mut self, index: u64, entry: impl Debug) {
+        if !self.device.has_failed() {
+            self.observer.decided(self.node, index, &entry);
+        }
+    }
+
+    /// Reports the node's role. Some faults target the node whose label is [`Sim::leader_label`].
+    pub fn label(&mut self, label: &str) {
+        self.observer.label(self.node, label);
+    }
+
+    /// Shows a field of the node's state in the timeline. The first field is also written on the node's band. The value is
+    /// formatted only when a timeline is rendered.
+    pub fn show(&mut self, field: &str, value: impl Debug) {
+        self.observer.show(self.node, field, &value);
+    }
+
+    /// Reports the state that [`converges_within`](crate::oracles::converges_within) compares by its `Debug` text. A node
+    /// that reports none is left out.
+    pub fn state(&mut self, state: impl Debug) {
+        if self.wants_state {
+            self.observer.state(self.node, &state);
+        }
+    }
+}
+
+type Invariant<P> = Box<dyn Fn(&[(NodeId, &P)]) -> Result<(), String> + Send + Sync>;
+
+/// The kind of [`Sim`] that runs a [`Protocol`].
+pub struct SansIo<P> {
+    invariants: Vec<(String, Invariant<P>)>,
+}
+
+fn supports(config: &Config, kind: FaultKind) -> bool {
+    match kind {
+        FaultKind::Loss | FaultKind::Duplicate => config.network == Network::Datagrams,
+        FaultKind::Reset => config.network == Network::Streams,
+        _ => true,
+    }
+}
+
+impl Sim<()> {
+    /// Starts the description of a test of the protocol `P`.
+    pub fn protocol<P: Protocol>(name: &str) -> Sim<SansIo<P>> {
+        Sim { config: Config::new(name, supports), kind: SansIo { invariants: Vec::new() } }
+    }
+}
+
+impl<P: Protocol> Sim<SansIo<P>> {
+    /// Declares the guarantees of the network. The default is [`Network::Datagrams`].
+    pub fn network(mut self, network: Network) -> Self {
+        self.config.network = network;
+        self
+    }
+
+    /// Sets the interval of [`Protocol::tick`]. The default is 10 ms.
+    pub fn tick(mut self, interval: std::time::Duration) -> Self {
+        self.config.tick = interval;
+        self
+    }
+
+    /// Adds an invariant over the running nodes, which is checked after every input. An error fails the run.
+    pub fn invariant(
+        mut self,
+        name: &str,
+        check: impl Fn(&[(NodeId, &P)]) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        self.kind.invariants.push((name.to_owned(), Box::new(check)));
+        self
+    }
+}
+
+impl<P: Protocol> From<Sim<SansIo<P>>> for Test {
+    fn from(sim: Sim<SansIo<P>>) -> Self {
+        let invariants = sim.kind.invariants;
+        Test::new::<P::Workload>(sim.config, move |config, case, observer| {
+            Ok(engine::run(config, case, &invariants, observer))
+        })
+    }
+}

@@ -1,0 +1,177 @@
+//! The shrinking passes, which propose smaller plans to the search.
+
+use eraft_testbed_core::RunError;
+use eraft_testbed_core::shrink::Search;
+
+use crate::NodeId;
+use crate::outcome::Outcome;
+use crate::plan::{FaultKind, Plan};
+use crate::system::AsSubject;
+
+/// While a plan has more faults and operations than this, removals are also tried with other seeds. A removal shifts message
+/// timings, and another seed may restore the interleaving that matters.
+const SMALL_ENOUGH: usize = 6;
+const OTHER_SEEDS: u64 = 8;
+
+/// One round of all passes.
+pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    let sizes = search.subject.0.config.sizes.clone();
+    search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
+    remove_parts(search, 0)?;
+    search.each(|plan, _| fewer_nodes(plan, &sizes))?;
+    search.each(simpler_settings)?;
+    search.each(|plan, _| simpler_faults(plan))?;
+    search.each(|plan, _| shorter(plan))?;
+    let (faults, operations) = search.best.plan.size();
+    if faults + operations > SMALL_ENOUGH {
+        remove_parts(search, OTHER_SEEDS)?;
+    }
+    Ok(())
+}
+
+fn remove_parts(search: &mut Search<'_, AsSubject<'_>>, other_seeds: u64) -> Result<(), RunError> {
+    search.remove(
+        other_seeds,
+        |plan| plan.faults.len(),
+        |plan, range| with(plan, |it| _ = it.faults.drain(range)),
+    )?;
+    search.remove(
+        other_seeds,
+        |plan| plan.actions.len(),
+        |plan, range| with(plan, |it| _ = it.actions.drain(range)),
+    )?;
+    search.remove(
+        other_seeds,
+        |plan| plan.operations.len(),
+        |plan, range| with(plan, |it| _ = it.operations.drain(range)),
+    )
+}
+
+fn with(plan: &Plan, change: impl FnOnce(&mut Plan)) -> Plan {
+    let mut plan = plan.clone();
+    change(&mut plan);
+    plan
+}
+
+/// Returns the changed plan, or nothing if the change has no effect.
+fn edit(plan: &Plan, change: impl FnOnce(&mut Plan)) -> Vec<Plan> {
+    Some(with(plan, change)).filter(|changed| changed != plan).into_iter().collect()
+}
+
+/// Removes what was planned for after the violation, and replaces "the leader" by the nodes that were hit.
+fn drop_unused(plan: &mut Plan, outcome: &Outcome) {
+    let end_ms = (outcome.sim_seconds * 1e3) as u64;
+    for (place, fault) in plan.faults.iter_mut().enumerate() {
+        if let Some(nodes) = outcome.hits.get(&place) {
+            (fault.nodes, fault.hits_leader) = (nodes.clone(), false);
+        }
+        fault.duration_ms = fault.duration_ms.min(plan.fault_phase_ms.saturating_sub(fault.at_ms));
+    }
+    plan.faults.retain(|fault| fault.at_ms <= end_ms);
+    plan.actions.retain(|action| action.at_ms <= end_ms);
+    let ends_early = end_ms < plan.fault_phase_ms;
+    plan.operations.retain(|it| if it.is_final { !ends_early } else { it.at_us / 1_000 <= end_ms });
+}
+
+/// Removes each run of consecutive members that leads to a smaller permitted size.
+fn fewer_nodes(plan: &Plan, sizes: &[usize]) -> Vec<Plan> {
+    let count = plan.members.len();
+    let without = |size: usize, first: usize| {
+        let gone: Vec<NodeId> = plan.members.iter().cycle().skip(first).take(count - size).copied().collect();
+        with(plan, |plan| {
+            plan.members.retain(|member| !gone.contains(member));
+            let replace = |node: &mut NodeId| {
+                if gone.contains(node) {
+                    *node = plan.members[*node as usize % size];
+                }
+            };
+            plan.operations.iter_mut().for_each(|operation| replace(&mut operation.node));
+            plan.actions.iter_mut().flat_map(|it| [&mut it.node, &mut it.subject]).for_each(replace);
+            plan.faults.iter_mut().for_each(|fault| fault.nodes.retain(|node| !gone.contains(node)));
+            plan.faults.retain(|fault| !fault.nodes.is_empty());
+        })
+    };
+    let smaller = sizes.iter().filter(|size| **size < count);
+    smaller.flat_map(|size| (0..count).map(|first| without(*size, first))).collect()
+}
+
+fn simpler_settings(plan: &Plan, outcome: &Outcome) -> Vec<Plan> {
+    let unusual = outcome.settings.iter().filter(|(_, setting)| setting.position > 0);
+    let mut plans: Vec<Plan> =
+        unusual.map(|(name, _)| with(plan, |it| _ = it.settings.insert(name.clone(), 0))).collect();
+    plans.extend(edit(plan, |plan| plan.operations.iter_mut().for_each(|operation| operation.client = 1)));
+    plans
+}
+
+/// Makes one fault hit fewer nodes, last less long, or be of a more ordinary kind.
+fn simpler_faults(plan: &Plan) -> Vec<Plan> {
+    let mut plans = Vec::new();
+    for (place, fault) in plan.faults.iter().enumerate() {
+        if fault.nodes.len() > 1 {
+            plans.extend(
+                (0..fault.nodes.len()).map(|node| with(plan, |it| _ = it.faults[place].nodes.remove(node))),
+            );
+        }
+        let kind = match fault.kind {
+            FaultKind::CrashAtSync => FaultKind::Crash,
+            FaultKind::Crash => FaultKind::Kill,
+            other => other,
+        };
+        plans.extend(edit(plan, |plan| plan.faults[place].kind = kind));
+        plans.extend(edit(plan, |plan| plan.faults[place].duration_ms = fault.duration_ms.div_ceil(2)));
+    }
+    plans
+}
+
+/// Removes half of each long interval in which the plan has no event.
+fn shorter(plan: &Plan) -> Vec<Plan> {
+    /// Shorter intervals are kept. Shifts are multiples of it, so that events keep their position between ticks.
+    const STEP_MS: u64 = 100;
+    let faults = plan.faults.iter().flat_map(|fault| [fault.at_ms, fault.at_ms + fault.duration_ms]);
+    let operations = plan.operations.iter().filter(|it| !it.is_final).map(|it| it.at_us / 1_000);
+    let actions = plan.actions.iter().map(|action| action.at_ms);
+    let mut times: Vec<u64> =
+        faults.chain(operations).chain(actions).chain([0, plan.fault_phase_ms]).collect();
+    times.sort_unstable();
+    let shift = |from_ms: u64, by_ms: u64| {
+        let moved = |ms: u64| if ms >= from_ms { ms - by_ms } else { ms };
+        with(plan, |plan| {
+            for fault in &mut plan.faults {
+                let (begin, end) = (moved(fault.at_ms), moved(fault.at_ms + fault.duration_ms));
+                (fault.at_ms, fault.duration_ms) = (begin, end - begin);
+            }
+            for operation in plan.operations.iter_mut().filter(|operation| !operation.is_final) {
+                operation.at_us = moved(operation.at_us / 1_000) * 1_000 + operation.at_us % 1_000;
+            }
+            plan.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
+            plan.fault_phase_ms = moved(plan.fault_phase_ms);
+        })
+    };
+    let gaps = times.windows(2).map(|pair| (pair[1], (pair[1] - pair[0]) / 2 / STEP_MS * STEP_MS));
+    gaps.filter(|(_, by_ms)| *by_ms > 0).map(|(from_ms, by_ms)| shift(from_ms, by_ms)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::swarm;
+
+    #[test]
+    fn shrink_candidates_are_valid_plans() {
+        let mut config = Config::new("test", |_, _| true);
+        (config.sizes, config.has_sparse_ids, config.actions) = (vec![1, 3, 5], true, vec!["add".to_owned()]);
+        let mut count = 0;
+        for seed in 0..50 {
+            let plan = swarm::plan(&config, |_, id| Some(id.into()), seed);
+            for candidate in
+                [fewer_nodes(&plan, &config.sizes), simpler_faults(&plan), shorter(&plan)].concat()
+            {
+                assert_eq!(candidate.validate(), Ok(()), "seed {seed}");
+                assert_ne!(candidate, plan, "seed {seed}");
+                count += 1;
+            }
+        }
+        assert!(count > 500, "{count}");
+    }
+}

@@ -1,0 +1,140 @@
+//! Generates a plan from a seed.
+//!
+//! Each seed enables only a subset of the fault kinds (swarm testing), because one kind often hides the effects of another.
+
+use crate::config::Config;
+use crate::plan::{Action, Fault, FaultKind, Operation, Plan};
+use crate::{NodeId, Rng};
+
+const FAULTS_MAX: u64 = 16;
+const ACTIONS_MAX: u64 = 8;
+/// The number of final operations for each member.
+const FINAL_OPERATIONS: u64 = 3;
+
+/// Generates the operation with an ID, as JSON. Returns `None` if the workload has no operations.
+pub(crate) type Generate = fn(&mut Rng, u64) -> Option<serde_json::Value>;
+
+pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
+    let mut rng = Rng::new(seed, "plan");
+    let size = rng.pick(&config.sizes);
+    let count = size + config.spares;
+    let ids = if config.has_sparse_ids && rng.percent(50) { 2 * count } else { count };
+    let mut members = rng.subset(&(1..=ids as NodeId).collect::<Vec<_>>(), count);
+    let spares = members.split_off(size);
+    let (phase_ms, latency_us) =
+        (config.fault_phase.as_millis() as u64, config.latency_max.as_micros() as u64);
+    let mut plan = Plan {
+        members,
+        spares,
+        latency_us: rng.spread(latency_us / 32, latency_us),
+        fault_phase_ms: rng.spread(phase_ms / 4, phase_ms),
+        settings_seed: seed,
+        settings: Default::default(),
+        faults: Vec::new(),
+        operations: Vec::new(),
+        actions: Vec::new(),
+    };
+    plan.faults = faults(config, &plan, &mut Rng::new(seed, "faults"));
+    plan.operations = operations(config, &plan, generate, &mut Rng::new(seed, "operations"));
+    plan.actions = actions(config, &plan, &mut Rng::new(seed, "actions"));
+    plan
+}
+
+fn faults(config: &Config, plan: &Plan, rng: &mut Rng) -> Vec<Fault> {
+    let all = config.fault_kinds();
+    if all.is_empty() || rng.percent(3) {
+        return Vec::new();
+    }
+    let count = rng.spread(1, all.len() as u64);
+    let kinds = rng.subset(&all, count as usize);
+    let mut faults: Vec<Fault> =
+        (0..rng.spread(2, FAULTS_MAX)).map(|_| fault(rng.pick(&kinds), plan, rng)).collect();
+    faults.sort_by_key(|fault| fault.at_ms);
+    faults
+}
+
+fn fault(kind: FaultKind, plan: &Plan, rng: &mut Rng) -> Fault {
+    let nodes = plan.nodes();
+    let count = match kind {
+        FaultKind::Link => 2,
+        _ if rng.percent(60) => 1,
+        // A partition needs two sides.
+        FaultKind::Partition => 1 + rng.below(nodes.len() as u64 / 2),
+        _ => 1 + rng.below(nodes.len() as u64),
+    };
+    let phase_ms = plan.fault_phase_ms;
+    let amount = match kind {
+        FaultKind::Delay => rng.spread(phase_ms / 500, phase_ms / 4) as i64,
+        FaultKind::Loss | FaultKind::Duplicate => rng.spread(5, 80) as i64,
+        FaultKind::Drift => rng.pick(&[25, 50, 90, 110, 200, 400]),
+        FaultKind::Jump => rng.spread(10, 100_000) as i64 * rng.pick(&[-1, 1]),
+        _ => 0,
+    };
+    Fault {
+        kind,
+        at_ms: rng.below(phase_ms),
+        duration_ms: rng.spread(phase_ms / 64, phase_ms),
+        nodes: rng.subset(&nodes, count as usize),
+        hits_leader: rng.percent(40),
+        amount,
+    }
+}
+
+fn operations(config: &Config, plan: &Plan, generate: Generate, rng: &mut Rng) -> Vec<Operation> {
+    if config.operations_max == 0 {
+        return Vec::new();
+    }
+    let (phase_us, burst_percent) = (plan.fault_phase_ms * 1_000, rng.pick(&[0, 30, 70]));
+    let mut at_us = 0;
+    let mut starts: Vec<(bool, u64)> = Vec::new();
+    for _ in 0..rng.spread(config.operations_max / 8, config.operations_max) {
+        at_us =
+            if rng.percent(burst_percent) { at_us + rng.below(plan.latency_us) } else { rng.below(phase_us) };
+        starts.push((false, at_us.min(phase_us - 1)));
+    }
+    starts.extend(
+        (0..FINAL_OPERATIONS * plan.members.len() as u64).map(|_| (true, rng.below(plan.latency_us))),
+    );
+    starts.sort_unstable();
+    let operation = |(id, (is_final, at_us))| {
+        let (client, node) = (1 + rng.below(config.clients), rng.pick(&plan.members));
+        Some(Operation { id, at_us, is_final, client, node, op: generate(rng, id)? })
+    };
+    (1..).zip(starts).filter_map(operation).collect()
+}
+
+fn actions(config: &Config, plan: &Plan, rng: &mut Rng) -> Vec<Action> {
+    let count = if config.actions.is_empty() { 0 } else { rng.below(ACTIONS_MAX + 1) };
+    let action = |_| Action {
+        name: rng.pick(&config.actions),
+        at_ms: rng.below(plan.fault_phase_ms),
+        node: rng.pick(&plan.members),
+        subject: rng.pick(&plan.nodes()),
+    };
+    let mut actions: Vec<Action> = (0..count).map(action).collect();
+    actions.sort_by_key(|action| action.at_ms);
+    actions
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn generated_plans_are_valid_and_use_every_fault_kind() {
+        let mut config = Config::new("test", |_, _| true);
+        (config.sizes, config.spares, config.has_sparse_ids) = (vec![1, 2, 7], 1, true);
+        config.actions.push("add".to_owned());
+        let mut kinds = BTreeSet::new();
+        for seed in 0..500 {
+            config.fault_phase = Duration::from_millis(if seed % 5 == 0 { 1 } else { 5_000 });
+            let plan = plan(&config, |_, id| Some(id.into()), seed);
+            assert_eq!(plan.validate(), Ok(()), "seed {seed}");
+            kinds.extend(plan.faults.iter().map(|fault| fault.kind.id()));
+        }
+        assert_eq!(kinds.len(), FaultKind::ALL.len());
+    }
+}

@@ -1,0 +1,211 @@
+//! Executes the runs of a test, each in its own process.
+
+use std::io::{self, Write};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use eraft_testbed_core::timeline::Page;
+use eraft_testbed_core::trace::Sink;
+use eraft_testbed_core::{Case, RunError, Subject, panics};
+use eraft_testbed_os::ambient;
+use eraft_testbed_os::process::{self, Ended, Worker};
+use serde::{Deserialize, Serialize};
+
+use crate::config::Config;
+use crate::drawing::Drawing;
+use crate::observer::Observer;
+use crate::outcome::{Outcome, violation};
+use crate::plan::Plan;
+use crate::swarm::{self, Generate};
+use crate::{Rng, Workload, story};
+
+/// The variable that makes the test binary a worker. Its value is the name of the test.
+pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
+/// The variable that overrides [`RUN_SECONDS_MAX`].
+const TIMEOUT_VARIABLE: &str = "ERAFT_TESTBED_TIMEOUT";
+/// The real time after which a run counts as stuck.
+const RUN_SECONDS_MAX: u32 = 60;
+const STACK_BYTES: usize = 16 << 20;
+
+/// Runs a case in the current process. An error is a failure of the testbed, not of the tested code.
+type Engine = dyn Fn(&Config, &Case<Plan>, Observer) -> Result<Observer, String> + Send + Sync;
+
+/// A complete test, for [`main`](crate::main). Create it from a [`Sim`](crate::Sim) with `into`.
+pub struct Test {
+    pub(crate) config: Config,
+    generate: Generate,
+    /// Checks that a stored operation belongs to the workload.
+    validate: fn(&serde_json::Value) -> serde_json::Result<()>,
+    engine: Box<Engine>,
+    idle_workers: Mutex<Vec<Worker>>,
+    /// Whether the tested code's standard output and error are shown.
+    shows_output: AtomicBool,
+}
+
+/// The additional result that a run returns in [`Outcome::attachment`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Attachment {
+    None,
+    Trace,
+    /// The timeline, with the commands that reproduce the run.
+    Timeline(Vec<String>),
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Test {
+    pub(crate) fn new<W: Workload>(
+        config: Config,
+        engine: impl Fn(&Config, &Case<Plan>, Observer) -> Result<Observer, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            config,
+            generate: |rng, id| {
+                W::generate(rng, id)
+                    .map(|op| serde_json::to_value(op).expect("an operation converts to JSON"))
+            },
+            validate: |op| W::Op::deserialize(op).map(drop),
+            engine: Box::new(engine),
+            idle_workers: Mutex::default(),
+            shows_output: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn show_output(&self) {
+        self.shows_output.store(true, Ordering::Relaxed);
+    }
+
+    /// Generates the case of a seed.
+    pub(crate) fn case(&self, seed: u64) -> Case<Plan> {
+        Case { seed, plan: swarm::plan(&self.config, self.generate, seed) }
+    }
+
+    /// Checks a plan that was read from a file.
+    pub(crate) fn validate(&self, plan: &Plan) -> Result<(), String> {
+        plan.validate()?;
+        plan.operations.iter().enumerate().try_for_each(|(place, operation)| {
+            (self.validate)(&operation.op).map_err(|error| {
+                format!("operations[{place}] does not belong to this test's workload: {error}")
+            })
+        })
+    }
+
+    /// Runs a case in a new process.
+    pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
+        let failed = |error: &dyn std::fmt::Display| RunError::Internal(format!("worker process: {error}"));
+        let seconds = std::env::var(TIMEOUT_VARIABLE)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(RUN_SECONDS_MAX);
+        let request = serde_json::to_vec(&(case, attachment)).map_err(|error| failed(&error))?;
+        let idle = lock(&self.idle_workers).pop();
+        let mut worker = idle.map_or_else(|| self.spawn_worker(), Ok).map_err(|error| failed(&error))?;
+        let ended = worker.run(&request, seconds).map_err(|error| failed(&error))?;
+        let mut outcome = match &ended.response {
+            Some(response) => {
+                let result: Result<Outcome, String> =
+                    bincode::deserialize(response).map_err(|error| failed(&error))?;
+                result.map_err(RunError::Internal)?
+            }
+            None => died(&ended, seconds),
+        };
+        if ended.response.is_some() && ended.status.success() {
+            lock(&self.idle_workers).push(worker);
+        }
+        outcome.core_seconds = ended.cpu.as_secs_f64();
+        Ok(outcome)
+    }
+
+    fn spawn_worker(&self) -> io::Result<Worker> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.env(WORKER_VARIABLE, &self.config.name);
+        if !self.shows_output.load(Ordering::Relaxed) {
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+        }
+        Worker::spawn(command)
+    }
+
+    /// The main function of a worker.
+    pub(crate) fn serve(&self) -> io::Result<()> {
+        process::serve(|request, responder| {
+            let Ok((case, attachment)) = serde_json::from_slice::<(Case<Plan>, Attachment)>(&request) else {
+                return;
+            };
+            ambient::simulate(Rng::new(case.seed, "entropy").bits());
+            // A new thread has new thread-local state, such as the keys of `HashMap`, which it draws from the seed.
+            std::thread::scope(|scope| {
+                let run = || {
+                    let result = panics::catch(|| self.simulate(&case, attachment));
+                    let result = result
+                        .unwrap_or_else(|panic| Err(format!("{} at {}", panic.message, panic.location)));
+                    responder.finish(&bincode::serialize(&result).unwrap_or_default())
+                };
+                let _ = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped::<_, ()>(scope, run);
+            });
+        })
+    }
+
+    fn simulate(&self, case: &Case<Plan>, attachment: Attachment) -> Result<Outcome, String> {
+        let trace = SharedBuffer::default();
+        let sink = matches!(attachment, Attachment::Trace).then(|| Box::new(trace.clone()) as Sink);
+        let drawing = matches!(attachment, Attachment::Timeline(_)).then(|| Drawing::new(&case.plan));
+        let mut observer =
+            (self.engine)(&self.config, case, Observer::new(&self.config, &case.plan, sink, drawing))?;
+        let mut outcome = observer.finish();
+        outcome.attachment = std::mem::take(&mut lock(&trace.0));
+        if let (Attachment::Timeline(again), Some(drawing)) = (attachment, observer.drawing) {
+            let mut page = Page::default();
+            page.title = format!("{}, seed {}", self.config.name, case.seed);
+            (page.violation, page.story, page.again) =
+                (outcome.violation.clone(), story::of(&case.plan, &outcome), again);
+            outcome.attachment = drawing.render(page, observer.now, &self.config.leader_label).into_bytes();
+        }
+        Ok(outcome)
+    }
+}
+
+/// The outcome of a run whose process ended without a response.
+fn died(ended: &Ended, seconds: u32) -> Outcome {
+    let violation = if ended.is_timed_out() {
+        let message = format!(
+            "the run did not finish within {seconds} s of real time; look for an endless loop, or raise {TIMEOUT_VARIABLE}"
+        );
+        violation("stuck", "", message)
+    } else {
+        let status = ended.status.to_string();
+        violation(
+            "process",
+            &status,
+            format!("the process of the run ended with {status}; `replay` shows its output"),
+        )
+    };
+    Outcome { violation: Some(violation), ..Outcome::default() }
+}
+
+/// A test as the subject of the general tools. The wrapper keeps plans and outcomes out of the public API.
+pub(crate) struct AsSubject<'a>(pub &'a Test);
+
+impl Subject for AsSubject<'_> {
+    type Plan = Plan;
+    type Outcome = Outcome;
+
+    fn run(&self, case: &Case<Plan>) -> Result<Outcome, RunError> {
+        self.0.execute(case, &Attachment::None)
+    }
+}
+
+#[derive(Clone, Default)]
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
+
+impl Write for SharedBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        lock(&self.0).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

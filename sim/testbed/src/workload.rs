@@ -1,0 +1,81 @@
+//! The interface for client operations and the check of their history.
+
+use std::fmt::Debug;
+
+use eraft_checker::{HistoryBuilder, Interval, Model, Options, Report, Verdict};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{RequestId, Rng};
+
+/// The step budget of a linearizability check. A history that needs more is reported as undecided.
+const STEPS_MAX: u64 = 2_000_000;
+
+/// The operations that clients send. [`workloads`](crate::workloads) has some that are ready to use.
+pub trait Workload: Sized + 'static {
+    /// A request. Artifacts store it as JSON.
+    type Op: Clone + Debug + Send + Serialize + DeserializeOwned;
+    /// A result.
+    type Ret: Clone + Debug + Send;
+
+    /// Generates an operation, or `None` to leave it out. `id` is unique within a run, so it makes a good value to write.
+    fn generate(rng: &mut Rng, id: RequestId) -> Option<Self::Op>;
+
+    /// Checks the history at the end of a run, usually with [`History::linearizable`]. By default, nothing is checked.
+    fn check(_history: &History<Self>) -> Option<Checked> {
+        None
+    }
+}
+
+/// An event of a history.
+#[derive(Debug)]
+pub(crate) enum Event<W: Workload> {
+    Invoke(W::Op),
+    Ok(W::Op, W::Ret),
+    /// The operation has had no effect.
+    Fail,
+}
+
+/// The operations of a run with their results. An operation without a result may take effect at any later time.
+pub struct History<W: Workload> {
+    /// The operation, the time in nanoseconds, and the event.
+    pub(crate) events: Vec<(RequestId, u64, Event<W>)>,
+    /// Whether the run is being drawn.
+    pub(crate) wants_intervals: bool,
+}
+
+/// The result of checking a history.
+#[derive(Debug)]
+pub struct Checked {
+    pub(crate) report: Report,
+    pub(crate) intervals: Vec<Interval>,
+}
+
+impl<W: Workload> History<W> {
+    /// Checks linearizability with any of the [checker's models](crate::checker::models), or your own. `op` and `ret`
+    /// convert requests and results to the model's types.
+    pub fn linearizable<M: Model>(
+        &self,
+        model: &M,
+        op: impl Fn(&W::Op) -> M::Op,
+        ret: impl Fn(&W::Op, &W::Ret) -> M::Ret,
+    ) -> Checked {
+        let mut builder = HistoryBuilder::new();
+        for (id, at, event) in &self.events {
+            let added = match event {
+                Event::Invoke(request) => builder.invoke(*id, op(request), 0, Some(*at)),
+                Event::Ok(request, result) => builder.ok(*id, ret(request, result), None, 0, Some(*at)),
+                Event::Fail => builder.fail(*id, 0, Some(*at)),
+            };
+            added.expect("each operation is its own process, which starts once and ends at most once");
+        }
+        let history = builder.finish();
+        let options = Options { steps_max: STEPS_MAX, confirm: false, ..Options::default() };
+        let report = eraft_checker::check(model, &history, &options);
+        let intervals = match self.wants_intervals || report.verdict == Verdict::Violation {
+            true => eraft_checker::intervals(model, &history, &report, &options),
+            false => Vec::new(),
+        };
+        Checked { report, intervals }
+    }
+}
