@@ -68,11 +68,17 @@ impl Config {
         }
     }
 
+    pub fn set_sizes(&mut self, sizes: impl crate::Sizes) {
+        self.sizes = sizes.list();
+        self.sizes.sort_unstable();
+    }
+
     /// The faults that plans may contain.
     pub fn fault_kinds(&self) -> Vec<FaultKind> {
         let is_selected = |kind: &FaultKind| match &self.fault_patterns {
             Some(patterns) => patterns.iter().any(|pattern| kind.matches(pattern)),
-            None => true,
+            // Few systems promise to survive these.
+            None => !matches!(kind, FaultKind::DiskFull | FaultKind::DiskError | FaultKind::Move),
         };
         self.supported().filter(is_selected).collect()
     }
@@ -90,6 +96,9 @@ impl Config {
     pub fn validate(&self) -> Result<(), String> {
         use crate::plan::{DURATION_MAX, NODES_MAX, OPERATIONS_MAX};
         let largest = self.sizes.last().map(|size| size.saturating_add(self.spares));
+        if self.sizes.is_empty() {
+            return Err("it has no nodes; call `nodes`".to_owned());
+        }
         if self.sizes.contains(&0) || largest.is_none_or(|largest| largest > NODES_MAX) {
             return Err(format!(
                 "nodes({:?}): use sizes from 1 to {NODES_MAX}, including spares",

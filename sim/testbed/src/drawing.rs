@@ -72,7 +72,7 @@ impl Drawing {
 
     pub fn fault(&mut self, now: u64, place: usize, kind: FaultKind, nodes: &[NodeId], text: &str) {
         // The downtime of a node is drawn separately.
-        if !matches!(kind, FaultKind::Crash | FaultKind::Kill) {
+        if !matches!(kind, FaultKind::Crash | FaultKind::Kill | FaultKind::Move) {
             let names: Vec<String> = nodes.iter().copied().map(name).collect();
             let lanes: Vec<&str> = names.iter().map(String::as_str).collect();
             self.scene.begin(now / 1_000, &lanes, kind.id(), &format!("fault {place}"), text);

@@ -115,7 +115,7 @@ impl<'a> Faults<'a> {
     }
 
     pub fn is_down(&self, node: NodeId) -> bool {
-        self.has_no_power(node) || self.has(FaultKind::Kill, node)
+        self.has_no_power(node) || self.has(FaultKind::Kill, node) || self.has(FaultKind::Move, node)
     }
 
     /// The rate of a node's clock in percent, and the offset of its wall clock in nanoseconds.

@@ -4,6 +4,8 @@
 //! such nodes under faults that it generates from seeds, and checks each run. It can replay a failed run exactly, shrink it to
 //! a few faults and operations, and render it as a timeline.
 //!
+//! With the feature `tokio`, `Sim::tokio` tests unmodified services in the same way.
+//!
 //! The test needs its own `main`, because each run gets a process:
 //!
 //! ```toml
@@ -64,6 +66,8 @@ mod outcome;
 mod plan;
 mod protocol;
 mod rng;
+#[cfg(feature = "tokio")]
+mod service;
 mod shrink;
 mod sim;
 mod story;
@@ -79,7 +83,9 @@ pub use eraft_checker as checker;
 pub use eraft_testbed_core as tools;
 pub use protocol::{Disk, Op, Out, Protocol, Ret, SansIo, Start};
 pub use rng::Rng;
-pub use sim::Sim;
+#[cfg(feature = "tokio")]
+pub use service::{Call, Client, Error, Node, Rejected, Tokio};
+pub use sim::{Sim, Sizes};
 pub use system::Test;
 pub use workload::{Checked, History, Workload};
 

@@ -103,6 +103,11 @@ fault_kinds! {
     Reset = "net.reset",
     Drift = "clock.drift",
     Jump = "clock.jump",
+    DiskSlow = "disk.slow",
+    DiskFull = "disk.full",
+    DiskError = "disk.error",
+    DnsSlow = "dns.slow",
+    Move = "dns.move",
 }
 
 impl FaultKind {
@@ -150,7 +155,11 @@ impl Plan {
             !is_time(action.at_ms) || !distinct.contains(&action.node) || !distinct.contains(&action.subject)
         };
         wrong("actions", self.actions.iter().position(is_invalid), why)?;
-        let is_invalid = |it: &Operation| !is_time(it.at_us / 1_000) || !distinct.contains(&it.node);
+        let is_invalid = |it: &Operation| {
+            !is_time(it.at_us / 1_000)
+                || !distinct.contains(&it.node)
+                || !(1..=NODES_MAX as u64).contains(&it.client)
+        };
         wrong("operations", self.operations.iter().position(is_invalid), why)?;
         let mut ids = BTreeSet::new();
         wrong("operations", self.operations.iter().position(|it| !ids.insert(it.id)), "repeats an ID")

@@ -7,7 +7,31 @@ use crate::config::Config;
 use crate::oracles::Oracle;
 use crate::system::Test;
 
-/// The description of a test. Start with [`Sim::protocol`], and end with [`Sim::main`].
+/// The possible numbers of members: `3`, `[3, 5]` or `3..=7`. Each run uses one of them.
+pub trait Sizes {
+    /// Lists the numbers.
+    fn list(self) -> Vec<usize>;
+}
+
+impl Sizes for usize {
+    fn list(self) -> Vec<usize> {
+        vec![self]
+    }
+}
+
+impl<const N: usize> Sizes for [usize; N] {
+    fn list(self) -> Vec<usize> {
+        self.to_vec()
+    }
+}
+
+impl Sizes for std::ops::RangeInclusive<usize> {
+    fn list(self) -> Vec<usize> {
+        self.take(crate::plan::NODES_MAX + 1).collect()
+    }
+}
+
+/// The description of a test. Start with [`Sim::protocol`] or `Sim::tokio`, and end with [`Sim::main`].
 ///
 /// A run has three phases. In the *fault phase*, clients send operations while faults come and go. In the *calm phase*, all
 /// nodes run, the network is healthy, and no operation starts. Then the clients send a burst of *final operations*.
@@ -18,13 +42,6 @@ pub struct Sim<Kind> {
 }
 
 impl<Kind> Sim<Kind> {
-    /// Sets the possible numbers of members. Each run uses one of them. The default is 3 or 5.
-    pub fn nodes(mut self, sizes: impl IntoIterator<Item = usize>) -> Self {
-        self.config.sizes = sizes.into_iter().collect();
-        self.config.sizes.sort_unstable();
-        self
-    }
-
     /// Adds nodes that run but are not initial members, for membership changes.
     pub fn spares(mut self, count: usize) -> Self {
         self.config.spares = count;
@@ -37,7 +54,8 @@ impl<Kind> Sim<Kind> {
         self
     }
 
-    /// Restricts the faults to those that match a pattern, such as `"node.crash"` or `"net.*"`. By default, all are enabled.
+    /// Restricts the faults to those that match a pattern, such as `"node.crash"` or `"net.*"`. By default, all are
+    /// enabled except `disk.full`, `disk.error` and `dns.move`.
     pub fn faults<'a>(mut self, patterns: impl IntoIterator<Item = &'a str>) -> Self {
         self.config.fault_patterns = Some(patterns.into_iter().map(str::to_owned).collect());
         self

@@ -31,6 +31,11 @@ pub(crate) fn fault(fault: &Fault, nodes: &[NodeId]) -> String {
         FaultKind::Reset => format!("reset the connections of {who}"),
         FaultKind::Drift => format!("run the clock of {who} at {amount}% of its speed"),
         FaultKind::Jump => format!("shift the wall clock of {who} by {amount} ms"),
+        FaultKind::DiskSlow => format!("delay each sync of {who} by up to {amount} ms"),
+        FaultKind::DiskFull => format!("fill the disk of {who}"),
+        FaultKind::DiskError => format!("fail {amount}% of the writes and syncs of {who}"),
+        FaultKind::DnsSlow => format!("delay each name lookup of {who} by {amount} ms"),
+        FaultKind::Move => format!("kill {who} and change its IP address"),
     }
 }
 

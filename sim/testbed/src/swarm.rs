@@ -64,8 +64,10 @@ fn fault(kind: FaultKind, plan: &Plan, rng: &mut Rng) -> Fault {
     };
     let phase_ms = plan.fault_phase_ms;
     let amount = match kind {
-        FaultKind::Delay => rng.spread(phase_ms / 500, phase_ms / 4) as i64,
-        FaultKind::Loss | FaultKind::Duplicate => rng.spread(5, 80) as i64,
+        FaultKind::Delay | FaultKind::DiskSlow | FaultKind::DnsSlow => {
+            rng.spread(phase_ms / 500, phase_ms / 4) as i64
+        }
+        FaultKind::Loss | FaultKind::Duplicate | FaultKind::DiskError => rng.spread(5, 80) as i64,
         FaultKind::Drift => rng.pick(&[25, 50, 90, 110, 200, 400]),
         FaultKind::Jump => rng.spread(10, 100_000) as i64 * rng.pick(&[-1, 1]),
         _ => 0,
@@ -127,7 +129,7 @@ mod tests {
     fn generated_plans_are_valid_and_use_every_fault_kind() {
         let mut config = Config::new("test", |_, _| true);
         (config.sizes, config.spares, config.has_sparse_ids) = (vec![1, 2, 7], 1, true);
-        config.actions.push("add".to_owned());
+        (config.actions, config.fault_patterns) = (vec!["add".to_owned()], Some(vec!["*".to_owned()]));
         let mut kinds = BTreeSet::new();
         for seed in 0..500 {
             config.fault_phase = Duration::from_millis(if seed % 5 == 0 { 1 } else { 5_000 });

@@ -26,7 +26,6 @@ pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
 const TIMEOUT_VARIABLE: &str = "ERAFT_TESTBED_TIMEOUT";
 /// The real time after which a run counts as stuck.
 const RUN_SECONDS_MAX: u32 = 60;
-const STACK_BYTES: usize = 16 << 20;
 
 /// Runs a case in the current process. An error is a failure of the testbed, not of the tested code.
 type Engine = dyn Fn(&Config, &Case<Plan>, Observer) -> Result<Observer, String> + Send + Sync;
@@ -135,16 +134,10 @@ impl Test {
                 return;
             };
             ambient::simulate(Rng::new(case.seed, "entropy").bits());
-            // A new thread has new thread-local state, such as the keys of `HashMap`, which it draws from the seed.
-            std::thread::scope(|scope| {
-                let run = || {
-                    let result = panics::catch(|| self.simulate(&case, attachment));
-                    let result = result
-                        .unwrap_or_else(|panic| Err(format!("{} at {}", panic.message, panic.location)));
-                    responder.finish(&bincode::serialize(&result).unwrap_or_default())
-                };
-                let _ = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped::<_, ()>(scope, run);
-            });
+            let result = panics::catch(|| self.simulate(&case, attachment));
+            let result =
+                result.unwrap_or_else(|panic| Err(format!("{} at {}", panic.message, panic.location)));
+            responder.finish(&bincode::serialize(&result).unwrap_or_default())
         })
     }
 

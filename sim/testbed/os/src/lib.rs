@@ -1,11 +1,17 @@
-//! The part of `eraft-testbed` that needs `unsafe`: a process for each run, and libc functions that return simulated time and
-//! entropy. Use it through `eraft-testbed`; its interface is not stable.
+//! The part of `eraft-testbed` that needs `unsafe`: a process for each run, libc functions that return simulated time and
+//! entropy, and a simulated kernel. Use it through `eraft-testbed`; its interface is not stable.
 //!
 //! A binary that links this crate defines `getrandom`, `clock_gettime` and a few more libc functions itself. They behave as
 //! usual, except in the process of a run. madsim defines the same functions, so a binary cannot link both.
 
 pub mod ambient;
 pub mod clock;
+#[cfg(all(feature = "kernel", target_os = "linux", target_env = "gnu", target_arch = "x86_64"))]
+pub mod kernel;
+#[cfg(all(feature = "kernel", not(all(target_os = "linux", target_env = "gnu", target_arch = "x86_64"))))]
+compile_error!(
+    "the `tokio` feature of eraft-testbed needs Linux with glibc on x86-64; sans-IO tests work without it"
+);
 #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod overrides;
 pub mod process;

@@ -8,12 +8,17 @@ use crate::{ambient, raw};
 
 const NANOS: u64 = 1_000_000_000;
 
-/// Executes a system call, in the simulation if it is about time or entropy.
+/// Executes a system call, in the simulation if there is one.
 ///
 /// # Safety
 ///
 /// The arguments must be valid for the call.
 unsafe fn call(number: i64, arguments: [usize; 6]) -> isize {
+    #[cfg(feature = "kernel")]
+    if crate::kernel::is_booted() {
+        // SAFETY: The caller guarantees the arguments.
+        return raw::with_errno(unsafe { crate::kernel::system_call(number, arguments, 0) });
+    }
     if ambient::is_simulated() {
         // SAFETY: The caller guarantees the arguments.
         if let Some(result) = unsafe { ambient_call(number, arguments) } {
@@ -114,4 +119,31 @@ unsafe extern "C" fn time(copy: *mut time_t) -> time_t {
         unsafe { copy.write(seconds) };
     }
     seconds
+}
+
+/// Defines libc functions that only make a system call. The seccomp filter would trap these calls as well, but a signal costs
+/// more than the rest of a simulated call.
+#[cfg(feature = "kernel")]
+macro_rules! frequent_calls {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty = $number:ident;)*) => {$(
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name($($argument: $type),*) -> $result {
+            let (mut arguments, given) = ([0; 6], [$($argument as usize),*]);
+            arguments[..given.len()].copy_from_slice(&given);
+            // SAFETY: The system call has the same contract.
+            unsafe { call(libc::$number, arguments) as $result }
+        }
+    )*};
+}
+
+#[cfg(feature = "kernel")]
+frequent_calls! {
+    epoll_wait(epoll: c_int, events: *mut c_void, capacity: c_int, timeout: c_int) -> c_int = SYS_epoll_wait;
+    read(descriptor: c_int, buffer: *mut c_void, length: usize) -> isize = SYS_read;
+    write(descriptor: c_int, buffer: *const c_void, length: usize) -> isize = SYS_write;
+    writev(descriptor: c_int, buffers: *const c_void, count: c_int) -> isize = SYS_writev;
+    recv(socket: c_int, buffer: *mut c_void, length: usize, flags: c_int) -> isize = SYS_recvfrom;
+    send(socket: c_int, buffer: *const c_void, length: usize, flags: c_int) -> isize = SYS_sendto;
+    recvfrom(socket: c_int, buffer: *mut c_void, length: usize, flags: c_int, from: *mut c_void, size: *mut c_uint) -> isize = SYS_recvfrom;
+    sendto(socket: c_int, buffer: *const c_void, length: usize, flags: c_int, to: *const c_void, size: c_uint) -> isize = SYS_sendto;
 }

@@ -1,35 +1,51 @@
 //! Real system calls, which bypass the overridden libc functions.
 
-use std::arch::asm;
-
 /// Makes a system call. Returns its result, or a negated error code.
 ///
 /// # Safety
 ///
 /// The arguments must be valid for the call.
-#[inline(never)]
-pub(crate) unsafe fn syscall(number: i64, [a, b, c, d, e, f]: [usize; 6]) -> isize {
-    let result;
-    // SAFETY: This is the kernel's calling convention, and the caller guarantees the arguments.
-    unsafe {
-        #[cfg(target_arch = "x86_64")]
-        asm!(
-            "syscall",
-            inlateout("rax") number as isize => result,
-            in("rdi") a, in("rsi") b, in("rdx") c, in("r10") d, in("r8") e, in("r9") f,
-            lateout("rcx") _, lateout("r11") _,
-            options(nostack),
-        );
-        #[cfg(target_arch = "aarch64")]
-        asm!(
-            "svc 0",
-            in("x8") number,
-            inlateout("x0") a as isize => result,
-            in("x1") b, in("x2") c, in("x3") d, in("x4") e, in("x5") f,
-            options(nostack),
-        );
-    }
-    result
+#[inline]
+pub(crate) unsafe fn syscall(number: i64, arguments: [usize; 6]) -> isize {
+    // SAFETY: The caller guarantees the arguments.
+    unsafe { stub(number, &arguments) }
+}
+
+#[cfg(target_arch = "x86_64")]
+#[unsafe(naked)]
+unsafe extern "C" fn stub(number: i64, arguments: &[usize; 6]) -> isize {
+    std::arch::naked_asm!(
+        "2:",
+        "mov rax, rdi", "mov rdi, [rsi]", "mov rdx, [rsi + 16]", "mov r10, [rsi + 24]", "mov r8, [rsi + 32]",
+        "mov r9, [rsi + 40]", "mov rsi, [rsi + 8]",
+        ".org 2b + {offset} - 2, 0x90",
+        "syscall",
+        "ret",
+        offset = const RETURN_OFFSET,
+    )
+}
+
+/// The offset in [`stub`] of the instruction after `syscall`.
+#[cfg(target_arch = "x86_64")]
+const RETURN_OFFSET: usize = 32;
+
+/// The address after the only `syscall` instruction that the seccomp filter lets through.
+#[cfg(all(feature = "kernel", target_arch = "x86_64"))]
+pub(crate) fn return_address() -> usize {
+    stub as *const () as usize + RETURN_OFFSET
+}
+
+#[cfg(target_arch = "aarch64")]
+#[unsafe(naked)]
+unsafe extern "C" fn stub(number: i64, arguments: &[usize; 6]) -> isize {
+    std::arch::naked_asm!(
+        "mov x8, x0",
+        "ldp x2, x3, [x1, 16]",
+        "ldp x4, x5, [x1, 32]",
+        "ldp x0, x1, [x1]",
+        "svc 0",
+        "ret"
+    )
 }
 
 /// Converts the result of a system call to libc's convention: -1, with the error code in `errno`.

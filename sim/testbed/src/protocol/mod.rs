@@ -16,6 +16,8 @@ use crate::plan::FaultKind;
 use crate::system::Test;
 use crate::{NodeId, RequestId, Sim, Workload};
 
+const STACK_BYTES: usize = 16 << 20;
+
 /// The request type of a protocol's workload.
 pub type Op<P> = <<P as Protocol>::Workload as Workload>::Op;
 /// The result type of a protocol's workload.
@@ -167,6 +169,11 @@ fn supports(config: &Config, kind: FaultKind) -> bool {
     match kind {
         FaultKind::Loss | FaultKind::Duplicate => config.network == Network::Datagrams,
         FaultKind::Reset => config.network == Network::Streams,
+        FaultKind::DiskSlow
+        | FaultKind::DiskFull
+        | FaultKind::DiskError
+        | FaultKind::DnsSlow
+        | FaultKind::Move => false,
         _ => true,
     }
 }
@@ -179,6 +186,12 @@ impl Sim<()> {
 }
 
 impl<P: Protocol> Sim<SansIo<P>> {
+    /// Sets the possible numbers of members. The default is 3 or 5.
+    pub fn nodes(mut self, sizes: impl crate::Sizes) -> Self {
+        self.config.set_sizes(sizes);
+        self
+    }
+
     /// Declares the guarantees of the network. The default is [`Network::Datagrams`].
     pub fn network(mut self, network: Network) -> Self {
         self.config.network = network;
@@ -206,7 +219,15 @@ impl<P: Protocol> From<Sim<SansIo<P>>> for Test {
     fn from(sim: Sim<SansIo<P>>) -> Self {
         let invariants = sim.kind.invariants;
         Test::new::<P::Workload>(sim.config, move |config, case, observer| {
-            Ok(engine::run(config, case, &invariants, observer))
+            // A new thread has new thread-local state, such as the keys of `HashMap`, which it takes from the seed.
+            std::thread::scope(|scope| {
+                let run = || engine::run(config, case, &invariants, observer);
+                let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, run);
+                thread
+                    .map_err(|error| error.to_string())?
+                    .join()
+                    .map_err(|_| "the event loop panicked".to_owned())
+            })
         })
     }
 }

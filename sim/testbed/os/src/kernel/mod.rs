@@ -1,0 +1,205 @@
+//! A simulated Linux kernel, on which unmodified programs run deterministically.
+//!
+//! Each *host* has threads, clocks, entropy, a disk and a network address. Their code runs natively, and their system calls are
+//! answered here: a seccomp filter traps every call that does not manage anonymous memory, and a few frequent libc functions
+//! are overridden to save the trap. A call that is not implemented halts the run.
+//!
+//! # Safety argument
+//!
+//! - **One thread.** The process has a single kernel thread, which [`Kernel::boot`] checks. Its own code is the *driver*.
+//!   `clone` is simulated, so every other thread is a coroutine on that kernel thread. libc still allocates its stack and its
+//!   thread-local storage, and `context::switch` exchanges the stack pointer and the thread pointer together. To the program,
+//!   these are ordinary threads that happen to never run at the same time, and that are only suspended inside system calls.
+//! - **The kernel's state** is reached only through `entry::with`, which refuses to nest. No borrow lives across a switch.
+//! - **Pointers in system calls** are used as the real kernel would use them, through `memory::Memory`. Making a system call
+//!   is `unsafe`, so its caller has already vouched for them.
+//! - **The signal handler** runs only for `SIGSYS`, which is raised synchronously by a system call. It may therefore allocate,
+//!   unless the allocator itself made the call. The allocator's calls are not trapped, and `boot` turns off those that would be.
+//! - **A crash** never resumes the host's threads and never frees their stacks, so it cannot invalidate a borrow. It is
+//!   indistinguishable from threads that stay blocked.
+
+mod calls;
+mod context;
+mod descriptors;
+mod disk;
+mod entry;
+mod epoll;
+mod files;
+mod memory;
+mod network;
+mod resolver;
+mod scheduler;
+mod sockets;
+mod state;
+mod tcp;
+mod trap;
+mod udp;
+
+use std::io;
+use std::marker::PhantomData;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+pub(crate) use entry::{is_booted, system_call};
+
+/// The position of a host, in the order in which hosts were added.
+pub type Host = usize;
+
+/// The condition of one direction between two hosts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Link {
+    /// Packets are dropped silently. TCP delivers its data once the link is open again.
+    pub is_blocked: bool,
+    /// TCP connections are reset.
+    pub is_reset: bool,
+    /// The smallest latency and the largest addition to it, in nanoseconds.
+    pub latency: (u64, u64),
+    /// The share of lost packets. TCP retransmits them.
+    pub loss_percent: u64,
+    /// The share of duplicated UDP datagrams.
+    pub duplicate_percent: u64,
+}
+
+/// The faults of a running host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Conditions {
+    /// Its threads do not run.
+    pub is_paused: bool,
+    /// The rate of its clock in percent, and the offset of its wall clock in nanoseconds, unless they are normal.
+    pub clock: Option<(u64, i64)>,
+    /// The next `fsync` ends in [`Halt::AtSync`].
+    pub halts_at_sync: bool,
+    /// Files cannot grow.
+    pub is_disk_full: bool,
+    /// The share of writes and syncs that fail with `EIO`.
+    pub disk_error_percent: u64,
+    /// The largest additional duration of a sync, in nanoseconds.
+    pub sync_delay: u64,
+    /// The additional duration of a name lookup, in nanoseconds.
+    pub lookup_delay: u64,
+}
+
+/// An event that the kernel reports to its tracer.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// A host has sent data over TCP or UDP.
+    Sent(Host, &'a [u8]),
+    /// A packet has arrived or was lost. Without `data`, it is a TCP reset.
+    #[allow(missing_docs, reason = "the fields explain themselves")]
+    Packet { from: Host, to: Host, sent: u64, is_delivered: bool, data: Option<&'a [u8]> },
+    /// A sync that began at the given time has completed.
+    Synced(Host, u64),
+    /// A host's disk has returned an injected error.
+    DiskError(Host, io::ErrorKind),
+}
+
+/// Receives each event with its time. It returns true to end [`Kernel::run_until`] early.
+pub type Tracer = Box<dyn FnMut(u64, Event<'_>) -> bool>;
+
+/// Why [`Kernel::run_until`] has returned early.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// The tracer or [`interrupt`] has asked for it.
+    Interrupted,
+    /// A host has begun a sync under [`Conditions::halts_at_sync`]. The sync never completes.
+    AtSync(Host),
+    /// A host has called `exit` with a status, or has aborted.
+    Exited(Host, Option<i32>),
+    /// A host has made a system call that is not simulated.
+    #[allow(missing_docs, reason = "the fields explain themselves")]
+    Unsupported { host: Host, call: String, backtrace: String },
+}
+
+/// The driver's handle to the kernel.
+#[derive(Debug)]
+pub struct Kernel(PhantomData<*mut ()>);
+
+impl Kernel {
+    /// Starts the simulation, which lasts for the rest of the process. The process must have one thread.
+    pub fn boot(seed: u64, tracer: Tracer) -> io::Result<Self> {
+        crate::process::check_single_thread()?;
+        entry::boot(state::State::new(seed, tracer)).map(|()| Self(PhantomData))
+    }
+
+    /// Adds a host whose name resolves to its address.
+    pub fn add_host(&mut self, name: &str) -> Host {
+        entry::with(|state| state.add_host(name))
+    }
+
+    /// Powers a host on, and starts a thread on it.
+    pub fn start(&mut self, host: Host, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        /// The size of the main thread's stack on Linux.
+        const STACK_BYTES: usize = 8 << 20;
+        entry::with(|state| state.power_on(host));
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(main).map(drop)
+    }
+
+    /// Ends all threads of a host without running any of their code, and closes its sockets and files.
+    pub fn kill(&mut self, host: Host) {
+        entry::with(|state| state.stop(host, false));
+    }
+
+    /// Like [`kill`](Self::kill), but peers are not notified, and the disk loses or tears unsynced writes.
+    pub fn cut_power(&mut self, host: Host) {
+        entry::with(|state| state.stop(host, true));
+    }
+
+    /// Gives a stopped host a new address.
+    pub fn change_address(&mut self, host: Host) {
+        entry::with(|state| state.change_address(host));
+    }
+
+    /// Sets the faults of a host.
+    pub fn set_conditions(&mut self, host: Host, conditions: Conditions) {
+        entry::with(|state| state.set_conditions(host, conditions));
+    }
+
+    /// Sets the condition of the direction from one host to another.
+    pub fn set_link(&mut self, from: Host, to: Host, link: Link) {
+        entry::with(|state| state.set_link(from, to, link));
+    }
+
+    /// Runs the hosts until the time `limit`, or until something halts them.
+    pub fn run_until(&mut self, limit: u64) -> Option<Halt> {
+        entry::with(|state| state.limit = limit.max(state.now));
+        entry::reschedule();
+        entry::with(|state| state.halt.take())
+    }
+}
+
+/// The simulated time, in nanoseconds since the boot.
+pub fn now() -> u64 {
+    entry::with(|state| state.now)
+}
+
+/// The host of the calling thread, or `None` for the driver.
+pub fn current_host() -> Option<Host> {
+    entry::try_with(|state| state.is_guest().then(|| state.host())).flatten()
+}
+
+/// The current address of a host.
+pub fn address(host: Host) -> Ipv4Addr {
+    entry::with(|state| state.hosts[host].address)
+}
+
+/// A path to the directory `/data` of a host that is valid on every host, but only until that host stops. A library that keeps
+/// paths or threads in statics, which all hosts share, then cannot confuse two hosts or two processes of one host.
+pub fn data_directory(host: Host) -> PathBuf {
+    entry::with(|state| format!("{}{host}.{}/data", files::MOUNTS, state.hosts[host].generation).into())
+}
+
+/// Makes [`Kernel::run_until`] return when the calling thread next blocks.
+pub fn interrupt() {
+    entry::with(|state| _ = state.halt.get_or_insert(Halt::Interrupted));
+}
+
+/// Ends the process of the calling host with a status. Unlike `std::process::exit`, this runs no exit handlers, which all hosts
+/// share.
+pub fn exit(status: i32) -> ! {
+    entry::halt(Halt::Exited(entry::with(|state| state.host()), Some(status)))
+}
+
+/// Runs `body` with real system calls, for example to read the symbols of a backtrace.
+pub fn unsimulated<T>(body: impl FnOnce() -> T) -> T {
+    entry::unsimulated(body)
+}

@@ -1,0 +1,347 @@
+//! Threads, futexes and timers. One thread runs at a time, and the time advances when none can run.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+use super::Host;
+use super::calls::Call;
+use super::network::Packet;
+use super::state::{Result, State, Stop, errno};
+use crate::ambient;
+
+const DRIVER: usize = 0;
+/// The ID of the first thread, which is also the process ID.
+pub(super) const FIRST_THREAD_ID: usize = 100;
+/// A thread that makes this many system calls at one instant is polling. It then sleeps briefly, so that time can advance.
+const SPINS_MAX: u32 = 20_000;
+const SPIN_SLEEP: u64 = 1_000_000;
+/// Timers further away than this, in nanoseconds, never fire.
+const HORIZON: u64 = 1 << 56;
+
+/// One wait of a thread. It becomes stale when the thread is woken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Waiter(usize, u64);
+
+impl Waiter {
+    pub fn is_same_thread(self, other: Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+struct Thread {
+    host: Host,
+    stack: usize,
+    pointer: usize,
+    is_blocked: bool,
+    has_ended: bool,
+    waits: u64,
+    /// Whether a futex wake has ended the last wait.
+    was_signalled: bool,
+    /// The address that is cleared and woken when the thread exits.
+    clears: usize,
+    /// The last instant at which the thread made a system call, and how many it made then.
+    spins: (u64, u32),
+}
+
+impl Thread {
+    fn new(host: Host, stack: usize, pointer: usize, clears: usize) -> Self {
+        Self {
+            host,
+            stack,
+            pointer,
+            is_blocked: false,
+            has_ended: false,
+            waits: 0,
+            was_signalled: false,
+            clears,
+            spins: (0, 0),
+        }
+    }
+}
+
+pub(super) enum Due {
+    Wake(Waiter),
+    Arrival(Box<Packet>),
+}
+
+/// Ordered so that the earliest timer is the greatest.
+struct Timer {
+    key: (u64, u64),
+    due: Due,
+}
+
+impl Ord for Timer {
+    fn cmp(&self, other: &Self) -> Ordering {
+        other.key.cmp(&self.key)
+    }
+}
+
+impl PartialOrd for Timer {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Timer {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl Eq for Timer {}
+
+#[derive(Default)]
+pub(super) struct Scheduler {
+    threads: Vec<Thread>,
+    current: usize,
+    /// The thread that ran before `current`, until its stack pointer has been stored.
+    suspended: Option<usize>,
+    runnable: Vec<usize>,
+    timers: BinaryHeap<Timer>,
+    timers_added: u64,
+    futexes: BTreeMap<usize, VecDeque<Waiter>>,
+    /// The host of the threads that the driver starts.
+    pub spawns_on: Host,
+}
+
+impl State {
+    pub fn add_driver(&mut self, pointer: usize) {
+        self.scheduler.threads.push(Thread::new(0, 0, pointer, 0));
+    }
+
+    pub fn is_guest(&self) -> bool {
+        self.scheduler.current != DRIVER
+    }
+
+    /// The host of the calling thread.
+    pub fn host(&self) -> Host {
+        if self.is_guest() {
+            self.scheduler.threads[self.scheduler.current].host
+        } else {
+            self.scheduler.spawns_on
+        }
+    }
+
+    pub fn thread_id(&self) -> usize {
+        FIRST_THREAD_ID + self.scheduler.current
+    }
+
+    fn thread(&mut self) -> &mut Thread {
+        &mut self.scheduler.threads[self.scheduler.current]
+    }
+
+    pub fn schedule(&mut self, at: u64, due: Due) {
+        self.scheduler.timers_added += 1;
+        self.scheduler.timers.push(Timer { key: (at, self.scheduler.timers_added), due });
+    }
+
+    /// Chooses the next thread, and fires timers until one can run. Returns its stack and thread pointers, or `None` if the
+    /// calling thread continues. `suspended` is the stack pointer that the last switch has saved.
+    pub fn choose(&mut self, suspended: usize) -> Option<(usize, usize)> {
+        if let Some(thread) = self.scheduler.suspended.take() {
+            self.scheduler.threads[thread].stack = suspended;
+        }
+        if self.is_guest() {
+            self.machine().entropy = ambient::swap_entropy(0);
+        }
+        let next = self.next_thread();
+        let previous = std::mem::replace(&mut self.scheduler.current, next);
+        let thread = &self.scheduler.threads[next];
+        if let Some(machine) = self.hosts.get(thread.host) {
+            ambient::swap_entropy(machine.entropy);
+            ambient::set_time(&machine.clock, self.now);
+        }
+        self.scheduler.suspended = (next != previous).then_some(previous);
+        self.scheduler.suspended.map(|_| (thread.stack, thread.pointer))
+    }
+
+    fn next_thread(&mut self) -> usize {
+        while self.halt.is_none() {
+            let Scheduler { runnable, threads, timers, .. } = &mut self.scheduler;
+            // Hosts take turns in order. Within a host, the seed chooses.
+            let mut hosts = runnable.iter().map(|thread| threads[*thread].host);
+            if let Some(host) = hosts.find(|host| !self.hosts[*host].conditions.is_paused) {
+                let places = || (0..runnable.len()).filter(|place| threads[runnable[*place]].host == host);
+                let count = places().count() as u64;
+                let choice = if count > 1 { self.hosts[host].random.below(count) } else { 0 };
+                let place = places().nth(choice as usize).unwrap_or_default();
+                return runnable.remove(place);
+            }
+            let timer = if timers.peek().is_some_and(|timer| timer.key.0 <= self.limit) {
+                timers.pop()
+            } else {
+                None
+            };
+            self.now = timer.as_ref().map_or(self.limit, |timer| timer.key.0);
+            match timer.map(|timer| timer.due) {
+                Some(Due::Wake(waiter)) => _ = self.wake(waiter),
+                Some(Due::Arrival(packet)) => self.arrive(packet),
+                None => break,
+            }
+        }
+        DRIVER
+    }
+
+    /// Makes a thread runnable. Returns false if the wait is stale.
+    pub fn wake(&mut self, Waiter(number, wait): Waiter) -> bool {
+        let thread = &mut self.scheduler.threads[number];
+        let is_waiting = thread.is_blocked && !thread.has_ended && thread.waits == wait;
+        if is_waiting {
+            thread.is_blocked = false;
+            self.scheduler.runnable.push(number);
+        }
+        is_waiting
+    }
+
+    /// Makes the threads of a host recompute their deadlines, after its clock has changed.
+    pub fn wake_sleepers(&mut self, host: Host) {
+        for number in 1..self.scheduler.threads.len() {
+            let thread = &self.scheduler.threads[number];
+            if thread.host == host {
+                self.wake(Waiter(number, thread.waits));
+            }
+        }
+    }
+
+    /// Blocks the calling thread until it is woken, or until its monotonic clock reaches `deadline`.
+    pub fn block(&mut self, deadline: Option<u64>) -> Waiter {
+        let (current, now, clock) = (self.scheduler.current, self.now, self.machine().clock);
+        let thread = self.thread();
+        (thread.is_blocked, thread.was_signalled, thread.waits) = (true, false, thread.waits + 1);
+        let waiter = Waiter(current, thread.waits);
+        let remaining = deadline.map(|deadline| deadline.saturating_sub(clock.monotonic(now)));
+        if let Some(remaining) = remaining.filter(|remaining| *remaining < HORIZON) {
+            self.schedule(now + clock.true_duration(remaining), Due::Wake(waiter));
+        }
+        waiter
+    }
+
+    /// Gives a call a deadline on its first attempt. Returns whether the deadline has passed.
+    pub fn has_expired(&mut self, call: &mut Call, timeout: Option<u64>) -> bool {
+        let now = self.hosts[self.host()].clock.monotonic(self.now);
+        call.deadline = call.deadline.or(timeout.map(|timeout| now.saturating_add(timeout)));
+        call.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Converts an absolute time of the calling host's wall clock or monotonic clock to a timeout.
+    pub fn until(&self, time: u64, is_wall: bool) -> u64 {
+        let clock = &self.hosts[self.host()].clock;
+        time.saturating_sub(if is_wall { clock.wall(self.now) } else { clock.monotonic(self.now) })
+    }
+
+    /// Returns `Ok` once `duration` has passed since the call first slept.
+    pub fn sleep(&mut self, call: &mut Call, duration: u64) -> Result {
+        if self.has_expired(call, Some(duration)) {
+            return Ok(0);
+        }
+        self.block(call.deadline);
+        Err(Stop::Retry)
+    }
+
+    /// Suspends a thread that keeps making system calls without ever blocking.
+    pub fn limit_spinning(&mut self) -> Result<()> {
+        let now = self.now;
+        let thread = self.thread();
+        thread.spins = (now, if thread.spins.0 == now { thread.spins.1 + 1 } else { 0 });
+        if thread.spins.1 < SPINS_MAX {
+            return Ok(());
+        }
+        let deadline = self.machine().clock.monotonic(now) + SPIN_SLEEP;
+        self.block(Some(deadline));
+        Err(Stop::Retry)
+    }
+
+    /// Returns `result` after the seed has chosen among all runnable threads of the host.
+    pub fn yield_with(&mut self, result: usize) -> Result {
+        if !self.is_guest() || self.scheduler.runnable.is_empty() {
+            return Ok(result);
+        }
+        self.scheduler.runnable.push(self.scheduler.current);
+        Err(Stop::Yield(result))
+    }
+
+    pub fn clone_thread(&mut self, call: &Call) -> Result {
+        let [flags, stack, parent_id, child_id, pointer, _] = call.arguments;
+        let required = libc::CLONE_VM | libc::CLONE_THREAD | libc::CLONE_SETTLS | libc::CLONE_PARENT_SETTID;
+        if flags as i32 & required != required || call.resume == 0 {
+            return Err(Stop::Unsupported);
+        }
+        let (number, host) = (self.scheduler.threads.len(), self.host());
+        self.scheduler.threads.push(Thread::new(
+            host,
+            call.memory.prepare_stack(stack, call.resume),
+            pointer,
+            child_id,
+        ));
+        self.scheduler.runnable.push(number);
+        call.memory.write(parent_id, (FIRST_THREAD_ID + number) as u32);
+        Ok(FIRST_THREAD_ID + number)
+    }
+
+    /// The `exit` of one thread.
+    pub fn exit_thread(&mut self, call: &Call) -> Result {
+        let address = self.thread().clears;
+        call.memory.write(address, 0u32);
+        self.wake_futex(address, usize::MAX);
+        self.end_thread();
+        Err(Stop::Retry)
+    }
+
+    pub fn end_thread(&mut self) {
+        self.thread().has_ended = true;
+    }
+
+    pub fn end_threads(&mut self, host: Host) {
+        let Scheduler { threads, runnable, .. } = &mut self.scheduler;
+        threads[1..].iter_mut().for_each(|thread| thread.has_ended |= thread.host == host);
+        runnable.retain(|thread| !threads[*thread].has_ended);
+    }
+
+    pub fn futex(&mut self, call: &mut Call) -> Result {
+        let [address, operation, value, timeout, ..] = call.arguments;
+        let is_wall = operation as i32 & libc::FUTEX_CLOCK_REALTIME != 0;
+        let timeout = match operation as i32 & !(libc::FUTEX_PRIVATE_FLAG | libc::FUTEX_CLOCK_REALTIME) {
+            libc::FUTEX_WAKE | libc::FUTEX_WAKE_BITSET => {
+                let woken = self.wake_futex(address, value as u32 as usize);
+                return self.yield_with(woken);
+            }
+            _ if !self.is_guest() => return Err(Stop::Real),
+            libc::FUTEX_WAIT => call.memory.duration(timeout),
+            libc::FUTEX_WAIT_BITSET => call.memory.duration(timeout).map(|time| self.until(time, is_wall)),
+            _ => return Err(Stop::Unsupported),
+        };
+        if call.attempts > 0 {
+            if self.thread().was_signalled {
+                return Ok(0);
+            }
+            let current = self.scheduler.current;
+            self.scheduler.futexes.entry(address).or_default().retain(|waiter| waiter.0 != current);
+        }
+        if call.memory.read::<u32>(address)? != value as u32 {
+            return errno(libc::EAGAIN);
+        }
+        if self.has_expired(call, timeout) {
+            return errno(libc::ETIMEDOUT);
+        }
+        let waiter = self.block(call.deadline);
+        self.scheduler.futexes.entry(address).or_default().push_back(waiter);
+        Err(Stop::Retry)
+    }
+
+    fn wake_futex(&mut self, address: usize, limit: usize) -> usize {
+        let mut waiters = self.scheduler.futexes.remove(&address).unwrap_or_default();
+        let mut woken = 0;
+        while woken < limit
+            && let Some(waiter) = waiters.pop_front()
+        {
+            if self.wake(waiter) {
+                self.scheduler.threads[waiter.0].was_signalled = true;
+                woken += 1;
+            }
+        }
+        if !waiters.is_empty() {
+            self.scheduler.futexes.insert(address, waiters);
+        }
+        woken
+    }
+}

@@ -1,0 +1,173 @@
+//! The state of the kernel and of its hosts.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use super::descriptors::{Descriptors, Id};
+use super::disk::Disk;
+use super::scheduler::Scheduler;
+use super::{Conditions, Event, Halt, Host, Link, Tracer};
+use crate::ambient::split_mix;
+use crate::clock::Clock;
+
+/// Why a system call has no immediate result.
+#[derive(Debug)]
+pub(super) enum Stop {
+    Errno(i32),
+    /// The thread has been suspended. The call is executed again when it resumes.
+    Retry,
+    /// The call has this result, but other threads may run first.
+    Yield(usize),
+    /// The real kernel executes the call.
+    Real,
+    Halt(Box<Halt>),
+    Unsupported,
+}
+
+pub(super) type Result<T = usize> = std::result::Result<T, Stop>;
+
+pub(super) fn errno<T>(code: i32) -> Result<T> {
+    Err(Stop::Errno(code))
+}
+
+/// A seeded random number generator.
+#[derive(Clone, Copy)]
+pub(super) struct Random(pub u64);
+
+impl Random {
+    /// An independent generator for each `number`.
+    pub fn at(self, number: u64) -> Self {
+        Self(split_mix(&mut (self.0 ^ number)))
+    }
+
+    pub fn below(&mut self, bound: u64) -> u64 {
+        ((u128::from(split_mix(&mut self.0)) * u128::from(bound)) >> 64) as u64
+    }
+
+    pub fn percent(&mut self, percent: u64) -> bool {
+        percent > 0 && self.below(100) < percent
+    }
+}
+
+pub(super) struct Machine {
+    pub name: String,
+    pub address: Ipv4Addr,
+    pub has_power: bool,
+    /// The number of times that the host has been stopped.
+    pub generation: u64,
+    pub conditions: Conditions,
+    pub clock: Clock,
+    pub entropy: u64,
+    /// The source of the host's scheduling and disk choices.
+    pub random: Random,
+    pub disk: Disk,
+    /// The socket that is bound to each port, by whether it is a TCP port.
+    pub ports: BTreeMap<(bool, u16), Id>,
+    pub last_ephemeral_port: u16,
+    /// The link to each host.
+    pub links: Vec<Link>,
+    /// The last time at which the host sent a packet, and how many it sent then.
+    pub burst: (u64, u64),
+}
+
+pub(super) struct State {
+    pub now: u64,
+    /// The time at which the driver continues.
+    pub limit: u64,
+    pub halt: Option<Halt>,
+    pub hosts: Vec<Machine>,
+    pub scheduler: Scheduler,
+    pub descriptors: Descriptors,
+    /// The TCP sockets that have segments waiting for a blocked link.
+    pub stalled: Vec<Id>,
+    pub random: Random,
+    addresses: u32,
+    tracer: Tracer,
+}
+
+impl State {
+    pub fn new(seed: u64, tracer: Tracer) -> Self {
+        let (hosts, scheduler, descriptors, stalled) = Default::default();
+        Self {
+            now: 0,
+            limit: 0,
+            halt: None,
+            hosts,
+            scheduler,
+            descriptors,
+            stalled,
+            random: Random(seed),
+            addresses: 0,
+            tracer,
+        }
+    }
+
+    pub fn trace(&mut self, event: Event<'_>) {
+        if (self.tracer)(self.now, event) {
+            self.halt.get_or_insert(Halt::Interrupted);
+        }
+    }
+
+    /// The host of the calling thread.
+    pub fn machine(&mut self) -> &mut Machine {
+        let host = self.host();
+        &mut self.hosts[host]
+    }
+
+    pub fn add_host(&mut self, name: &str) -> Host {
+        let host = self.hosts.len();
+        self.hosts.push(Machine {
+            name: name.to_owned(),
+            address: Ipv4Addr::UNSPECIFIED,
+            has_power: true,
+            generation: 0,
+            conditions: Conditions::default(),
+            clock: Clock::default(),
+            entropy: 0,
+            random: Random(0),
+            disk: Disk::new(),
+            ports: BTreeMap::new(),
+            last_ephemeral_port: 0,
+            links: Vec::new(),
+            burst: (0, 0),
+        });
+        self.hosts.iter_mut().for_each(|machine| machine.links.resize(host + 1, Link::default()));
+        self.change_address(host);
+        host
+    }
+
+    pub fn change_address(&mut self, host: Host) {
+        self.addresses += 1;
+        self.hosts[host].address = Ipv4Addr::from(0x0a00_0000 + self.addresses);
+    }
+
+    /// Prepares a host for the thread that the driver starts next.
+    pub fn power_on(&mut self, host: Host) {
+        let machine = &mut self.hosts[host];
+        machine.random = self.random.at(host as u64).at(machine.generation);
+        (machine.entropy, machine.has_power) = (machine.random.at(0).0, true);
+        self.scheduler.spawns_on = host;
+        self.release_stalled();
+    }
+
+    pub fn stop(&mut self, host: Host, loses_power: bool) {
+        self.end_threads(host);
+        self.close_all(host, loses_power);
+        let machine = &mut self.hosts[host];
+        machine.generation += 1;
+        if loses_power {
+            machine.has_power = false;
+            machine.disk.lose_power(&mut machine.random);
+        }
+    }
+
+    pub fn set_conditions(&mut self, host: Host, conditions: Conditions) {
+        let machine = &mut self.hosts[host];
+        let before = std::mem::replace(&mut machine.conditions, conditions);
+        if before.clock != conditions.clock {
+            let (percent, offset) = conditions.clock.unwrap_or((100, 0));
+            machine.clock.adjust(self.now, percent, offset);
+            self.wake_sleepers(host);
+        }
+    }
+}

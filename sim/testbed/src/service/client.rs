@@ -1,0 +1,105 @@
+//! The clients of a service, which send the plan's operations and record their history.
+
+use std::fmt;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Error;
+use super::engine::Shared;
+use crate::clients::{BACKOFF, Clients};
+use crate::observer::Observer;
+use crate::plan::name;
+use crate::system::lock;
+use crate::{NodeId, RequestId, Workload};
+
+/// One attempt of an operation.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Call<W: Workload> {
+    /// The operation's ID. A retry has the same one.
+    pub id: RequestId,
+    /// The request.
+    pub op: W::Op,
+    /// The node to send it to.
+    pub node: NodeId,
+}
+
+impl<W: Workload> Call<W> {
+    /// The host name of the node with a port, such as `n2:7000`.
+    pub fn endpoint(&self, port: u16) -> String {
+        format!("{}:{port}", name(self.node))
+    }
+}
+
+/// The error that says that an attempt has had no effect and never will. After any other error, the outcome is unknown.
+#[derive(Clone, Copy, Debug)]
+pub struct Rejected;
+
+impl fmt::Display for Rejected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the request was rejected")
+    }
+}
+
+impl std::error::Error for Rejected {}
+
+/// One client, with its share of the plan's operations.
+pub struct Client<W: Workload> {
+    pub(super) shared: Arc<Shared>,
+    pub(super) clients: Arc<Mutex<Clients<W>>>,
+    /// The operations, with their start times in nanoseconds.
+    pub(super) operations: Vec<(RequestId, u64)>,
+    pub(super) timeout: Duration,
+}
+
+impl<W: Workload> Client<W> {
+    /// The initial members of the cluster.
+    pub fn members(&self) -> &[NodeId] {
+        &self.shared.nodes[..self.shared.members]
+    }
+
+    /// Calls `send` for each attempt of each operation, and records the results. Operations start at their planned times, so
+    /// they can overlap. An attempt that exceeds [`Sim::timeout`](crate::Sim::timeout) is dropped.
+    pub async fn run(
+        self,
+        send: impl AsyncFn(Call<W>) -> Result<W::Ret, Error> + 'static,
+    ) -> Result<(), Error> {
+        let boot = Instant::now() - Duration::from_nanos(eraft_testbed_os::kernel::now());
+        let both = Rc::new((self, send));
+        let mut tasks = Vec::new();
+        for (id, start) in both.0.operations.clone() {
+            sleep_until(boot + Duration::from_nanos(start)).await;
+            let both = both.clone();
+            tasks.push(tokio::task::spawn_local(async move { both.0.perform(id, &both.1).await }));
+        }
+        for task in tasks {
+            task.await?;
+        }
+        Ok(())
+    }
+
+    fn record<T>(&self, change: impl FnOnce(&mut Clients<W>, &mut Observer) -> T) -> T {
+        self.shared.observe(|observer| change(&mut lock(&self.clients), observer))
+    }
+
+    async fn perform(&self, id: RequestId, send: &impl AsyncFn(Call<W>) -> Result<W::Ret, Error>) {
+        while let Some((node, op)) = self.record(|clients, observer| clients.attempt(id, observer)) {
+            let error = match timeout(self.timeout, send(Call { id, op, node })).await {
+                Ok(Ok(result)) => {
+                    return self.record(|clients, observer| clients.answer(id, node, result, observer));
+                }
+                Ok(Err(error)) => error,
+                Err(_) => continue,
+            };
+            let text = error.to_string();
+            self.record(|clients, observer| match error.is::<Rejected>() {
+                true => clients.reject(id, node, observer),
+                false => observer.event(node, "answer", format_args!("request {id} fails: {text}")),
+            });
+            sleep(Duration::from_nanos(BACKOFF)).await;
+        }
+    }
+}

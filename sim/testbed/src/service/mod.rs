@@ -1,0 +1,96 @@
+//! Services on unmodified tokio. Each node and each client is a host of the simulated kernel, with its own runtime.
+
+mod client;
+mod engine;
+mod node;
+mod wire;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+pub use client::{Call, Client, Rejected};
+pub use node::Node;
+
+use crate::config::Config;
+use crate::system::Test;
+use crate::workloads::NoOperations;
+use crate::{Sim, Sizes, Workload};
+
+/// The error of a server or a client. `?` converts any error into it, including an `anyhow::Error`.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The main function of a host.
+type Program<Argument> =
+    Arc<dyn Fn(Argument) -> Pin<Box<dyn Future<Output = Result<(), Error>>>> + Send + Sync>;
+
+/// The clients of a test, with their workload erased.
+type WithClients = Box<dyn FnOnce(Config, Program<Node>) -> Test>;
+
+/// The kind of [`Sim`] that runs services on tokio.
+pub struct Tokio {
+    server: Program<Node>,
+    clients: WithClients,
+}
+
+fn program<Argument, F>(main: impl Fn(Argument) -> F + Send + Sync + 'static) -> Program<Argument>
+where
+    F: Future<Output = Result<(), Error>> + 'static,
+{
+    Arc::new(move |argument| Box::pin(main(argument)))
+}
+
+fn with_clients<W: Workload>(client: Program<Client<W>>) -> WithClients {
+    Box::new(|config, server| {
+        Test::new::<W>(config, move |config, case, observer| {
+            engine::run(config, case, &server, &client, observer)
+        })
+    })
+}
+
+impl Sim<()> {
+    /// Starts the description of a test of a service that uses tokio, or threads and `std`, for its I/O.
+    pub fn tokio(name: &str) -> Sim<Tokio> {
+        let mut config = Config::new(name, |_, _| true);
+        (config.sizes, config.clients) = (Vec::new(), 0);
+        let clients = with_clients::<NoOperations>(program(|_| async { Ok(()) }));
+        Sim { config, kind: Tokio { server: program(|_| async { Ok(()) }), clients } }
+    }
+}
+
+impl Sim<Tokio> {
+    /// Sets the possible numbers of members, and the main function of each node. It runs on a single-threaded runtime, and
+    /// starts again after a crash.
+    ///
+    /// If the function returns an error, the run fails, unless the node has seen an injected disk error. In that case the node
+    /// is restarted, as a supervisor would. If it returns `Ok`, the tasks that it has spawned keep running.
+    pub fn nodes<F>(mut self, sizes: impl Sizes, server: impl Fn(Node) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), Error>> + 'static,
+    {
+        self.config.set_sizes(sizes);
+        self.kind.server = program(server);
+        self
+    }
+
+    /// Sets the number of clients, from 1 to 64, and the main function of each, which calls [`Client::run`]. Clients do not
+    /// crash, and reach both sides of a partition.
+    pub fn clients<W: Workload, F>(
+        mut self,
+        count: u64,
+        client: impl Fn(Client<W>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), Error>> + 'static,
+    {
+        self.config.clients = count.clamp(1, crate::plan::NODES_MAX as u64);
+        self.kind.clients = with_clients(program(client));
+        self
+    }
+}
+
+impl From<Sim<Tokio>> for Test {
+    fn from(sim: Sim<Tokio>) -> Self {
+        (sim.kind.clients)(sim.config, sim.kind.server)
+    }
+}
