@@ -28,6 +28,8 @@ pub(crate) struct Config {
     /// The faults that the kind of subject supports.
     pub supported_faults: fn(&Config, FaultKind) -> bool,
     pub leader_label: String,
+    /// The label of the node that performs actions, if it is not the leader.
+    pub action_label: Option<String>,
     pub tick: Duration,
     pub latency_max: Duration,
     pub fault_phase: Duration,
@@ -53,6 +55,7 @@ impl Config {
             fault_patterns: None,
             supported_faults,
             leader_label: "leader".to_owned(),
+            action_label: None,
             tick: Duration::from_millis(10),
             latency_max: Duration::from_millis(10),
             fault_phase: Duration::from_secs(5),

@@ -1,7 +1,7 @@
 //! Tracks the active faults, and derives the condition of each node and link from them.
 
 use crate::config::Config;
-use crate::observer::Observer;
+use crate::observer::{Observer, WORLD};
 use crate::plan::{FaultKind, MS, Plan};
 use crate::{NodeId, Rng, story};
 
@@ -125,7 +125,7 @@ impl<'a> Faults<'a> {
     }
 
     /// The condition of a link without faults. Each direction of each link has its own typical latency.
-    pub fn healthy_link(&self, from: NodeId, to: NodeId) -> Link {
+    fn healthy_link(&self, from: NodeId, to: NodeId) -> Link {
         let half = self.plan.latency_us * 500;
         Link {
             latency: (self.latencies.at(from).at(to).below(half).max(LATENCY_MIN), half),
@@ -133,6 +133,7 @@ impl<'a> Faults<'a> {
         }
     }
 
+    /// The condition of a link. [`WORLD`] stands for a client.
     pub fn link(&self, from: NodeId, to: NodeId) -> Link {
         let mut link = self.healthy_link(from, to);
         for active in self.active.iter().filter(|_| from != to) {
@@ -140,7 +141,8 @@ impl<'a> Faults<'a> {
             let amount = active.amount.unsigned_abs();
             match active.kind {
                 _ if !has_from && !has_to => {}
-                FaultKind::Partition => link.is_cut |= has_from != has_to,
+                // Clients reach both sides of a partition.
+                FaultKind::Partition => link.is_cut |= has_from != has_to && from != WORLD && to != WORLD,
                 FaultKind::Link => link.is_cut |= has_from && has_to,
                 FaultKind::BlockIn => link.is_blocked |= !has_from,
                 FaultKind::BlockOut => link.is_blocked |= !has_to,

@@ -41,6 +41,7 @@ pub(crate) struct Observer {
     settings_seed: u64,
     settings: BTreeMap<String, usize>,
     leader_label: String,
+    action_label: String,
     messages_per_second_max: u64,
     /// The text of the current event. The buffer is reused.
     text: String,
@@ -59,6 +60,7 @@ impl Observer {
             settings_seed: plan.settings_seed,
             settings: plan.settings.clone(),
             leader_label: config.leader_label.clone(),
+            action_label: config.action_label.as_ref().unwrap_or(&config.leader_label).clone(),
             messages_per_second_max: config.messages_per_second_max,
             text: String::new(),
         }
@@ -124,10 +126,19 @@ impl Observer {
         }
     }
 
-    /// The node that most recently took the leader's label and still has it.
+    /// The node that most recently took `label` and still has it.
+    fn labelled(&self, label: &str) -> Option<NodeId> {
+        let labelled = self.nodes.iter().filter(|(_, node)| node.label == label);
+        labelled.max_by_key(|(_, node)| node.labelled_at).map(|(id, _)| *id)
+    }
+
     pub fn leader(&self) -> Option<NodeId> {
-        let leaders = self.nodes.iter().filter(|(_, node)| node.label == self.leader_label);
-        leaders.max_by_key(|(_, node)| node.labelled_at).map(|(id, _)| *id)
+        self.labelled(&self.leader_label)
+    }
+
+    /// The node that should perform an action.
+    pub fn actor(&self) -> Option<NodeId> {
+        self.labelled(&self.action_label)
     }
 
     pub fn label(&mut self, id: NodeId, label: &str) {

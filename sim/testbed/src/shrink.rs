@@ -4,6 +4,7 @@ use eraft_testbed_core::RunError;
 use eraft_testbed_core::shrink::Search;
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::outcome::Outcome;
 use crate::plan::{FaultKind, Plan};
 use crate::system::AsSubject;
@@ -15,10 +16,10 @@ const OTHER_SEEDS: u64 = 8;
 
 /// One round of all passes.
 pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
-    let sizes = search.subject.0.config.sizes.clone();
+    let config = &search.subject.0.config;
     search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
     remove_parts(search, 0)?;
-    search.each(|plan, _| fewer_nodes(plan, &sizes))?;
+    search.each(|plan, _| fewer_nodes(plan, config))?;
     search.each(simpler_settings)?;
     search.each(|plan, _| simpler_faults(plan))?;
     search.each(|plan, _| shorter(plan))?;
@@ -74,7 +75,7 @@ fn drop_unused(plan: &mut Plan, outcome: &Outcome) {
 }
 
 /// Removes each run of consecutive members that leads to a smaller permitted size.
-fn fewer_nodes(plan: &Plan, sizes: &[usize]) -> Vec<Plan> {
+fn fewer_nodes(plan: &Plan, config: &Config) -> Vec<Plan> {
     let count = plan.members.len();
     let without = |size: usize, first: usize| {
         let gone: Vec<NodeId> = plan.members.iter().cycle().skip(first).take(count - size).copied().collect();
@@ -89,10 +90,25 @@ fn fewer_nodes(plan: &Plan, sizes: &[usize]) -> Vec<Plan> {
             plan.actions.iter_mut().flat_map(|it| [&mut it.node, &mut it.subject]).for_each(replace);
             plan.faults.iter_mut().for_each(|fault| fault.nodes.retain(|node| !gone.contains(node)));
             plan.faults.retain(|fault| !fault.nodes.is_empty());
+            if !config.has_sparse_ids {
+                renumber(plan);
+            }
         })
     };
-    let smaller = sizes.iter().filter(|size| **size < count);
+    let smaller = config.sizes.iter().filter(|size| **size < count);
     smaller.flat_map(|size| (0..count).map(|first| without(*size, first))).collect()
+}
+
+/// Gives the nodes the IDs 1 to n.
+fn renumber(plan: &mut Plan) {
+    let old = plan.nodes();
+    let faults = plan.faults.iter_mut().flat_map(|fault| &mut fault.nodes);
+    let operations = plan.operations.iter_mut().map(|operation| &mut operation.node);
+    let actions = plan.actions.iter_mut().flat_map(|action| [&mut action.node, &mut action.subject]);
+    for node in plan.members.iter_mut().chain(&mut plan.spares).chain(faults).chain(operations).chain(actions)
+    {
+        *node = 1 + old.iter().position(|id| id == node).unwrap_or_default() as NodeId;
+    }
 }
 
 fn simpler_settings(plan: &Plan, outcome: &Outcome) -> Vec<Plan> {
@@ -154,8 +170,18 @@ fn shorter(plan: &Plan) -> Vec<Plan> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
     use crate::swarm;
+
+    #[test]
+    fn fewer_nodes_keeps_contiguous_ids() {
+        let mut config = Config::new("test", |_, _| true);
+        (config.sizes, config.spares) = (vec![5], 1);
+        let plan = swarm::plan(&config, |_, id| Some(id.into()), 1);
+        config.sizes = vec![3, 5];
+        let nodes: Vec<_> =
+            fewer_nodes(&plan, &config).iter().map(|plan| (plan.validate(), plan.nodes())).collect();
+        assert_eq!(nodes, vec![(Ok(()), vec![1, 2, 3, 4]); 5]);
+    }
 
     #[test]
     fn shrink_candidates_are_valid_plans() {
@@ -164,9 +190,7 @@ mod tests {
         let mut count = 0;
         for seed in 0..50 {
             let plan = swarm::plan(&config, |_, id| Some(id.into()), seed);
-            for candidate in
-                [fewer_nodes(&plan, &config.sizes), simpler_faults(&plan), shorter(&plan)].concat()
-            {
+            for candidate in [fewer_nodes(&plan, &config), simpler_faults(&plan), shorter(&plan)].concat() {
                 assert_eq!(candidate.validate(), Ok(()), "seed {seed}");
                 assert_ne!(candidate, plan, "seed {seed}");
                 count += 1;

@@ -105,6 +105,12 @@ impl<Kind> Sim<Kind> {
         self
     }
 
+    /// Makes the node with this label perform the actions, in place of the leader.
+    pub fn action_label(mut self, label: &str) -> Self {
+        self.config.action_label = Some(label.to_owned());
+        self
+    }
+
     /// Enables one of the [`oracles`](crate::oracles).
     pub fn check(mut self, oracle: Oracle) -> Self {
         oracle.enable(&mut self.config);

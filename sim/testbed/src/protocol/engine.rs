@@ -183,7 +183,7 @@ impl<P: Protocol> Engine<'_, P> {
                 self.apply_faults();
             }
             Step::Action(place) => {
-                let id = self.observer.leader().unwrap_or(self.plan.actions[place].node);
+                let id = self.observer.actor().unwrap_or(self.plan.actions[place].node);
                 self.position(id).into_iter().for_each(|node| self.input(node, Input::Action(place)));
             }
             Step::CheckConvergence => {

@@ -61,6 +61,12 @@ impl<W: Workload> Client<W> {
         &self.shared.nodes[..self.shared.members]
     }
 
+    /// As [`Node::setting`](crate::Node::setting). A setting with the same name has the same position on all hosts.
+    #[track_caller]
+    pub fn setting<T: fmt::Debug>(&self, name: &str, values: impl IntoIterator<Item = T>) -> T {
+        self.shared.setting(name, values)
+    }
+
     /// Calls `send` for each attempt of each operation, and records the results. Operations start at their planned times, so
     /// they can overlap. An attempt that exceeds [`Sim::timeout`](crate::Sim::timeout) is dropped.
     pub async fn run(

@@ -1,6 +1,6 @@
 //! Drives the simulated kernel: starts the hosts, applies the plan's faults, and passes events to the observer.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use eraft_testbed_core::Case;
@@ -8,7 +8,7 @@ use eraft_testbed_core::panics::Panic;
 use eraft_testbed_os::kernel::{self, Conditions, Event, Halt, Host, Kernel, Link};
 use tokio::sync::mpsc;
 
-use super::{Client, Node, Program, wire};
+use super::{Client, Node, Program, Programs, wire};
 use crate::clients::{self, Clients};
 use crate::config::Config;
 use crate::faults::{self, Faults, Step};
@@ -21,6 +21,8 @@ use crate::{NodeId, Rng, Workload};
 const SLICE: u64 = 20 * MS;
 /// The time after which a node that has exited because of a disk error is restarted.
 const RESTART_DELAY: u64 = 200 * MS;
+/// The simulated time within which the setup function must finish.
+const SETUP_MAX: u64 = 60_000 * MS;
 /// The number of callers that the message about an unsupported system call lists.
 const FRAMES_MAX: usize = 4;
 
@@ -30,6 +32,7 @@ pub(super) struct Shared {
     /// The members, followed by the spares.
     pub nodes: Vec<NodeId>,
     pub members: usize,
+    clients: usize,
     pub is_drawing: bool,
     /// One bit for each node whose process has seen an injected disk error.
     has_disk_error: AtomicU64,
@@ -53,33 +56,60 @@ impl Shared {
         result
     }
 
+    /// Checks the values first, because the panic hook needs the observer.
+    #[track_caller]
+    pub fn setting<T: std::fmt::Debug>(&self, name: &str, values: impl IntoIterator<Item = T>) -> T {
+        let values: Vec<T> = values.into_iter().collect();
+        assert!(!values.is_empty(), "the setting `{name}` has no values; list at least one");
+        self.observe(|observer| observer.setting(name, values))
+    }
+
     /// The node of a host, or [`WORLD`] for a client.
     fn node(&self, host: Host) -> NodeId {
         self.nodes.get(host).copied().unwrap_or(WORLD)
     }
 
     fn lane(&self, host: Host) -> String {
-        self.nodes.get(host).map_or_else(|| format!("c{}", host - self.nodes.len() + 1), |node| name(*node))
+        match host.checked_sub(self.nodes.len()) {
+            None => name(self.nodes[host]),
+            Some(client) if client < self.clients => format!("c{}", client + 1),
+            Some(_) => "the setup host".to_owned(),
+        }
     }
 
     fn trace(&self, event: Event<'_>, observer: &mut Observer) {
-        let now = observer.now;
+        let (now, hosts) = (observer.now, self.nodes.len() + self.clients);
         match event {
+            // The setup host is not part of the run.
+            Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)
+                if host >= hosts => {}
             Event::Sent(host, data) => {
                 observer.record(self.node(host), "send", data);
                 observer.count_message(self.node(host));
             }
-            Event::Packet { from, to, sent, is_delivered, data } => {
+            Event::Packet { from, to, age, is_delivered, data } => {
                 if let Some(drawing) = observer.drawing.as_mut().filter(|_| from != to) {
                     let text = data.map_or_else(|| "RST".to_owned(), wire::describe);
                     let fate = if is_delivered { "delivered" } else { "lost" };
-                    drawing.message((sent, now), &self.lane(from), &self.lane(to), fate, &text);
+                    drawing.message(
+                        (now.saturating_sub(age), now),
+                        &self.lane(from),
+                        &self.lane(to),
+                        fate,
+                        &text,
+                    );
                 }
             }
-            Event::Synced(host, began) => {
+            Event::Synced(host, duration) => {
                 observer.record(self.node(host), "sync", &[]);
                 if let Some(drawing) = &mut observer.drawing {
-                    drawing.scene.begin(began / 1_000, &[&self.lane(host)], "write", "sync", "fsync");
+                    drawing.scene.begin(
+                        now.saturating_sub(duration) / 1_000,
+                        &[&self.lane(host)],
+                        "write",
+                        "sync",
+                        "fsync",
+                    );
                     drawing.scene.finish(now / 1_000, "sync", "");
                 }
             }
@@ -118,12 +148,14 @@ struct Driver<'a> {
 pub(super) fn run<W: Workload>(
     config: &Config,
     case: &Case<Plan>,
-    server: &Program<Node>,
+    Programs { server, setup }: &Programs,
     client: &Program<Client<W>>,
     observer: Observer,
 ) -> Result<Observer, String> {
     let plan = &case.plan;
+    let count = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0) as usize;
     let shared = Arc::new(Shared {
+        clients: count,
         is_drawing: observer.drawing.is_some(),
         observer: Mutex::new(Some(observer)),
         nodes: plan.nodes(),
@@ -147,16 +179,17 @@ pub(super) fn run<W: Workload>(
         processes,
     };
     let clients = Arc::new(Mutex::new(Clients::<W>::new(config, plan)));
-    let count = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0) as usize;
     for host in 0..shared.nodes.len() + count {
         driver.kernel.add_host(&shared.lane(host));
+    }
+    if let Some(setup) = setup {
+        driver.set_up(setup)?;
     }
     driver.apply_faults()?;
     for (number, host) in (1..).zip(shared.nodes.len()..).take(count) {
         let own = plan.operations.iter().filter(|operation| operation.client == number);
         let mut operations: Vec<_> = own.map(|it| (it.id, clients::start_time(config, plan, it))).collect();
         operations.sort_by_key(|(_, start)| *start);
-        driver.connect_client(host);
         let handle =
             Client { shared: shared.clone(), clients: clients.clone(), operations, timeout: config.timeout };
         driver.start(host, client.clone(), handle)?;
@@ -220,12 +253,37 @@ impl Driver<'_> {
         self.kernel.start(host, run).map_err(|error| format!("cannot start a host: {error}"))
     }
 
-    fn connect_client(&mut self, client: Host) {
-        for (host, node) in self.shared.nodes.iter().enumerate() {
-            let link = Link { latency: self.faults.healthy_link(WORLD, *node).latency, ..Link::default() };
-            self.kernel.set_link(client, host, link);
-            self.kernel.set_link(host, client, link);
+    /// Runs the setup function on a host of its own, and then starts the time of the plan.
+    fn set_up(&mut self, setup: &Program<()>) -> Result<(), String> {
+        let (host, setup, is_done) =
+            (self.kernel.add_host("setup"), setup.clone(), Arc::new(AtomicBool::new(false)));
+        let done = is_done.clone();
+        let main = super::program(move |()| {
+            let (setup, done) = (setup(()), done.clone());
+            async move {
+                setup.await?;
+                done.store(true, Ordering::Relaxed);
+                kernel::interrupt();
+                Ok(())
+            }
+        });
+        self.start(host, main, ())?;
+        let halt = self.kernel.run_until(SETUP_MAX);
+        if !is_done.load(Ordering::Relaxed) {
+            self.violate(host, "setup", "", &format!("has not finished the setup function: {halt:?}"));
         }
+        self.kernel.restart_time();
+        Ok(())
+    }
+
+    fn apply_link_faults(&mut self, from: Host, to: Host) {
+        let faults::Link { is_blocked, is_reset, latency, loss_percent, duplicate_percent, .. } =
+            self.faults.link(self.shared.node(from), self.shared.node(to));
+        self.kernel.set_link(
+            from,
+            to,
+            Link { is_blocked, is_reset, latency, loss_percent, duplicate_percent },
+        );
     }
 
     /// Runs the hosts until the time `limit`. Returns false if the run has failed.
@@ -274,7 +332,7 @@ impl Driver<'_> {
             Step::CheckConvergence => self.shared.observe(Observer::check_convergence),
             Step::Action(place) => {
                 let action = &self.plan.actions[place];
-                let node = self.shared.observe(|observer| observer.leader()).unwrap_or(action.node);
+                let node = self.shared.observe(|observer| observer.actor()).unwrap_or(action.node);
                 let host = self.shared.nodes.iter().position(|other| *other == node);
                 if let Some(actions) = host.and_then(|host| self.processes[host].actions.as_ref()) {
                     let text = format!("{} {}", action.name, name(action.subject));
@@ -301,14 +359,9 @@ impl Driver<'_> {
                 lookup_delay: amount(FaultKind::DnsSlow) * MS,
             };
             self.kernel.set_conditions(host, conditions);
-            for (to, peer) in nodes.iter().enumerate() {
-                let faults::Link { is_blocked, is_reset, latency, loss_percent, duplicate_percent, .. } =
-                    self.faults.link(node, *peer);
-                self.kernel.set_link(
-                    host,
-                    to,
-                    Link { is_blocked, is_reset, latency, loss_percent, duplicate_percent },
-                );
+            for other in 0..nodes.len() + self.shared.clients {
+                self.apply_link_faults(host, other);
+                self.apply_link_faults(other, host);
             }
             if self.faults.is_down(node) || self.processes[host].restart_at > kernel::now() {
                 self.stop_node(host, node);

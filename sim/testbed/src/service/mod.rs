@@ -25,12 +25,17 @@ type Program<Argument> =
     Arc<dyn Fn(Argument) -> Pin<Box<dyn Future<Output = Result<(), Error>>>> + Send + Sync>;
 
 /// The clients of a test, with their workload erased.
-type WithClients = Box<dyn FnOnce(Config, Program<Node>) -> Test>;
+type WithClients = Box<dyn FnOnce(Config, Programs) -> Test>;
 
 /// The kind of [`Sim`] that runs services on tokio.
 pub struct Tokio {
-    server: Program<Node>,
+    programs: Programs,
     clients: WithClients,
+}
+
+struct Programs {
+    server: Program<Node>,
+    setup: Option<Program<()>>,
 }
 
 fn program<Argument, F>(main: impl Fn(Argument) -> F + Send + Sync + 'static) -> Program<Argument>
@@ -41,9 +46,9 @@ where
 }
 
 fn with_clients<W: Workload>(client: Program<Client<W>>) -> WithClients {
-    Box::new(|config, server| {
+    Box::new(|config, programs| {
         Test::new::<W>(config, move |config, case, observer| {
-            engine::run(config, case, &server, &client, observer)
+            engine::run(config, case, &programs, &client, observer)
         })
     })
 }
@@ -54,7 +59,13 @@ impl Sim<()> {
         let mut config = Config::new(name, |_, _| true);
         (config.sizes, config.clients) = (Vec::new(), 0);
         let clients = with_clients::<NoOperations>(program(|_| async { Ok(()) }));
-        Sim { config, kind: Tokio { server: program(|_| async { Ok(()) }), clients } }
+        Sim {
+            config,
+            kind: Tokio {
+                programs: Programs { server: program(|_| async { Ok(()) }), setup: None },
+                clients,
+            },
+        }
     }
 }
 
@@ -69,7 +80,19 @@ impl Sim<Tokio> {
         F: Future<Output = Result<(), Error>> + 'static,
     {
         self.config.set_sizes(sizes);
-        self.kind.server = program(server);
+        self.kind.programs.server = program(server);
+        self
+    }
+
+    /// Runs a function before the nodes start, on a host that never fails.
+    ///
+    /// All hosts share the statics of the test binary. Use this to fill them, for example with certificates, and to start a
+    /// library's global background thread, which would otherwise be lost with the first node that happens to start it.
+    pub fn setup<F>(mut self, setup: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), Error>> + 'static,
+    {
+        self.kind.programs.setup = Some(program(move |()| setup()));
         self
     }
 
@@ -91,6 +114,6 @@ impl Sim<Tokio> {
 
 impl From<Sim<Tokio>> for Test {
     fn from(sim: Sim<Tokio>) -> Self {
-        (sim.kind.clients)(sim.config, sim.kind.server)
+        (sim.kind.clients)(sim.config, sim.kind.programs)
     }
 }

@@ -63,9 +63,7 @@ impl Node {
     /// Returns one of `values`, chosen for the whole run. Shrinking prefers the first value, so list the simplest one first.
     #[track_caller]
     pub fn setting<T: Debug>(&self, name: &str, values: impl IntoIterator<Item = T>) -> T {
-        let values: Vec<T> = values.into_iter().collect();
-        assert!(!values.is_empty(), "the setting `{name}` has no values; list at least one");
-        self.shared.observe(|observer| observer.setting(name, values))
+        self.shared.setting(name, values)
     }
 
     /// Waits for one of the [`Sim::actions`](crate::Sim::actions). Returns its name, and a random node that it is about.

@@ -202,7 +202,7 @@ impl State {
         self.sleep(call, duration)?;
         self.check_disk(host, false)?;
         self.hosts[host].disk.sync(inode);
-        self.trace(Event::Synced(host, call.began));
+        self.trace(Event::Synced(host, self.now - call.began));
         Ok(0)
     }
 

@@ -84,10 +84,10 @@ pub struct Conditions {
 pub enum Event<'a> {
     /// A host has sent data over TCP or UDP.
     Sent(Host, &'a [u8]),
-    /// A packet has arrived or was lost. Without `data`, it is a TCP reset.
+    /// A packet has arrived or was lost, `age` nanoseconds after it was sent. Without `data`, it is a TCP reset.
     #[allow(missing_docs, reason = "the fields explain themselves")]
-    Packet { from: Host, to: Host, sent: u64, is_delivered: bool, data: Option<&'a [u8]> },
-    /// A sync that began at the given time has completed.
+    Packet { from: Host, to: Host, age: u64, is_delivered: bool, data: Option<&'a [u8]> },
+    /// A sync has completed after this many nanoseconds.
     Synced(Host, u64),
     /// A host's disk has returned an injected error.
     DiskError(Host, io::ErrorKind),
@@ -159,17 +159,22 @@ impl Kernel {
         entry::with(|state| state.set_link(from, to, link));
     }
 
+    /// Makes the current time the time 0 of [`now`], [`Kernel::run_until`] and the tracer. The hosts' clocks are not affected.
+    pub fn restart_time(&mut self) {
+        entry::with(|state| state.origin = state.now);
+    }
+
     /// Runs the hosts until the time `limit`, or until something halts them.
     pub fn run_until(&mut self, limit: u64) -> Option<Halt> {
-        entry::with(|state| state.limit = limit.max(state.now));
+        entry::with(|state| state.limit = (state.origin + limit).max(state.now));
         entry::reschedule();
         entry::with(|state| state.halt.take())
     }
 }
 
-/// The simulated time, in nanoseconds since the boot.
+/// The simulated time, in nanoseconds.
 pub fn now() -> u64 {
-    entry::with(|state| state.now)
+    entry::with(|state| state.now - state.origin)
 }
 
 /// The host of the calling thread, or `None` for the driver.

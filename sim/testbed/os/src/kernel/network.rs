@@ -101,6 +101,12 @@ impl State {
             Payload::Segment(_, Segment::Reset) => None,
             Payload::Segment(..) => return,
         };
-        self.trace(Event::Packet { from: packet.from, to: packet.to, sent: packet.sent, is_delivered, data });
+        self.trace(Event::Packet {
+            from: packet.from,
+            to: packet.to,
+            age: self.now - packet.sent,
+            is_delivered,
+            data,
+        });
     }
 }

@@ -72,6 +72,8 @@ pub(super) struct Machine {
 
 pub(super) struct State {
     pub now: u64,
+    /// The time that the driver calls 0.
+    pub origin: u64,
     /// The time at which the driver continues.
     pub limit: u64,
     pub halt: Option<Halt>,
@@ -90,6 +92,7 @@ impl State {
         let (hosts, scheduler, descriptors, stalled) = Default::default();
         Self {
             now: 0,
+            origin: 0,
             limit: 0,
             halt: None,
             hosts,
@@ -103,7 +106,7 @@ impl State {
     }
 
     pub fn trace(&mut self, event: Event<'_>) {
-        if (self.tracer)(self.now, event) {
+        if (self.tracer)(self.now - self.origin, event) {
             self.halt.get_or_insert(Halt::Interrupted);
         }
     }
