@@ -104,6 +104,9 @@ impl<W: Workload> Clients<W> {
                 let message = format!(
                     "request {id}, {op:?}, {how} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
                 );
+                if let Some(drawing) = &mut observer.drawing {
+                    drawing.cause = call.began;
+                }
                 observer.violate(call.planned.node, "recovery", how, message);
             }
             return None;

@@ -26,6 +26,10 @@ pub(crate) struct Drawing {
     pub operations: Vec<Asked>,
     /// The log index on which nodes disagree.
     pub disputed: Option<u64>,
+    /// The time at which the cause of the violation began, if the oracle knows it.
+    pub cause: Option<u64>,
+    /// The largest latency of a healthy link, in microseconds.
+    latency_us: u64,
     nodes: Vec<String>,
     fields: Words,
     /// For each field, its values.
@@ -41,8 +45,18 @@ impl Drawing {
         let lanes = nodes.iter().cloned().chain(clients.iter().map(|client| format!("c{client}")));
         let (operations, fields, values, states, message_kinds) = Default::default();
         let scene = Scene::new(lanes);
-        let mut drawing =
-            Self { scene, operations, disputed: None, nodes, fields, values, states, message_kinds };
+        let mut drawing = Self {
+            scene,
+            operations,
+            disputed: None,
+            cause: None,
+            latency_us: plan.latency_us,
+            nodes,
+            fields,
+            values,
+            states,
+            message_kinds,
+        };
         drawing.column(LABEL);
         drawing
     }
@@ -113,13 +127,22 @@ impl Drawing {
         let is_unplaceable = |operation: &&Asked| operation.role == Some(eraft_checker::Role::Unplaceable);
         self.scene.trim(self.operations.iter().find(is_unplaceable).map(|operation| operation.begin));
         page.evidence = self.evidence();
+        page.labels_messages = true;
+        page.focus = self
+            .cause
+            .map(|at| at / 1_000)
+            .map(|at| (at.saturating_sub(self.latency_us), at + 5 * self.latency_us));
         for (field, values) in self.fields.iter().zip(&self.values) {
             let mut column = Column::new(field);
             column.texts = (0..).zip(values.iter().map(str::to_owned)).collect();
             page.columns.push(column);
         }
         let mut colours = LABEL_COLOURS.into_iter().cycle();
-        for (value, label) in (0..).zip(self.values[0].iter()).skip(1) {
+        // The label that most nodes have at the end gets the quietest color.
+        let mut labels: Vec<(u64, &str)> = (0..).zip(self.values[0].iter()).skip(1).collect();
+        let last = || self.states.values().filter_map(|samples| samples.last()?.1.first());
+        labels.sort_by_key(|(value, _)| std::cmp::Reverse(last().filter(|last| *last == value).count()));
+        for (value, label) in labels {
             let colour = if label == leader_label { Some(Colour::Green) } else { colours.next() };
             page.role_colours.extend(colour.map(|colour| (value, colour)));
         }

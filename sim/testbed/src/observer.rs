@@ -187,14 +187,16 @@ impl Observer {
     }
 
     /// Counts a message against the limit of its sender.
-    pub fn count_message(&mut self, id: NodeId) {
+    pub fn count_message(&mut self, id: NodeId, describe: impl FnOnce() -> String) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let second = self.now / SECOND;
         node.sent = (second, if node.sent.0 == second { node.sent.1 + 1 } else { 1 });
         if node.sent.1 > self.messages_per_second_max {
             let message = format!(
-                "{} sent more than {} messages in one second",
-                node.name, self.messages_per_second_max
+                "{} sent more than {} messages in one second; the last one was {}",
+                node.name,
+                self.messages_per_second_max,
+                describe()
             );
             self.violate(id, "message_storm", "", message);
         }

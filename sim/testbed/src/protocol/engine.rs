@@ -392,7 +392,7 @@ impl<P: Protocol> Engine<'_, P> {
     fn send(&mut self, from: usize, to: NodeId, message: P::Message) {
         let (sender, now, text) = (self.nodes[from].id, self.observer.now, P::describe(&message));
         self.observer.record(sender, "send", text.as_bytes());
-        self.observer.count_message(sender);
+        self.observer.count_message(sender, || text.clone());
         let Some(to) = self.position(to) else {
             let message =
                 format!("{} sent a message to {to}, which is not the ID of a node: {text}", name(sender));

@@ -85,7 +85,7 @@ impl Shared {
                 if host >= hosts => {}
             Event::Sent(host, data) => {
                 observer.record(self.node(host), "send", data);
-                observer.count_message(self.node(host));
+                observer.count_message(self.node(host), || wire::describe(data));
             }
             Event::Packet { from, to, age, is_delivered, data } => {
                 if let Some(drawing) = observer.drawing.as_mut().filter(|_| from != to) {

@@ -141,6 +141,10 @@ pub struct Page {
     pub role: usize,
     /// The color for each value of that column.
     pub role_colours: BTreeMap<u64, Colour>,
+    /// The interval that is shown first, in microseconds. By default, it is the time before the violation.
+    pub focus: Option<(u64, u64)>,
+    /// Whether a message's kind is written next to it while few messages are in view.
+    pub labels_messages: bool,
     /// The families of messages and events. Kinds without a family are listed under "nodes".
     pub families: Vec<Family>,
 }

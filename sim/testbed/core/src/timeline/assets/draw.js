@@ -8,6 +8,7 @@ const BAND = 15;
 const OPERATION_ROW = 13;
 // More messages in view than this fade, so that what is behind them shows.
 const MESSAGES_CLEAR = 100;
+const MESSAGES_LABELLED = 60;
 const FAINTEST = 0.25;
 const NAME_FONT = '600 13px system-ui, "DejaVu Sans", sans-serif';
 
@@ -72,6 +73,7 @@ function makePainter(data, canvas) {
     context.globalAlpha = Math.max(FAINTEST, Math.min(1, MESSAGES_CLEAR / messages.length));
     messages.forEach((thing) => drawMessage(thing, view, x));
     context.globalAlpha = 1;
+    if (data.labels_messages && messages.length <= MESSAGES_LABELLED) drawMessageLabels();
     for (const thing of shown) if (thing.form === 'operation') drawOperation(thing, view, x);
     for (const thing of shown) if (thing.form === 'event') drawEvent(thing, view, x);
     const marks = new Map();
@@ -320,6 +322,21 @@ function makePainter(data, canvas) {
     }
     painter.hits.push({ thing, weight: 5, line });
     painter.visible += 1;
+  }
+
+  // Writes each message's kind next to it, unless that would cover another label.
+  function drawMessageLabels() {
+    const taken = [];
+    for (const { thing, line } of painter.hits.filter((hit) => hit.thing.form === 'message')) {
+      const width = context.measureText(thing.kind).width;
+      const pointAt = (share) => [line[0] + (line[2] - line[0]) * share + 4, line[1] + (line[3] - line[1]) * share];
+      const isFree = ([left, top]) => taken.every(([x, y, w]) => Math.abs(y - top) > 12 || left > x + w || x > left + width);
+      const point = [0.3, 0.5, 0.7, 0.15].map(pointAt).find(isFree);
+      if (!point) continue;
+      taken.push([...point, width]);
+      context.fillStyle = colourOf(thing);
+      context.fillText(thing.kind, ...point);
+    }
   }
 
   function drawEvent(thing, view, x) {

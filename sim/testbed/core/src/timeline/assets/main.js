@@ -107,6 +107,10 @@ async function start() {
   // kind this is the non-linearizable operation, with any nearby operations that contradict it. A liveness
   // violation is reported long after progress stopped, so the view shows that earlier moment.
   function violation() {
+    if (data.focus) {
+      show(...data.focus);
+      return;
+    }
     const stall = things.find((thing) => thing.kind === 'stall');
     if (stall) {
       const half = readable(stall.begin, FIRST_SPAN / 2);
