@@ -25,6 +25,7 @@ struct Call<W: Workload> {
     rejections: usize,
     /// The time of the end, with the result, or `None` if all attempts were rejected.
     ended: Option<(u64, Option<W::Ret>)>,
+    answered_by: Option<NodeId>,
     has_given_up: bool,
 }
 
@@ -58,7 +59,16 @@ impl<W: Workload> Clients<W> {
             let (began, attempts, rejections, ended, has_given_up) = (None, 0, 0, None, false);
             (
                 planned.id,
-                Call { planned: planned.clone(), op, began, attempts, rejections, ended, has_given_up },
+                Call {
+                    planned: planned.clone(),
+                    op,
+                    began,
+                    attempts,
+                    rejections,
+                    ended,
+                    answered_by: None,
+                    has_given_up,
+                },
             )
         };
         let nodes = plan.nodes();
@@ -128,7 +138,7 @@ impl<W: Workload> Clients<W> {
         observer.event(node, "answer", format_args!("answer {id}: {ret:?}"));
         self.open_final -= usize::from(call.planned.is_final && !call.has_given_up);
         self.history.events.push((id, observer.now, Event::Ok(call.op.clone(), ret.clone())));
-        call.ended = Some((observer.now, Some(ret)));
+        (call.ended, call.answered_by) = (Some((observer.now, Some(ret))), Some(node));
     }
 
     /// Records that one attempt has had no effect and never will.
@@ -206,6 +216,10 @@ impl<W: Workload> Call<W> {
         };
         let retried =
             if self.attempts > 1 { format!(" ({} attempts)", self.attempts) } else { String::new() };
-        format!("{:?} at {}{retried} -> {result}", self.op, name(self.planned.node))
+        format!(
+            "{:?} at {}{retried} -> {result}",
+            self.op,
+            name(self.answered_by.unwrap_or(self.planned.node))
+        )
     }
 }

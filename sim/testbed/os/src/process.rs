@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The first byte of a response, which the process of a run writes.
 const RESPONSE: u8 = 1;
-/// The first byte of the report that the worker writes when that process has ended.
+/// The first byte of the report that the worker writes when that process has exited.
 const EXIT: u8 = 0;
 
 /// How the process of a run ended.

@@ -1,7 +1,7 @@
 //! TCP connections. Pipes and socket pairs are connections without a network in between.
 //!
-//! A segment that meets a blocked link waits, as if it were retransmitted without limit. Connections therefore never time out
-//! by themselves, and keep-alive options have no effect.
+//! A segment that meets a blocked link waits, as if it were retransmitted without limit. Connections therefore never time
+//! out, and keep-alive options have no effect.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
