@@ -7,7 +7,7 @@ FUZZ_SEEDS ?= 0..200
 SIM ?= cargo sim-release
 
 .PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
-.PHONY: bench-failover
+.PHONY: bench-failover bench-testbed adapters fuzz-production
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -23,6 +23,7 @@ test: setup ## run the production and simulation tests, and a short fuzz campaig
 	@AHEAD=sim scripts/timed "tests, real" scripts/cargo-tests real
 	@scripts/timed "tests, simulated" scripts/cargo-tests sim
 	@scripts/timed "fuzz, determinism" $(MAKE) --no-print-directory fuzz SIM=target/sim/release/eraft-sim
+	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
 
@@ -68,6 +69,12 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	@scripts/same-digests kv=0..20 ctrler=0..6 shardkv=0..6
 	@scripts/no-mutants
 
+fuzz-production: setup ## fuzz the production build on the testbed's simulated kernel: FUZZ_SEEDS=0..5000 make fuzz-production
+	cargo run --release -p eraft-sim-production -- fuzz eraft --seeds $(FUZZ_SEEDS)
+
+adapters: ## find, shrink and draw known bugs of published crates, and run their controls
+	@scripts/adapters
+
 torture: setup ## kill, pause and partition real processes: TORTURE=scenarios/swarm/kv.toml MINUTES=10 make torture
 	cargo build --release -p eraft-torture
 	target/release/eraft-torture run $(or $(TORTURE),scenarios/swarm/kv.toml) --minutes $(or $(MINUTES),1) --eraft target/release/eraft-planted
@@ -89,13 +96,14 @@ lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
 
 fmt:
 	cargo fmt --all --check
+	rustfmt --edition 2024 --check sim/adapters/*/sim.rs sim/benchmark/*/main.rs
 
 clippy-real:
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo clippy -p eraft --all-targets -- -D warnings
 
 clippy-sim:
-	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-torture --exclude 'eraft-testbed*' --all-targets -- -D warnings
+	cargo clippy $(SIM_FLAGS) --workspace --exclude eraft-checker --exclude eraft-torture --exclude 'eraft-testbed*' --exclude eraft-sim-production --all-targets -- -D warnings
 
 docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --lib
@@ -132,6 +140,9 @@ bench-backup: setup ## back up, destroy and restore a cluster: SIZE_MB=10000 NOD
 
 bench-build: setup ## compare the build times of HEAD and the last release, in about 25 minutes
 	@scripts/bench-build
+
+bench-testbed: ## compare the testbed's speed with a bare event loop, madsim and turmoil
+	@scripts/bench-testbed
 
 bench-porcupine: ## measure the checker; PORCUPINE_TIMINGS=/path/to/timings.jsonl adds a comparison with Porcupine
 	@cargo bench -p eraft-checker --bench porcupine

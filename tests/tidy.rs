@@ -394,7 +394,8 @@ fn pages_name_and_link_to_files_that_exist() {
     assert!(pages.len() > 30, "only {} pages were found", pages.len());
     for page in pages {
         let text = fs::read_to_string(&page).expect("a page");
-        for name in files_in(&text) {
+        // The reader of a tutorial creates `tests/sim.rs`.
+        for name in files_in(&text).into_iter().filter(|name| *name != "tests/sim.rs") {
             assert!(files.iter().any(|file| file.ends_with(name)), "{}: there is no {name}", page.display());
         }
         let links = text.split("](").skip(1).filter_map(|link| link.split([')', '#']).next());
