@@ -87,10 +87,10 @@ pub struct Responder(UnixStream);
 impl Responder {
     /// Sends the response and ends the process, without running destructors.
     pub fn finish(mut self, response: &[u8]) -> ! {
-        let _ = io::stdout().flush();
         let result = self.0.write_all(&[&[RESPONSE][..], &frame(response)].concat());
-        // `exit` rather than `_exit`, so that coverage instrumentation writes its counters.
-        std::process::exit(i32::from(result.is_err()))
+        // `std::process::exit` would wait for a node that has called it before, or that holds the lock of standard output.
+        // SAFETY: `_exit` has no preconditions.
+        unsafe { libc::_exit(i32::from(result.is_err())) }
     }
 }
 
