@@ -61,7 +61,7 @@ pub fn json(value: impl Serialize) -> serde_json::Value {
     serde_json::to_value(value).expect("JSON")
 }
 
-/// Answers requests until the process ends.
+/// Answers requests until the process exits.
 pub async fn serve<Request, F>(handle: impl Fn(Request) -> F + Clone + Send + 'static) -> io::Result<()>
 where
     Request: DeserializeOwned + Send,
