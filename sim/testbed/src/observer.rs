@@ -150,20 +150,19 @@ impl Observer {
         }
     }
 
-    pub fn show(&mut self, node: NodeId, field: &str, value: &dyn Debug) {
+    pub fn show(&mut self, node: NodeId, field: &str, value: &str) {
         if let Some(drawing) = &mut self.drawing {
-            drawing.show(self.now, node, field, &format!("{value:?}"));
+            drawing.show(self.now, node, field, value);
         }
     }
 
-    pub fn state(&mut self, id: NodeId, state: &dyn Debug) {
+    pub fn state(&mut self, id: NodeId, state: String) {
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.state = Some(format!("{state:?}"));
+            node.state = Some(state);
         }
     }
 
-    pub fn decided(&mut self, node: NodeId, index: u64, entry: &dyn Debug) {
-        let entry = format!("{entry:?}");
+    pub fn decided(&mut self, node: NodeId, index: u64, entry: String) {
         self.event(node, "decided", format_args!("decided {index}: {entry}"));
         if let Some(drawing) = &mut self.drawing {
             drawing.mark_index(index);
@@ -263,10 +262,11 @@ impl Observer {
 
     /// Ends the run and takes its outcome.
     pub fn finish(&mut self) -> Outcome {
+        let keeps_trail = self.has_failed() || self.recorder.is_tracing();
         let _ = self.recorder.finish();
         let digest = self.recorder.digest();
         let mut events = Events { digest: digest.value(), records: digest.records(), ..Events::default() };
-        if self.has_failed() {
+        if keeps_trail {
             (events.checkpoints, events.trail) = (digest.checkpoints().to_vec(), digest.trail().clone());
         }
         let mut outcome = std::mem::take(&mut self.outcome);

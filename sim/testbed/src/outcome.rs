@@ -32,7 +32,7 @@ pub(crate) struct Outcome {
     pub attachment: Vec<u8>,
 }
 
-/// The record of a run's events. A passing run has only the first two fields.
+/// The record of a run's events. A passing run that is not traced has only the first two fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Events {
     #[serde(with = "hex")]

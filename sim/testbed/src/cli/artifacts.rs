@@ -91,16 +91,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         records.iter().try_for_each(|record| output::line(out, record))?;
     }
     print_run(out, &artifact.case.plan, &outcome)?;
-    // A passing run has no trail, so it is rebuilt from the trace.
-    let mut digest = eraft_testbed_core::digest::Digest::default();
-    records
-        .iter()
-        .for_each(|record| digest.update(record.at_ns, &record.node, &record.kind, &record.payload));
-    let events = Events {
-        trail: digest.trail().clone(),
-        checkpoints: digest.checkpoints().to_vec(),
-        ..outcome.events.clone()
-    };
+    let events = &outcome.events;
     let comparison = match artifact.events.recorded().difference(&events.recorded()) {
         None => format!("the replay is identical to the recorded run ({})", count(events.records, "event")),
         Some(difference) if difference.is_exact() => {

@@ -134,7 +134,7 @@ impl<P: Protocol> Out<'_, P> {
     /// Entries are compared by their `Debug` text.
     pub fn decided(&mut self, index: u64, entry: impl Debug) {
         if !self.device.has_failed() {
-            self.observer.decided(self.node, index, &entry);
+            self.observer.decided(self.node, index, format!("{entry:?}"));
         }
     }
 
@@ -146,14 +146,16 @@ impl<P: Protocol> Out<'_, P> {
     /// Shows a field of the node's state in the timeline. The first field is also written on the node's band. The value is
     /// formatted only when a timeline is rendered.
     pub fn show(&mut self, field: &str, value: impl Debug) {
-        self.observer.show(self.node, field, &value);
+        if self.observer.drawing.is_some() {
+            self.observer.show(self.node, field, &format!("{value:?}"));
+        }
     }
 
     /// Reports the state that [`converges_within`](crate::oracles::converges_within) compares by its `Debug` text. A node
     /// that reports none is left out.
     pub fn state(&mut self, state: impl Debug) {
         if self.wants_state {
-            self.observer.state(self.node, &state);
+            self.observer.state(self.node, format!("{state:?}"));
         }
     }
 }

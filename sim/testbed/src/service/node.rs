@@ -77,7 +77,7 @@ impl Node {
     /// As [`Out::decided`](crate::Out::decided).
     pub fn decided(&self, index: u64, entry: impl Debug) {
         let entry = format!("{entry:?}");
-        self.shared.observe(|observer| observer.decided(self.id(), index, &format_args!("{entry}")));
+        self.shared.observe(|observer| observer.decided(self.id(), index, entry));
     }
 
     /// As [`Out::label`](crate::Out::label).
@@ -89,14 +89,14 @@ impl Node {
     pub fn show(&self, field: &str, value: impl Debug) {
         if self.shared.is_drawing {
             let value = format!("{value:?}");
-            self.shared.observe(|observer| observer.show(self.id(), field, &format_args!("{value}")));
+            self.shared.observe(|observer| observer.show(self.id(), field, &value));
         }
     }
 
     /// Reports the state that [`converges_within`](crate::oracles::converges_within) compares. Call it after each change.
     pub fn state(&self, state: impl Debug) {
         let state = format!("{state:?}");
-        self.shared.observe(|observer| observer.state(self.id(), &format_args!("{state}")));
+        self.shared.observe(|observer| observer.state(self.id(), state));
     }
 
     /// Adds an event to the timeline.
