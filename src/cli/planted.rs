@@ -27,7 +27,7 @@ pub fn main_with_mutants() -> std::process::ExitCode {
 pub(super) fn planted(id: Option<NodeId>) -> Result<Mutants, Failure> {
     let name = IS_ENABLED.load(Ordering::Relaxed).then(|| std::env::var_os("ERAFT_MUTANT")).flatten();
     let Some(name) = name.filter(|name| !name.is_empty()) else {
-        return Ok(Mutants::default());
+        return Ok(Mutants::of_process());
     };
     let mutant = name.to_string_lossy().parse();
     let mutant = mutant.map_err(|error: crate::mutants::UnknownMutant| Failure::usage(error.to_string()))?;

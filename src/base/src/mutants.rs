@@ -2,7 +2,7 @@
 //!
 //! Each mutant has an entry in the catalogue and one or more `mutate!` expressions in production code. It is
 //! enabled through a node's configuration rather than a global, so one process can run simulations with
-//! different mutants concurrently.
+//! different mutants concurrently. Code that only the production build runs uses one mutant for the whole process instead.
 //!
 //! Without the `mutants` feature, [`Mutants`] is zero-sized and `mutate!` compiles only the correct code. The
 //! names and descriptions are compiled out too, which is why [`MutantId`] implements `Debug` only with the
@@ -15,9 +15,9 @@ mod catalogue;
 mod naming;
 
 pub use active::Mutants;
-#[cfg(feature = "mutants")]
-pub use catalogue::CATALOGUE;
 pub use catalogue::MutantId;
+#[cfg(feature = "mutants")]
+pub use catalogue::{CATALOGUE, PRODUCTION_CATALOGUE};
 #[cfg(feature = "mutants")]
 pub use naming::UnknownMutant;
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::chain::Step;
 use super::check::{Defect, Holder, Purpose, verify};
 use super::files::{Contents, Files, Loaded};
+use eraft_base::mutants::{Mutants, mutate};
 
 /// The files are read again on first use after this interval.
 const RELOAD_EVERY: Duration = Duration::from_secs(2);
@@ -93,7 +94,9 @@ impl Credentials {
         // Only a new kind of defect blocks a renewal. One that the current certificate shares may be intended: for
         // example, clients may connect by a different name than peers do. An expired certificate is always replaced.
         let is_new = |defect: &Defect| known.iter().all(|known| discriminant(known) != discriminant(defect));
-        if defects.iter().any(is_new) && state.loaded.is_valid_at(now) {
+        let is_worse =
+            mutate!(Mutants::of_process(), defects.iter().any(is_new), TlsRenewalUnchecked => false);
+        if is_worse && state.loaded.is_valid_at(now) {
             return Err(self.rejection(&defects));
         }
         let name = self.name();

@@ -2,6 +2,9 @@
 
 use super::MutantId;
 
+#[cfg(feature = "mutants")]
+static IN_PROCESS: std::sync::OnceLock<Mutants> = std::sync::OnceLock::new();
+
 /// The active mutant of one node, if any. The default has none.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Mutants {
@@ -31,6 +34,16 @@ impl Mutants {
     #[doc(hidden)]
     pub fn is_any(self) -> bool {
         self != Self::default().in_process(self.process())
+    }
+
+    /// The mutant of code that belongs to no node, such as a backup command. There is none unless a test has activated one.
+    #[doc(hidden)]
+    pub fn of_process() -> Self {
+        #[cfg(feature = "mutants")]
+        if let Some(mutants) = IN_PROCESS.get() {
+            return *mutants;
+        }
+        Self::default()
     }
 
     /// Sets the process ID, so that a mutant can simulate behavior that varies between processes, such as hash map
@@ -65,6 +78,12 @@ impl Mutants {
     /// Activates only `mutant`.
     pub const fn with(mutant: MutantId) -> Self {
         Self { active: Some(mutant), process: 0 }
+    }
+
+    /// Makes [`Self::of_process`] return `self` from now on. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn activate_in_process(self) {
+        let _ = IN_PROCESS.set(self);
     }
 
     /// Returns the active mutant.

@@ -1,7 +1,7 @@
 //! The list of all mutants.
 //!
 //! `scripts/no-mutants` extracts the names from this file, so each entry must have its group, its name and
-//! the words `caught by` on one line.
+//! the words `caught by` or `found by` on one line.
 
 #[cfg(feature = "mutants")]
 use super::{Layer, Mutant};
@@ -10,14 +10,18 @@ use super::{Layer, Mutant};
 /// order.
 macro_rules! catalogue {
     ($($mutant:ident = $group:literal . $name:literal, caught by $oracle:literal at [$($layer:ident),+],
-        $description:literal, seen in $seen_in:literal;)+) => {
+        $description:literal, seen in $seen_in:literal;)+
+     @production
+     $($real:ident = $real_group:literal . $real_name:literal, found by $real_oracle:literal,
+        $real_description:literal, seen in $real_seen_in:literal;)+) => {
         /// Identifies a mutant.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum MutantId {
             $(#[doc = $description] $mutant,)+
+            $(#[doc = $real_description] $real,)+
         }
 
-        /// All mutants, grouped by subsystem.
+        /// The mutants that `eraft-sim` runs, grouped by subsystem.
         #[cfg(feature = "mutants")]
         pub const CATALOGUE: &[Mutant] = &[
             $(Mutant {
@@ -28,6 +32,22 @@ macro_rules! catalogue {
                 oracle: $oracle,
                 layers: &[$(Layer::$layer),+],
                 seen_in: $seen_in,
+            },)+
+        ];
+
+        /// The mutants that only the simulation of the production build runs. They have no [`Layer`], and are activated with
+        /// [`Mutants::activate_in_process`](super::Mutants::activate_in_process).
+        #[cfg(feature = "mutants")]
+        #[doc(hidden)]
+        pub const PRODUCTION_CATALOGUE: &[Mutant] = &[
+            $(Mutant {
+                mutant: MutantId::$real,
+                id: concat!($real_group, ".", $real_name),
+                group: $real_group,
+                description: $real_description,
+                oracle: $real_oracle,
+                layers: &[],
+                seen_in: $real_seen_in,
             },)+
         ];
     };
@@ -477,4 +497,24 @@ catalogue! {
         "After a failover or a shard migration, a change feed continues at the new leader without waking its \
          watchers, which miss the writes in between.",
         seen in "no public report known";
+
+    @production
+    BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",
+        "A backup of another cluster becomes the latest incremental backup of a directory.",
+        seen in "this project: restoring the directory then loaded no key, and succeeded";
+    BackupPruneUnverified = "backup"."prune_unverified", found by "prune",
+        "Prune deletes an intact backup without verifying the newer backup that supersedes it.",
+        seen in "this project: the only remaining backup was corrupt";
+    OperatorGroupNotPinned = "operator"."group_not_pinned", found by "foreign_cluster",
+        "A member command follows the new node's address into another cluster, and changes that cluster.",
+        seen in "this project: a mistyped address removed a member of another cluster";
+    ClientTrustsNamedNodes = "client"."trusts_named_nodes", found by "linearizability",
+        "A client sends requests to an address that a member has named, even if that node is in another cluster.",
+        seen in "this project: another cluster acknowledged a write during a failover";
+    ListenerNoHandshakeDeadline = "listener"."no_handshake_deadline", found by "recovery",
+        "A node never closes a connection whose caller sends nothing, or only one byte.",
+        seen in "this project: silent connections kept their file descriptors indefinitely";
+    TlsRenewalUnchecked = "tls"."renewal_unchecked", found by "recovery",
+        "A node switches to a renewed certificate that its peers and clients reject.",
+        seen in "this project: the mistake stayed hidden until connections were reopened";
 }

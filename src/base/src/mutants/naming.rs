@@ -3,13 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{CATALOGUE, Mutant, MutantId};
+use super::{CATALOGUE, Mutant, MutantId, PRODUCTION_CATALOGUE};
 
 impl MutantId {
     /// Returns the mutant's entry in the catalogue.
     pub fn describe(self) -> &'static Mutant {
-        // One macro generates both the enum and the catalogue, so they have the same order.
-        &CATALOGUE[self as usize]
+        // One macro generates the enum and both catalogues, so they have the same order.
+        CATALOGUE.get(self as usize).unwrap_or_else(|| &PRODUCTION_CATALOGUE[self as usize - CATALOGUE.len()])
     }
 }
 
@@ -61,6 +61,14 @@ mod tests {
             assert!(mutant.id.bytes().all(|b| b.is_ascii_lowercase() || b == b'_' || b == b'.'));
             assert_eq!(mutant.id.parse(), Ok(mutant.mutant));
             assert_eq!(mutant.mutant.describe(), mutant);
+        }
+    }
+
+    #[test]
+    fn production_mutants_describe_themselves_and_cannot_be_selected_by_name() {
+        for mutant in PRODUCTION_CATALOGUE {
+            assert_eq!(mutant.mutant.describe(), mutant);
+            assert!(mutant.id.parse::<MutantId>().is_err(), "{}", mutant.id);
         }
     }
 

@@ -12,6 +12,7 @@ use super::keep::verify_chain;
 use super::origin::{Origin, discontinuity};
 use super::reader::Backup;
 use crate::{Error, Reporter};
+use eraft_base::mutants::{Mutants, mutate};
 
 /// The result of applying the retention period to a directory.
 #[derive(Debug, Default)]
@@ -46,7 +47,7 @@ pub(super) fn plan(directory: &Path, oldest: SystemTime, reporter: &Reporter) ->
         let is_expired = UNIX_EPOCH + Duration::from_millis(backup.manifest.saved_ms) < oldest;
         if !std::mem::take(&mut is_latest) && is_expired && !is_base && !is_implied_base {
             remaining.verify(&mut plan.failures, reporter);
-            if remaining.supersedes(&backup) {
+            if mutate!(Mutants::of_process(), remaining.supersedes(&backup), BackupPruneUnverified => true) {
                 plan.remove.push(path);
                 continue;
             }

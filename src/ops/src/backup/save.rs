@@ -27,6 +27,7 @@ use crate::config_json::config_as_json;
 use crate::error::{Error, ErrorKind, outcome};
 use crate::report::Meter;
 use crate::{Cluster, Connection, Reporter, Stage};
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_client::{Client, Which};
 use eraft_env::timers::Moment;
@@ -381,6 +382,7 @@ impl Copy<'_> {
             Error::new(ErrorKind::Refused, message)
         })?;
         let Some(previous) = self.previous else { return Ok(()) };
+        mutate!(Mutants::of_process(), (), BackupBuildsOnOtherCluster => return Ok(()));
         let Some(evidence) = discontinuity(&Origin::of(&previous.manifest), &self.origin) else {
             return Ok(());
         };

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::error::{Error, ErrorKind};
 use crate::status::identity_of;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
 use eraft_proto::admin::Status;
 use eraft_proto::raft::GroupIdentity;
@@ -65,11 +66,13 @@ impl Pinned {
 impl Pin {
     /// Whether the node of `status` may be asked to act for the group. A node that has no group yet is accepted.
     pub(super) fn accepts(&self, status: &Status) -> bool {
+        mutate!(Mutants::of_process(), (), OperatorGroupNotPinned => return true);
         !status.is_fenced() && (is_waiting(status) || self.0.as_ref().is_none_or(|pinned| pinned.has(status)))
     }
 
     /// The identity that each request names, so that the node checks it as well.
     pub(super) fn expected(&self) -> Option<GroupIdentity> {
+        mutate!(Mutants::of_process(), (), OperatorGroupNotPinned => return None);
         self.0.as_ref().map(|pinned| pinned.identity).filter(|identity| identity.id != 0)
     }
 

@@ -23,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::authenticator::Known;
 use super::handshake::Handshake;
 use super::traffic::Uncounted;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_env::caller::Caller;
 use eraft_env::direct::poll_is_direct;
 
@@ -266,6 +267,7 @@ impl<S> Connection<S> {
 
     /// Makes the connection fail if it has not completed its handshake when `timer` completes.
     pub(super) fn with_deadline(self, timer: impl Future<Output = ()> + Send + 'static) -> Self {
+        mutate!(Mutants::of_process(), (), ListenerNoHandshakeDeadline => return self);
         Self { handshake: Some(Handshake::new(timer)), ..self }
     }
 
