@@ -12,7 +12,7 @@ mod line;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -68,6 +68,9 @@ struct Asked {
     until: Moment,
 }
 
+/// The ID of the cluster that a node must belong to, or 0 for any. It is read whenever a stream is opened.
+pub(super) type RequiredCluster = Arc<AtomicU64>;
+
 /// A handle on the task that owns the stream.
 pub(super) struct Connection {
     node: NodeId,
@@ -83,7 +86,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(node: NodeId, address: SocketAddr, context: &Context) -> Self {
+    pub(super) fn new(
+        node: NodeId,
+        address: SocketAddr,
+        cluster: Option<RequiredCluster>,
+        context: &Context,
+    ) -> Self {
         let (options, surroundings) = (&context.options, context.surroundings.clone());
         let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
         let from = options.node.map_or(Party::Client(options.number), Party::Node);
@@ -104,6 +112,7 @@ impl Connection {
             route,
             address,
             hello,
+            cluster,
             host: context.host().cloned(),
             connect_timeout,
             surroundings: surroundings.clone(),
@@ -215,6 +224,7 @@ struct Task {
     route: Route,
     address: SocketAddr,
     hello: pb::ClientHello,
+    cluster: Option<RequiredCluster>,
     host: Option<Arc<dyn Host>>,
     connect_timeout: Duration,
     surroundings: Surroundings,
@@ -308,7 +318,8 @@ impl Task {
 
     /// The first frames of a stream. A node may learn its cluster's ID after the client was created.
     fn hello(&self) -> Vec<Bytes> {
-        let cluster = self.host.as_ref().map_or(0, |host| host.cluster());
+        let required = self.cluster.as_ref().map_or(0, |cluster| cluster.load(Ordering::Relaxed));
+        let cluster = self.host.as_ref().map_or(required, |host| host.cluster());
         Splitter::default().split(&pb::ClientHello { cluster, ..self.hello.clone() })
     }
 

@@ -6,7 +6,8 @@
 //!
 //! Membership can change, so a non-leader also returns the addresses of all members. The client falls back to them only
 //! once its own list has failed: no listed node is reachable, or none has been leader for longer than an election
-//! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot.
+//! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot. Such
+//! an address may be mistyped or reused, so its node must belong to the same cluster as the node that named it.
 
 mod attempts;
 mod failover;
@@ -17,13 +18,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use super::connection::Connection;
+use super::connection::{Connection, RequiredCluster};
 use super::forwarding::Forwarding;
 use super::session::Session;
 use super::{ClientOptions, Outcome};
 pub(super) use attempts::{Attempt, Attempts};
 use eraft_base::addresses::ADDRESSES_MAX;
-use eraft_base::mutants::mutate;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::Surroundings;
 use eraft_env::buggify::Point;
@@ -62,11 +63,6 @@ impl Context {
         let jitter = Mutex::new(surroundings.draws.site("client-backoff", options.number));
         let ids = Mutex::new(surroundings.draws.own_site("client-id", options.number));
         Self { options, surroundings, trace: OnceLock::new(), forwarding: None, jitter, ids }
-    }
-
-    /// Creates a connection to `node` at `address`.
-    fn connect(&self, node: NodeId, address: SocketAddr) -> Arc<Connection> {
-        Arc::new(Connection::new(node, address, self))
     }
 
     pub(super) fn clock(&self) -> &Clock {
@@ -160,6 +156,8 @@ pub(super) struct Group {
     /// The member to ask first: the last one that led, or one behind it if that did not answer since.
     first: AtomicU64,
     others: Mutex<Others>,
+    /// The cluster of the node that has last named members. It changes if a cluster is restored at the listed addresses.
+    cluster: RequiredCluster,
 }
 
 /// The members that only other nodes have named.
@@ -194,13 +192,22 @@ impl Referral {
 impl Group {
     /// Creates a group with these members. Connections are opened on first use.
     pub(super) fn new(context: Arc<Context>, members: &BTreeMap<NodeId, SocketAddr>) -> Self {
-        let connection = |(node, address): (&NodeId, &SocketAddr)| (*node, context.connect(*node, *address));
+        let connection = |(node, address): (&NodeId, &SocketAddr)| {
+            (*node, Arc::new(Connection::new(*node, *address, None, &context)))
+        };
         let connections = members.iter().map(connection).collect();
         let last_listed = members.keys().last();
         let end = |node: Option<&NodeId>| node.copied().unwrap_or_default();
         let first = AtomicU64::new(end(members.keys().next()).0);
         let (members, others) = (Mutex::new(connections), Mutex::default());
-        Self { context, members, last_listed: end(last_listed), first, others }
+        Self { context, members, last_listed: end(last_listed), first, others, cluster: Arc::default() }
+    }
+
+    /// Creates the connection for `member`, which the link hook knows as `node`.
+    fn connect(&self, member: NodeId, node: NodeId, address: SocketAddr) -> Arc<Connection> {
+        let is_named =
+            mutate!(Mutants::of_process(), member > self.last_listed, ClientTrustsNamedNodes => false);
+        Arc::new(Connection::new(node, address, is_named.then(|| self.cluster.clone()), &self.context))
     }
 
     /// The connection to `node`, if that is known. Another one takes its place if its task has ended.
@@ -208,7 +215,7 @@ impl Group {
         let mut members = self.lock();
         let connection = members.get_mut(&node)?;
         if connection.has_ended() {
-            *connection = self.context.connect(connection.node(), connection.address());
+            *connection = self.connect(node, connection.node(), connection.address());
         }
         Some(connection.clone())
     }
@@ -269,7 +276,7 @@ impl Group {
         let mut behind = (1..=ADDRESSES_MAX as u64).map(|place| NodeId(self.last_listed.0 + place));
         let free = behind.find(|node| !members.contains_key(node))?;
         let node = self.context.surroundings.link.node_at(address, id);
-        members.insert(free, self.context.connect(node, address));
+        members.insert(free, self.connect(free, node, address));
         Some(free)
     }
 
@@ -293,12 +300,16 @@ impl Group {
         self.after(node)
     }
 
-    /// Adds the members at `addresses`, which a node has sent. Other nodes may know fewer members or older ones, so no
+    /// Adds the members that a node has sent with `refused`. Other nodes may know fewer members or older ones, so no
     /// known address is dropped.
-    fn learn(&self, addresses: &[String]) {
+    fn learn(&self, refused: &pb::Refused) {
+        if refused.cluster != 0 {
+            self.cluster.store(refused.cluster, Ordering::Relaxed);
+        }
         mutate!(self.context.options.mutants, (), MembersClientKeepsList => return);
         let mut others = self.others();
-        for address in addresses.iter().take(ADDRESSES_MAX).filter_map(|address| one_dialable(address)) {
+        for address in refused.members.iter().take(ADDRESSES_MAX).filter_map(|address| one_dialable(address))
+        {
             if !others.addresses.contains(&address) {
                 others.addresses.push_front(address);
             }

@@ -46,6 +46,14 @@ pub fn start_node_on<A>(listener: TcpListener, answer: A)
 where
     A: Fn(&pb::Request) -> reply::Outcome + Send + Sync + 'static,
 {
+    start_node_with_hello(listener, move |_, request| answer(request));
+}
+
+/// Like [`start_node_on`]. `answer` also gets the first message of the request's stream.
+pub fn start_node_with_hello<A>(listener: TcpListener, answer: A)
+where
+    A: Fn(&pb::ClientHello, &pb::Request) -> reply::Outcome + Send + Sync + 'static,
+{
     let answer = Arc::new(answer);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -56,23 +64,24 @@ where
 
 async fn serve<A>(mut stream: TcpStream, answer: Arc<A>)
 where
-    A: Fn(&pb::Request) -> reply::Outcome + Send + Sync + 'static,
+    A: Fn(&pb::ClientHello, &pb::Request) -> reply::Outcome + Send + Sync + 'static,
 {
     expect_preface(&mut stream).await.expect("a direct stream");
     let (read, write) = stream.into_split();
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
     writer.push_answer(None);
     let (mut joiner, mut splitter) = (Joiner::default(), Splitter::default());
-    let mut is_greeted = false;
+    let mut hello = None;
     while poll_fn(|context| writer.poll_flush(context)).await.is_ok() {
         let Some(Ok(frame)) = reader.next().await else { return };
         let Some(message) = joiner.join(frame).expect("a part") else { continue };
-        if std::mem::replace(&mut is_greeted, true) {
-            let request = pb::Request::decode(message).expect("a request");
-            let reply = pb::Reply { id: request.id, outcome: Some(answer(&request)) };
-            for frame in splitter.split(&reply) {
-                writer.push(&frame);
-            }
+        let Some(hello) = &hello else {
+            hello = Some(pb::ClientHello::decode(message).expect("a hello"));
+            continue;
+        };
+        let request = pb::Request::decode(message).expect("a request");
+        for frame in splitter.split(&pb::Reply { id: request.id, outcome: Some(answer(hello, &request)) }) {
+            writer.push(&frame);
         }
     }
 }

@@ -3,7 +3,7 @@
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use super::testing::{got, options, start_node, surroundings};
+use super::testing::{got, options, start_node, start_node_with_hello, surroundings};
 use super::*;
 use eraft_env::frames::MESSAGE_BYTES_MAX;
 use eraft_proto::kv::{RefusedReason, reply};
@@ -110,6 +110,27 @@ async fn a_leader_is_found_though_its_own_address_is_out_of_reach_and_the_list_i
         let outcome = client.get("a".into()).await;
         assert_eq!(outcome, Outcome::Ok(Some("here".into())), "n{leader} leads, at place {place}");
     }
+}
+
+#[tokio::test]
+async fn client_requires_the_cluster_of_the_naming_node_only_at_addresses_that_it_has_learned() {
+    let listeners = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await];
+    let [listed, named] = listeners.map(|listener| listener.expect("a free port"));
+    let [listed_address, named_address] = [&listed, &named].map(|it| it.local_addr().expect("an address"));
+    start_node_with_hello(named, |hello, _| got(&format!("cluster {}", hello.cluster)));
+    start_node_with_hello(listed, move |hello, _| {
+        assert_eq!(hello.cluster, 0);
+        let (reason, members) = (RefusedReason::RefusedNotLeader.into(), vec![named_address.to_string()]);
+        reply::Outcome::Refused(pb::Refused {
+            reason,
+            members,
+            cluster: 7,
+            not_member: true,
+            ..Default::default()
+        })
+    });
+    let client = Client::new(options(listed_address), surroundings(), None);
+    assert_eq!(client.get("a".into()).await, Outcome::Ok(Some("cluster 7".into())));
 }
 
 #[test]

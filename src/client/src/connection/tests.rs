@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn connection(address: SocketAddr) -> Connection {
     let options = crate::ClientOptions { attempt_ms: 20_000, ..options(address) };
-    Connection::new(NodeId(1), address, &super::Context::new(options, surroundings()))
+    Connection::new(NodeId(1), address, None, &super::Context::new(options, surroundings()))
 }
 
 fn request(bytes: usize) -> Traced {

@@ -196,7 +196,7 @@ impl<'a> Attempts<'a> {
                 );
             }
         };
-        group.learn(&refused.members);
+        group.learn(&refused);
         let attempt = match refused.reason() {
             RefusedReason::RefusedNotLeader
             | RefusedReason::RefusedOverloaded

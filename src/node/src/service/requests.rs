@@ -328,6 +328,7 @@ impl<M: Served> ClientService<M> {
             && refused.reason() == RefusedReason::RefusedNotLeader
         {
             refused.members = self.handle.addresses();
+            refused.cluster = self.handle.identities().of_cluster().id;
             refused.not_member = self.handle.has_left();
             if let Some(notice) = self.handle.fence_notice() {
                 refused.detail = notice;
