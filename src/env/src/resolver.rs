@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -52,11 +52,13 @@ impl Resolver {
         Self { lookup: Arc::new(lookup), hosts: Arc::default() }
     }
 
-    /// Returns the process-wide resolver, which uses the operating system's name service.
+    /// Returns this process's resolver, which uses the operating system's name service. A forked process gets a new one,
+    /// because it does not inherit the threads of running lookups.
     pub fn system() -> Self {
-        static SYSTEM: LazyLock<Resolver> =
-            LazyLock::new(|| Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect())));
-        SYSTEM.clone()
+        static BY_PROCESS: Mutex<BTreeMap<u32, Resolver>> = Mutex::new(BTreeMap::new());
+        let process = std::process::id();
+        let new = || Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));
+        BY_PROCESS.lock().unwrap_or_else(PoisonError::into_inner).entry(process).or_insert_with(new).clone()
     }
 
     fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, Host>> {
