@@ -121,7 +121,7 @@ fn in_file(command: &Command) -> Result<Values, Failure> {
 /// Returns the settings that this process's node started with.
 pub(super) fn at_start(service: &str) -> Result<Vec<Setting>, Failure> {
     let values = AT_START.get().cloned().unwrap_or_default();
-    settings(with_environment(Cli::command()), &values, service, std::env::args_os())
+    settings(with_environment(Cli::command()), &values, service, super::arguments())
 }
 
 /// Returns a warning if `ERAFT_CLUSTER` overrides the config file's member list and omits some of its nodes. A node
@@ -151,7 +151,7 @@ pub(super) fn counting(service: &str) -> Result<Vec<Setting>, Failure> {
     if values.is_empty() && had_values && file_of(&command).is_some_and(is_empty) {
         return Err(Failure::usage("the configuration file is now empty"));
     }
-    settings(command, &values, service, std::env::args_os())
+    settings(command, &values, service, super::arguments())
 }
 
 /// Returns `command` with `values` as the defaults of a node's flags.

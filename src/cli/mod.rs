@@ -14,6 +14,8 @@ mod config;
 mod dashboard;
 mod data;
 mod drain;
+#[cfg(feature = "mutants")]
+mod embedded;
 mod export;
 mod failure;
 mod gateway;
@@ -48,6 +50,8 @@ mod tls;
 mod up;
 mod values;
 
+use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -59,6 +63,9 @@ use clap::{ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcomma
 use crate::process::logging::{self, LogFormat};
 use crate::process::panics;
 use crate::process::shutdown::{exit_on_signals_as_init, outlive_file_limit};
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub use embedded::{Ended, run_embedded};
 use failure::{Code, Failure};
 use output::{Format, Output};
 #[cfg(feature = "mutants")]
@@ -309,7 +316,7 @@ fn run() -> Result<(), Failure> {
     let file = if let Command::Serve(serve) = &cli.command { serve.log_file()? } else { None };
     logging::start_to(file, level, cli.log_format)
         .map_err(|reason| Failure::usage(format!("--log-level {level}: {reason}")))?;
-    let output = Output::new(cli.output);
+    let output = Output::new(cli.output, std::io::stdout().is_terminal());
     // Each connection is an open file, so raise the limit as far as the system allows.
     let _ = rlimit::increase_nofile_limit(u64::MAX);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -369,6 +376,15 @@ async fn execute(command: Command, output: Output) -> Result<(), Failure> {
         Command::Man { directory } => manual::write_pages(described(Cli::command()), &directory)
             .map_err(|error| Failure::from_io(format!("writing to {}", directory.display()), &error)),
     }
+}
+
+/// The arguments of the running command.
+fn arguments() -> Vec<OsString> {
+    #[cfg(feature = "mutants")]
+    if let Some(arguments) = embedded::arguments() {
+        return arguments;
+    }
+    std::env::args_os().collect()
 }
 
 /// Parses the command line. Returns `None` if it asked for help or the version, which is then printed.

@@ -1,7 +1,7 @@
 //! Prints command output: stable JSON, tables for terminals, and plain text for pipes. Messages and table cells have
 //! their control characters escaped. Data that is printed as bytes or JSON is exact.
 
-use std::io::{ErrorKind, IsTerminal as _, Write as _};
+use std::io::{ErrorKind, Write as _};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -24,6 +24,10 @@ pub(super) enum Format {
 
 /// Prints a diagnostic line to standard error, with control characters escaped.
 pub(super) fn note(text: &str) {
+    #[cfg(feature = "mutants")]
+    if super::embedded::capture(|ended| ended.stderr.extend(text.bytes().chain([b'\n']))) {
+        return;
+    }
     // There is nowhere to report a failure to write to standard error.
     let _ = writeln!(std::io::stderr(), "{}", escaped(text));
 }
@@ -37,8 +41,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn new(asked: Option<Format>) -> Self {
-        let terminal = std::io::stdout().is_terminal();
+    pub(super) fn new(asked: Option<Format>, terminal: bool) -> Self {
         let format = match asked {
             Some(Format::Table) | None if terminal => Format::Table,
             Some(Format::Json) => Format::Json,
@@ -75,6 +78,10 @@ impl Output {
 
     /// Prints the next part of a longer output, unchanged. Returns false if the pipe was closed.
     pub(super) fn part(self, bytes: &[u8]) -> Result<bool, Failure> {
+        #[cfg(feature = "mutants")]
+        if super::embedded::capture(|ended| ended.stdout.extend(bytes)) {
+            return Ok(true);
+        }
         let mut stdout = std::io::stdout().lock();
         match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
             Ok(()) => Ok(true),
