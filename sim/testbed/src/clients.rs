@@ -88,6 +88,11 @@ impl<W: Workload> Clients<W> {
         self.open_final == 0
     }
 
+    #[cfg(feature = "tokio")]
+    pub fn is_final(&self, id: RequestId) -> bool {
+        self.calls.get(&id).is_some_and(|call| call.planned.is_final)
+    }
+
     /// The number of attempts that an operation has started.
     pub fn attempts(&self, id: RequestId) -> usize {
         self.calls.get(&id).map_or(0, |call| call.attempts)

@@ -85,8 +85,17 @@ impl Drop for Worker {
 pub struct Responder(UnixStream);
 
 impl Responder {
-    /// Sends the response and ends the process, without running destructors.
+    /// Sends the response and ends the process, without running destructors. With `--cfg coverage`, which cargo-llvm-cov
+    /// sets, it first writes the coverage counters.
     pub fn finish(mut self, response: &[u8]) -> ! {
+        #[cfg(coverage)]
+        // SAFETY: The function belongs to LLVM's profiling runtime, which an instrumented build links. It takes no arguments.
+        unsafe {
+            unsafe extern "C" {
+                fn __llvm_profile_write_file() -> libc::c_int;
+            }
+            __llvm_profile_write_file();
+        }
         let result = self.0.write_all(&[&[RESPONSE][..], &frame(response)].concat());
         // `std::process::exit` would wait for a node that has called it before, or that holds the lock of standard output.
         // SAFETY: `_exit` has no preconditions.

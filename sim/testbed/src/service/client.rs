@@ -25,6 +25,8 @@ pub struct Call<W: Workload> {
     pub op: W::Op,
     /// The node to send it to.
     pub node: NodeId,
+    /// Whether the operation is one of the final ones, which start after the faults and the calm phase have ended.
+    pub is_final: bool,
 }
 
 impl<W: Workload> Call<W> {
@@ -92,8 +94,9 @@ impl<W: Workload> Client<W> {
     }
 
     async fn perform(&self, id: RequestId, send: &impl AsyncFn(Call<W>) -> Result<W::Ret, Error>) {
+        let is_final = lock(&self.clients).is_final(id);
         while let Some((node, op)) = self.record(|clients, observer| clients.attempt(id, observer)) {
-            let error = match timeout(self.timeout, send(Call { id, op, node })).await {
+            let error = match timeout(self.timeout, send(Call { id, op, node, is_final })).await {
                 Ok(Ok(result)) => {
                     return self.record(|clients, observer| clients.answer(id, node, result, observer));
                 }

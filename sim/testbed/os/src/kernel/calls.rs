@@ -7,12 +7,13 @@ use super::Halt;
 use super::descriptors::{self, Object};
 use super::epoll::milliseconds;
 use super::memory::{Memory, Plain};
-use super::scheduler::FIRST_THREAD_ID;
 use super::state::{Result, State, Stop, errno};
 
 const CWD: usize = AT_FDCWD as usize;
 /// The user and group ID of all hosts.
 const USER: usize = 1_000;
+/// A restart raises a host's process ID by this much. It exceeds the number of hosts, so each process has its own ID.
+const PROCESS_ID_STEP: usize = 1_000;
 const DESCRIPTORS_MAX: u64 = 1 << 20;
 /// `sched_yield` takes this many nanoseconds, so that a thread that spins on it lets time advance.
 const YIELD_DURATION: u64 = 10_000;
@@ -111,13 +112,16 @@ fn file_call(state: &mut State, call: &mut Call) -> Result {
             result => result,
         },
         SYS_mmap => state.map_file(call),
-        SYS_stat | SYS_lstat => state.status(call, [CWD, a, b, 0]),
+        SYS_stat => state.status(call, [CWD, a, b, 0]),
+        SYS_lstat => state.status(call, [CWD, a, b, AT_SYMLINK_NOFOLLOW as usize]),
         SYS_newfstatat => state.status(call, [a, b, c, d]),
         SYS_fstat => state.descriptor_status(call, a, b),
         SYS_access => state.status(call, [CWD, a, 0, 0]),
         SYS_faccessat | SYS_faccessat2 => state.status(call, [a, b, 0, 0]),
-        SYS_readlink => state.status(call, [CWD, a, 0, 0]).and(errno(EINVAL)),
-        SYS_readlinkat => state.status(call, [a, b, 0, 0]).and(errno(EINVAL)),
+        SYS_readlink => state.read_link(call, [CWD, a, b, c]),
+        SYS_readlinkat => state.read_link(call, [a, b, c, d]),
+        SYS_symlink => state.make_link(call, [a, CWD, b]),
+        SYS_symlinkat => state.make_link(call, [a, b, c]),
         SYS_statfs | SYS_fstatfs => state.disk_status(call, call.number == SYS_statfs),
         SYS_chmod => state.change_mode(call, [CWD, a, b]),
         SYS_fchmod => state.change_mode(call, [a, 0, b]),
@@ -161,7 +165,7 @@ fn process_call(state: &mut State, call: &mut Call) -> Result {
             return state
                 .sleep(call, if is_absolute { state.until(time, a as i32 == CLOCK_REALTIME) } else { time });
         }
-        SYS_getpid => return Ok(FIRST_THREAD_ID),
+        SYS_getpid => return Ok(state.host() + PROCESS_ID_STEP * (1 + state.machine().generation as usize)),
         SYS_gettid => return Ok(state.thread_id()),
         SYS_getuid | SYS_geteuid | SYS_getgid | SYS_getegid => return Ok(USER),
         SYS_umask => return Ok(0o022),
@@ -201,7 +205,7 @@ pub(super) fn name(number: i64) -> String {
         SYS_clone SYS_fork SYS_vfork SYS_execve SYS_wait4 SYS_waitid SYS_kill SYS_tgkill SYS_pidfd_open SYS_futex SYS_prctl
         SYS_socket SYS_socketpair SYS_sendmmsg SYS_recvmmsg SYS_ioctl SYS_fcntl SYS_flock SYS_mmap SYS_msync SYS_mlock
         SYS_select SYS_pselect6 SYS_epoll_pwait2 SYS_eventfd2 SYS_timerfd_create SYS_signalfd4 SYS_inotify_init1 SYS_io_uring_setup
-        SYS_io_setup SYS_symlink SYS_symlinkat SYS_chdir SYS_fchdir SYS_chown SYS_fchown SYS_truncate SYS_utimensat SYS_sync
+        SYS_io_setup SYS_mknodat SYS_chdir SYS_fchdir SYS_chown SYS_fchown SYS_truncate SYS_utimensat SYS_sync
         SYS_syncfs SYS_preadv SYS_dup2 SYS_dup3 SYS_memfd_create SYS_sysinfo SYS_times SYS_getppid SYS_setitimer SYS_timer_create
     );
     let name =

@@ -35,12 +35,25 @@ impl Change {
 #[derive(Default)]
 pub(super) struct File {
     pub is_directory: bool,
+    /// The path that the file refers to, if it is a symbolic link.
+    pub target: Option<Vec<u8>>,
     pub mode: u32,
     /// The wall-clock time of the last write, in nanoseconds.
     pub modified: u64,
     pub data: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Change>,
+}
+
+impl File {
+    /// The bits of `st_mode` for the file's type.
+    pub fn kind(&self) -> u32 {
+        match (self.is_directory, &self.target) {
+            (true, _) => libc::S_IFDIR,
+            (false, Some(_)) => libc::S_IFLNK,
+            (false, None) => libc::S_IFREG,
+        }
+    }
 }
 
 /// Changes to directories that are atomic together. `None` removes a name.

@@ -1,5 +1,5 @@
-//! The system calls for files and directories. There are no symbolic links, permission checks or shared file locks, and the
-//! working directory is `/`.
+//! The system calls for files and directories. There are no permission checks or shared file locks, and the working directory
+//! is `/`.
 
 use std::io::ErrorKind;
 
@@ -15,6 +15,8 @@ pub(super) const MOUNTS: &str = "/hosts/";
 /// Files are held in memory.
 const FILE_BYTES_MAX: usize = 1 << 30;
 const NAME_BYTES_MAX: usize = 255;
+/// The maximum depth of symbolic links, as on Linux.
+const LINKS_MAX: u32 = 40;
 /// The shortest duration of a sync, and the largest addition to it, in nanoseconds.
 const SYNC_DURATION: (u64, u64) = (100_000, 2_000_000);
 const BLOCK_BYTES: u64 = 4_096;
@@ -59,25 +61,37 @@ impl State {
 
     /// Resolves a path that is relative to the descriptor `directory`.
     fn resolve(&mut self, call: &Call, directory: usize, path: usize) -> Result<Place> {
-        let mut path = call.memory.string(path)?;
-        if path.is_empty() {
-            return errno(libc::ENOENT);
+        let place = self.resolve_name(call, directory, path)?;
+        self.follow(place, 0)
+    }
+
+    /// Like [`Self::resolve`], but does not follow a symbolic link in the last component.
+    fn resolve_name(&mut self, call: &Call, directory: usize, path: usize) -> Result<Place> {
+        let path = call.memory.string(path)?;
+        let start = match path.first() {
+            None => return errno(libc::ENOENT),
+            Some(first) if *first == b'/' || directory as i32 == libc::AT_FDCWD => (self.host(), ROOT),
+            Some(_) => self.file(self.lookup(directory)?).map(|(file, _)| (file.disk, file.inode))?,
+        };
+        self.walk(start, path, 0)
+    }
+
+    /// Resolves all components of `path` but the last. `depth` is the number of symbolic links that have led to `path`.
+    fn walk(&self, (mut host, mut inode): (Host, Inode), mut path: &[u8], depth: u32) -> Result<Place> {
+        if path.starts_with(b"/") {
+            inode = ROOT;
         }
-        let (mut host, mut inode) = (self.host(), ROOT);
         if let Some(rest) = path.strip_prefix(MOUNTS.as_bytes()) {
             let (mount, rest) =
                 rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
             let is_mount =
                 |host: &Host| mount == format!("{host}.{}", self.hosts[*host].generation).as_bytes();
             (host, path) = ((0..self.hosts.len()).find(is_mount).ok_or(Stop::Errno(libc::EIO))?, rest);
-        } else if !path.starts_with(b"/") && directory as i32 != libc::AT_FDCWD {
-            let (file, _) = self.file(self.lookup(directory)?)?;
-            (host, inode) = (file.disk, file.inode);
         }
-        let disk = &self.hosts[host].disk;
         let mut place = Place { disk: host, name: (inode, Vec::new()), inode: Some(inode) };
         for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
-            let directory = place.existing()?;
+            place = self.follow(place, depth)?;
+            let (disk, directory) = (&self.hosts[place.disk].disk, place.existing()?);
             if !disk.files[directory].is_directory {
                 return errno(libc::ENOTDIR);
             }
@@ -90,6 +104,40 @@ impl State {
             };
         }
         Ok(place)
+    }
+
+    fn link_target(&self, place: &Place) -> Option<&[u8]> {
+        self.hosts[place.disk].disk.files[place.inode?].target.as_deref()
+    }
+
+    /// Follows `place` for as long as it is a symbolic link.
+    fn follow(&self, place: Place, depth: u32) -> Result<Place> {
+        match self.link_target(&place) {
+            None => Ok(place),
+            Some(_) if depth == LINKS_MAX => errno(libc::ELOOP),
+            Some(target) => self.follow(self.walk((place.disk, place.name.0), target, depth + 1)?, depth + 1),
+        }
+    }
+
+    /// `symlinkat`.
+    pub fn make_link(&mut self, call: &Call, [target, directory, path]: [usize; 3]) -> Result {
+        let (target, place) = (call.memory.string(target)?, self.resolve_name(call, directory, path)?);
+        if target.is_empty() || place.inode.is_some() {
+            return errno(if target.is_empty() { libc::ENOENT } else { libc::EEXIST });
+        }
+        self.check_disk(place.disk, true)?;
+        let disk = &mut self.hosts[place.disk].disk;
+        let inode = disk.create(place.name, false, 0o777);
+        disk.files[inode].target = Some(target.to_vec());
+        Ok(0)
+    }
+
+    /// `readlinkat`.
+    pub fn read_link(&mut self, call: &Call, [directory, path, buffer, capacity]: [usize; 4]) -> Result {
+        self.status(call, [directory, path, 0, libc::AT_SYMLINK_NOFOLLOW as usize])?;
+        let place = self.resolve_name(call, directory, path).ok();
+        let target = place.and_then(|place| self.link_target(&place)).ok_or(Stop::Errno(libc::EINVAL))?;
+        Ok(call.memory.scatter(&[(buffer, capacity)], target))
     }
 
     /// Fails if the disk is faulty. `grows` tells whether the operation needs space.
@@ -111,8 +159,13 @@ impl State {
             _ => {}
         }
         let has = |flag: i32| flags as i32 & flag == flag;
-        let (place, is_writable) =
-            (self.resolve(call, directory, path)?, flags as i32 & libc::O_ACCMODE != libc::O_RDONLY);
+        let (mut place, is_writable) =
+            (self.resolve_name(call, directory, path)?, flags as i32 & libc::O_ACCMODE != libc::O_RDONLY);
+        if has(libc::O_NOFOLLOW) && self.link_target(&place).is_some() {
+            return errno(if has(libc::O_DIRECTORY) { libc::ENOTDIR } else { libc::ELOOP });
+        } else if !has(libc::O_CREAT | libc::O_EXCL) {
+            place = self.follow(place, 0)?;
+        }
         let inode = match place.inode {
             _ if has(libc::O_TMPFILE) => return errno(libc::EOPNOTSUPP),
             Some(_) if has(libc::O_CREAT | libc::O_EXCL) => return errno(libc::EEXIST),
@@ -255,7 +308,7 @@ impl State {
     fn write_status(&self, call: &Call, buffer: usize, host: Host, inode: Inode) -> Result {
         let disk = &self.hosts[host].disk;
         let (file, mut status) = (&disk.files[inode], libc::stat::zero());
-        status.st_mode = file.mode | if file.is_directory { libc::S_IFDIR } else { libc::S_IFREG };
+        status.st_mode = file.mode | file.kind();
         (status.st_dev, status.st_ino) = (host as u64 + 1, inode as u64);
         status.st_nlink = disk.names.values().filter(|other| **other == inode).count() as u64;
         (status.st_size, status.st_blocks) = (file.data.len() as i64, file.data.len().div_ceil(512) as i64);
@@ -273,7 +326,9 @@ impl State {
         }
         // `realpath` visits each prefix of a path.
         let is_mounts = call.memory.string(path)? == MOUNTS.trim_end_matches('/').as_bytes();
-        let place = if is_mounts { None } else { Some(self.resolve(call, directory, path)?) };
+        let resolve =
+            if flags as i32 & libc::AT_SYMLINK_NOFOLLOW == 0 { Self::resolve } else { Self::resolve_name };
+        let place = if is_mounts { None } else { Some(resolve(self, call, directory, path)?) };
         self.write_status(
             call,
             buffer,
@@ -337,7 +392,7 @@ impl State {
             if start + length > capacity as u32 as usize {
                 break;
             }
-            let kind = if disk.files[inode].is_directory { libc::DT_DIR } else { libc::DT_REG };
+            let kind = (disk.files[inode].kind() >> 12) as u8; // `IFTODT` of dirent.h
             records.extend(
                 [&inode.to_ne_bytes()[..], &[0; 8], &(length as u16).to_ne_bytes(), &[kind], name].concat(),
             );
@@ -349,7 +404,7 @@ impl State {
     }
 
     pub fn make_directory(&mut self, call: &Call, [directory, path, mode]: [usize; 3]) -> Result {
-        let place = self.resolve(call, directory, path)?;
+        let place = self.resolve_name(call, directory, path)?;
         if place.inode.is_some() {
             return errno(libc::EEXIST);
         }
@@ -370,7 +425,7 @@ impl State {
     }
 
     pub fn unlink(&mut self, call: &Call, [directory, path, flags]: [usize; 3]) -> Result {
-        let place = self.resolve(call, directory, path)?;
+        let place = self.resolve_name(call, directory, path)?;
         self.check_removal(place.disk, place.existing()?, flags as i32 & libc::AT_REMOVEDIR != 0)?;
         self.hosts[place.disk].disk.rename(vec![(place.name, None)]);
         Ok(0)
@@ -383,7 +438,8 @@ impl State {
         [from_directory, from, to_directory, to, flags]: [usize; 5],
         keeps: bool,
     ) -> Result {
-        let (from, to) = (self.resolve(call, from_directory, from)?, self.resolve(call, to_directory, to)?);
+        let (from, to) =
+            (self.resolve_name(call, from_directory, from)?, self.resolve_name(call, to_directory, to)?);
         let (inode, disk) = (from.existing()?, &self.hosts[from.disk].disk);
         let is_directory = disk.files[inode].is_directory;
         let mut ancestors =

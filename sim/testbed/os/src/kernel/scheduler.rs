@@ -10,8 +10,7 @@ use super::state::{Result, State, Stop, errno};
 use crate::ambient;
 
 const DRIVER: usize = 0;
-/// The ID of the first thread, which is also the process ID.
-pub(super) const FIRST_THREAD_ID: usize = 100;
+const FIRST_THREAD_ID: usize = 100;
 /// A thread that makes this many system calls at one instant is polling. It then sleeps briefly, so that time can advance.
 const SPINS_MAX: u32 = 20_000;
 const SPIN_SLEEP: u64 = 1_000_000;
