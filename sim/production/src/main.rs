@@ -1,57 +1,67 @@
-//! Runs eraft as it ships on the simulated kernel: LevelDB, the TCP transport, TLS, the HTTP API, name resolution and the
-//! operations library. `docs/test/PRODUCTION_BUILD.md` describes the cluster and its oracles.
+//! Runs eraft as it ships on the simulated kernel: its commands, LevelDB, the TCP transport, TLS, the HTTP and gRPC APIs and
+//! name resolution. `docs/test/PRODUCTION_BUILD.md` describes the scenarios and their oracles.
 
-mod clients;
+mod api;
+mod backups;
+mod command;
+mod http;
+mod imports;
+mod lists;
+mod members;
 mod operator;
+mod recovery;
 mod security;
-mod servers;
+mod setup;
+mod sharded;
+mod tools;
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard};
 
-use eraft::mutants::Mutants;
-use eraft_testbed::{Error, Node, NodeId, Sim, Test, oracles};
+use eraft::mutants::{MutantId, Mutants};
+use eraft_testbed::{NodeId, Test};
 
 const PORT: u16 = 5001;
-/// The nodes besides the three initial members: one that can be added, the only member of another cluster, and the operator's
-/// machine.
-const JOINER: NodeId = 4;
-const FOREIGN: NodeId = 5;
-const OPERATOR: NodeId = 6;
 
-/// The mutants that show that the oracles can fail here.
-const MUTANTS: [&str; 1] = ["kv.no_dedup"];
+/// Creates a test with the given name, in which the given mutant is active.
+type Scenario = fn(&str, Mutants) -> Test;
 
-fn endpoints(nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
-    nodes.into_iter().map(|node| format!("n{node}:{PORT}")).collect()
+const SCENARIOS: [(&str, Scenario); 4] = [
+    ("members", members::test),
+    ("sharded", sharded::test),
+    ("recovery", recovery::test),
+    ("api", api::test),
+];
+
+/// Each mutant is a test of its own, with the scenario that detects it.
+const MUTANTS: [(MutantId, Scenario); 8] = [
+    (MutantId::BackupBuildsOnOtherCluster, members::test),
+    (MutantId::BackupPruneUnverified, members::test),
+    (MutantId::OperatorGroupNotPinned, members::test),
+    (MutantId::ClientTrustsNamedNodes, members::test),
+    (MutantId::TlsRenewalUnchecked, members::test),
+    (MutantId::KvNoDedup, members::test),
+    (MutantId::FencingLaterEpochIgnored, recovery::test),
+    (MutantId::ListenerNoHandshakeDeadline, api::test),
+];
+
+/// The addresses of `port` on the hosts `nodes`, as a list for a flag.
+fn endpoints(nodes: impl IntoIterator<Item = NodeId>, port: u16) -> String {
+    nodes.into_iter().map(|node| format!("n{node}:{port}")).collect::<Vec<_>>().join(",")
 }
 
-async fn node(node: Node, mutants: Mutants) -> Result<(), Error> {
-    if node.id() == OPERATOR { operator::run(node).await } else { servers::run(node, mutants).await }
-}
-
-/// Starts the process-wide parts of the libraries, which a crash of one node must not take from the others.
-async fn setup() -> Result<(), Error> {
-    servers::start_compaction_thread()?;
-    servers::fill_resolver_cache().await
-}
-
-fn test(name: &str, mutants: Mutants) -> Test {
-    Sim::tokio(name)
-        .setup(setup)
-        .nodes(3, move |handle| node(handle, mutants))
-        .spares(3)
-        .clients(2, clients::run)
-        .operations(60)
-        .timeout(Duration::from_secs(5))
-        .faults(["node.*", "net.*", "clock.*", "disk.*", "dns.slow"])
-        .actions(operator::ACTIONS)
-        .action_label(operator::LABEL)
-        .check(oracles::recovers_within(Duration::from_secs(3)))
-        .into()
+/// Locks what the oracles know. All hosts share it, and it survives their crashes.
+fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.lock().expect("a panic ends the run")
 }
 
 fn main() -> ExitCode {
-    let mutant = |id: &str| test(id, Mutants::with(id.parse().expect("a mutant of the catalogue")));
-    eraft_testbed::main([test("eraft", Mutants::default())].into_iter().chain(MUTANTS.map(mutant)))
+    let scenarios = SCENARIOS.map(|(name, scenario)| scenario(name, Mutants::default()));
+    // `fuzz` without a name runs all tests, and must not fail because of the mutants.
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let is_fuzzing = arguments.get(1).is_some_and(|command| command == "fuzz");
+    let mutants = MUTANTS.into_iter().map(|(id, scenario)| (id, id.to_string(), scenario));
+    let mutants = mutants.filter(|(_, name, _)| !is_fuzzing || arguments.contains(&name.into()));
+    let mutants = mutants.map(|(id, name, scenario)| scenario(&name, Mutants::with(id)));
+    eraft_testbed::main(scenarios.into_iter().chain(mutants))
 }
