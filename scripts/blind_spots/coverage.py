@@ -1,6 +1,7 @@
-"""Builds an instrumented simulator, runs it, and reads its coverage with the LLVM tools."""
+"""Builds both simulations with instrumentation, runs them, and reads their coverage with the LLVM tools."""
 
 import json
+import math
 import os
 import re
 import shutil
@@ -11,16 +12,19 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import coverage_report
+from . import combined_report, coverage_report
 from .coverage_report import Measured
 from .process import in_parallel, model_names, simulate
 from .syntax import ALL_BUILDS, read_crate
 from .verdict import detection_of
-from .workspace import ROOT, Failure, build_simulator, compile_failure, mirror, read_files, regression_artifacts
+from .workspace import ROOT, Failure, build_production, build_simulator, compile_failure, mirror, read_files, regression_artifacts
 
 STATE = ROOT / "target/coverage"
 SIMULATOR = STATE / "eraft-sim"
+PRODUCTION = STATE / "eraft-sim-production"
 PROFILES = STATE / "profiles"
+# The number of seeds of each scenario of the production build, at scale 1.
+PRODUCTION_SEEDS = 100
 # CPU seconds at scale 1. Each of the other scenarios runs once, and so does the corpus.
 SWARM_SECONDS, SCHEDULER_SECONDS, MODEL_SECONDS = 110, 5, 1
 HANG_SECONDS = 600
@@ -53,10 +57,14 @@ def build() -> None:
     result = build_simulator(ROOT, "rustc-coverage")
     if result.executable is None:
         raise compile_failure(result.errors)
+    production = build_production("rustc-coverage")
+    if production.executable is None:
+        raise compile_failure(production.errors)
     shutil.rmtree(PROFILES, ignore_errors=True)
     # The report reads this copy, so that later edits do not shift its line numbers.
     mirror(sources, STATE / "source")
     shutil.copy(result.executable, SIMULATOR)
+    shutil.copy(production.executable, PRODUCTION)
     (STATE / "build.json").write_text(json.dumps({"root": str(ROOT), "crates": sorted(result.crates)}))
 
 
@@ -98,7 +106,7 @@ def run(scale: float, jobs: int) -> None:
         raise Failure(f"{SIMULATOR} does not exist; run `scripts/blind-spots coverage build` first")
     shutil.rmtree(PROFILES, ignore_errors=True)
     # With %m, all processes merge their counters into one file. Each process has one job, because counters are not atomic.
-    variables = {"LLVM_PROFILE_FILE": str(PROFILES / "%m.profraw")}
+    variables = {"LLVM_PROFILE_FILE": str(PROFILES / SIMULATOR.name / "%m.profraw")}
 
     def spend(job: Job) -> float:
         seeds, count, seconds = 0, 1, 0.0
@@ -114,16 +122,26 @@ def run(scale: float, jobs: int) -> None:
 
     total = sum(seconds for _, seconds in in_parallel(spend, jobs_of(scale, model_names(SIMULATOR, variables)), jobs))
     print(f"coverage: the runs took {total:.0f} core-seconds", file=sys.stderr)
+    run_production(scale, jobs)
 
 
-def measure(root: str) -> dict[str, Measured]:
-    """Returns the executable lines of each product file. `root` is the directory in which the simulator was built."""
-    raw = sorted(PROFILES.glob("*.profraw"))
+def run_production(scale: float, jobs: int) -> None:
+    seeds = f"0..{math.ceil(PRODUCTION_SEEDS * scale)}"
+    command = [str(PRODUCTION), "fuzz", "--seeds", seeds, "--jobs", str(jobs), "--keep-going", "--check-determinism", "0"]
+    environment = os.environ | {"LLVM_PROFILE_FILE": str(PROFILES / PRODUCTION.name / "%m.profraw")}
+    result = subprocess.run([*command, "--out", str(STATE / "failures")], env=environment, capture_output=True, text=True)
+    if result.returncode:
+        print(f"warning: the production build has failed:\n{result.stdout}{result.stderr}", file=sys.stderr)
+
+
+def measure(binary: Path, root: str) -> dict[str, Measured]:
+    """Returns the executable lines of each product file. `root` is the directory in which `binary` was built."""
+    raw = sorted((PROFILES / binary.name).glob("*.profraw"))
     if not raw:
         raise Failure(f"{PROFILES} has no profiles; run `scripts/blind-spots coverage run` first")
     profdata, profile = llvm_tool("llvm-profdata"), STATE / "merged.profdata"
     subprocess.run([profdata, "merge", *raw, "-o", profile], check=True)
-    export = [llvm_tool("llvm-cov"), "export", str(SIMULATOR), f"--instr-profile={profile}", "--skip-expansions"]
+    export = [llvm_tool("llvm-cov"), "export", str(binary), f"--instr-profile={profile}", "--skip-expansions"]
     export.append(f"--ignore-filename-regex=^{re.escape(root)}/(sim|target)/")
     lcov = subprocess.check_output([*export, "--format=lcov", "--skip-functions"], text=True)
     counts = coverage_report.parse_lcov(lcov)
@@ -152,6 +170,10 @@ def report() -> None:
         for file in read_crate(source, crate, ALL_BUILDS if crate in built["crates"] else production)
     ]
     reasons = coverage_report.read_reasons(ROOT / "sim/blind_spots/uncovered.toml")
-    summary, details = coverage_report.render(files, measure(built["root"]), reasons)
+    simulated = measure(SIMULATOR, built["root"])
+    summary, details = coverage_report.render(files, simulated, reasons)
+    product = [*files, *read_crate(source, ".", production)]
+    combined = combined_report.render(product, simulated, measure(PRODUCTION, built["root"]))
+    summary, details = f"{combined[0]}\n{summary}", combined[1] + details
     (STATE / "report.txt").write_text(summary + details)
     print(f"{summary}\nThe lines and their functions are listed in {(STATE / 'report.txt').relative_to(ROOT)}.")

@@ -118,7 +118,7 @@ def render(files: list[SourceFile], measured: dict[str, Measured], reasons: list
     unlinked = size(gap for gap in gaps if not gap.is_linked)
     unexplained = [gap for gap in gaps if not gap.reason]
     summary = [
-        f"Line coverage: {percent(total - missed, total)} ({total - missed} of {total} executable lines compiled into the simulator)",
+        f"Line coverage of eraft-sim: {percent(total - missed, total)} ({total - missed} of {total} executable lines compiled into the simulator)",
         f"  {missed:6} lines never ran: {missed - size(unexplained)} with a reason, {size(unexplained)} without",
         f"  {unlinked:6} of them are not linked, because nothing in the simulator calls them; "
         f"coverage of the linked lines is {percent(total - missed, total - unlinked)}",

@@ -5,7 +5,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from . import coverage_report, mutation_report
+from . import combined_report, coverage_report, mutation_report
 from .campaign import Run, Source, sources_of
 from .coverage_report import Measured, Reason, parse_lcov, read_reasons
 from .mutation_report import Label, Result, read_labels
@@ -110,6 +110,15 @@ scripts/same-digests kv=0..20"""
 
 
 class ReportTests(unittest.TestCase):
+    def test_combined_coverage_counts_a_line_that_either_simulation_executes(self) -> None:
+        source = b"fn a() {\n    one();\n    two();\n}\n#[cfg(not(madsim))]\nfn b() {}\n#[cfg(test)]\nfn c() {}\n"
+        files = [SourceFile(path, source) for path in ("src/env/src/lib.rs", "src/cli/output.rs")]
+        simulated = {"src/env/src/lib.rs": Measured({1: 1, 2: 1, 3: 0, 4: 0}, set())}
+        production = {file.path: Measured({1: 1, 2: 0, 3: 1, 4: 0, 6: 0, 8: 1}, set()) for file in files}
+        summary, _ = combined_report.render(files, simulated, production)
+        self.assertIn("both simulations: 60.0% (3 of 5 ", summary)
+        self.assertIn("terminal output: 50.0% (5 of 10 ", summary)
+
     def test_coverage_counts_unlinked_and_explained_lines_but_not_mutants_or_comments(self) -> None:
         code = b"""fn used() {
             mutate!(m, a(),

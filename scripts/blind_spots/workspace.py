@@ -58,19 +58,19 @@ class Build:
 
 def build_simulator(source: Path, wrapper: str) -> Build:
     """Builds the workspace in `source` as `cargo sim` does, but through one of the rustc wrappers in this directory."""
-    command = ["cargo", "build", "--config", "build.rustflags=['--cfg','madsim']", "--target-dir", str(ROOT / "target/sim")]
-    command += [
-        "--profile",
-        "sim",
-        "-p",
-        "eraft-sim",
-        "--bin",
-        "eraft-sim",
-        "--keep-going",
-        "--quiet",
-        "--message-format",
-        "json",
-    ]
+    command = ["build", "--config", "build.rustflags=['--cfg','madsim']", "--target-dir", str(ROOT / "target/sim")]
+    command += ["--profile", "sim", "-p", "eraft-sim", "--bin", "eraft-sim", "--keep-going"]
+    return build_binary("eraft-sim", command, source, wrapper)
+
+
+def build_production(wrapper: str) -> Build:
+    """Builds the simulation of the production build. It selects packages as `make test` does, to reuse its dependencies."""
+    command = ["test", "--no-run", "--workspace", "--exclude", "eraft-sim", "--features", "eraft/mutants", "--test", "campaign"]
+    return build_binary("eraft-sim-production", command, ROOT, wrapper)
+
+
+def build_binary(name: str, arguments: list[str], source: Path, wrapper: str) -> Build:
+    command = ["cargo", *arguments, "--quiet", "--message-format", "json"]
     environment = {name: value for name, value in os.environ.items() if name not in ("RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS")}
     environment["RUSTC_WORKSPACE_WRAPPER"] = str(HERE / wrapper)
     result = subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True)
@@ -82,10 +82,10 @@ def build_simulator(source: Path, wrapper: str) -> Build:
             directory = Path(message["manifest_path"]).parent
             if directory.is_relative_to(source.resolve()):
                 build.crates.add(str(directory.relative_to(source.resolve())))
-            if message["executable"]:
+            if message["executable"] and message["target"]["name"] == name:
                 build.executable = Path(message["executable"])
     if build.executable is None and not build.errors:
-        raise Failure(f"cannot build the simulator in {source}:\n{result.stderr}")
+        raise Failure(f"cannot build {name} in {source}:\n{result.stderr}")
     return build
 
 
