@@ -5,6 +5,9 @@ SIM_FLAGS := --config "build.rustflags=['--cfg','madsim']" --target-dir target/s
 FUZZ_SEEDS ?= 0..200
 # The simulator's command. `make test` has built it with its tests.
 SIM ?= cargo sim-release
+# The command that simulates the production build, and the seeds of each of its scenarios in `make fuzz`.
+PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
+PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
 .PHONY: bench-failover bench-testbed adapters fuzz-production
@@ -22,7 +25,7 @@ demo: setup ## catch a mutant in the simulator, then fail over a real cluster
 test: setup ## run the production and simulation tests, and a short fuzz campaign with a determinism check
 	@AHEAD=sim scripts/timed "tests, real" scripts/cargo-tests real
 	@scripts/timed "tests, simulated" scripts/cargo-tests sim
-	@scripts/timed "fuzz, determinism" $(MAKE) --no-print-directory fuzz SIM=target/sim/release/eraft-sim
+	@scripts/timed "fuzz, determinism" $(MAKE) --no-print-directory fuzz SIM=target/sim/release/eraft-sim PRODUCTION=target/debug/eraft-sim-production
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
@@ -30,7 +33,7 @@ test: setup ## run the production and simulation tests, and a short fuzz campaig
 install-check: setup ## test every way to install or depend on the packages, outside the checkout
 	@scripts/install-check
 
-fuzz: ## run a bounded fuzz campaign on the swarm scenarios
+fuzz: ## run a bounded fuzz campaign on the swarm scenarios and the production build
 	$(SIM) fuzz scenarios/swarm/kv.toml --seeds $(FUZZ_SEEDS) --check-determinism 20
 	$(SIM) fuzz scenarios/swarm/raft.toml scenarios/swarm/disk.toml scenarios/swarm/snapshot.toml --seeds 0..50 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/founding.toml scenarios/swarm/members.toml --seeds 0..300 --check-determinism 10
@@ -66,11 +69,15 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios
 	$(SIM) mutants --check
 	$(SIM) corpus run
 	$(SIM) model --distinct-min 2000000
+	$(PRODUCTION) fuzz --seeds $(PRODUCTION_SEEDS) --check-determinism 10
 	@scripts/same-digests kv=0..20 ctrler=0..6 shardkv=0..6
 	@scripts/no-mutants
 
 fuzz-production: setup ## fuzz the production build on the testbed's simulated kernel: FUZZ_SEEDS=0..5000 make fuzz-production
-	cargo run --release -p eraft-sim-production -- fuzz eraft --seeds $(FUZZ_SEEDS)
+	$(PRODUCTION) fuzz --seeds $(FUZZ_SEEDS)
+	@for file in sim/production/mutants/*.json; do mutant=$$(basename $$file .json); \
+	  $(PRODUCTION) fuzz $$mutant --seeds 0..5000 --check-determinism 0 | grep ': fail: ' || \
+	  { echo "$$mutant is not detected" >&2; exit 1; }; done
 
 adapters: ## find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters

@@ -7,9 +7,10 @@ use std::sync::Mutex;
 use eraft::machine::kv::KvMachine;
 use eraft_testbed::{Error, reachable, sometimes};
 
+use crate::command::{self, Failed};
 use crate::lists::{ACKNOWLEDGED, elements};
 use crate::operator::{Operator, unique};
-use crate::{command, imports, lock};
+use crate::{imports, lock};
 
 const DIRECTORY: &str = "/data/backups";
 
@@ -34,7 +35,10 @@ pub async fn save_other_cluster(operator: &Operator, endpoints: &str) -> Result<
     Ok(result.map(drop)?)
 }
 
+/// Saves a full backup, which supersedes the earlier ones, and prunes.
 pub async fn prune(operator: &Operator) -> Result<(), Error> {
+    // A failed backup may leave files behind, which must not mislead the prune.
+    let _ = save(operator, "--full").await;
     command::run(&format!("backup list {DIRECTORY}")).await?;
     let result = command::run(&format!("backup prune {DIRECTORY} --keep 0s -o json")).await;
     check(operator).await;
@@ -74,8 +78,13 @@ pub async fn check(operator: &Operator) {
     let restore = || tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(restore());
     let restored = match tokio::task::spawn_blocking(restore).await.expect("a panic ends the run") {
         Ok(restored) => restored,
-        // The restore may time out while this machine is paused.
-        Err(error) => return operator.node.note(&format!("restore: {error}")),
+        // The restore may time out while this machine is paused, and refuses an empty backup that follows another one.
+        Err(error) if expected.is_empty() || error.downcast_ref().is_some_and(Failed::is_transient) => {
+            return operator.node.note(&format!("restore: {error}"));
+        }
+        Err(error) => {
+            return operator.node.violate("restore", format!("a saved backup cannot be restored: {error}"));
+        }
     };
     reachable!("a backup is restored");
     if let Some((key, element)) = expected.difference(&restored).next() {

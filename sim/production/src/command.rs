@@ -7,6 +7,8 @@ use eraft_testbed::{Error, Node, always};
 
 /// The exit codes that the oracles tell apart.
 pub const REFUSED: u8 = 1;
+const UNAVAILABLE: u8 = 3;
+const UNKNOWN: u8 = 4;
 pub const UNHEALTHY: u8 = 5;
 const INTERNAL: u8 = 70;
 
@@ -16,6 +18,13 @@ pub struct Failed {
     /// `None` if the command was interrupted.
     pub code: Option<u8>,
     stderr: String,
+}
+
+impl Failed {
+    /// Whether the command might succeed if it ran again.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.code, None | Some(UNAVAILABLE | UNKNOWN))
+    }
 }
 
 impl fmt::Display for Failed {
@@ -34,7 +43,7 @@ pub async fn until(line: &str, stop: impl Future + Send + 'static) -> Result<Str
     let arguments = std::iter::once("eraft").chain(line.split_whitespace()).map(str::to_owned).collect();
     let ended = tokio::task::spawn_blocking(move || eraft::cli::run_embedded(arguments, stop)).await;
     let ended = ended.expect("a panic ends the run").unwrap_or_else(|error| panic!("eraft {line}: {error}"));
-    always!(ended.code != Some(INTERNAL), "no command ends with an internal error");
+    always!(ended.code != Some(INTERNAL), "no command exits with an internal error");
     match ended.code {
         Some(0) => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
         code => Err(Failed { code, stderr: String::from_utf8_lossy(&ended.stderr).into_owned() }),

@@ -34,13 +34,12 @@ const SCENARIOS: [(&str, Scenario); 4] = [
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.
-const MUTANTS: [(MutantId, Scenario); 8] = [
+const MUTANTS: [(MutantId, Scenario); 7] = [
     (MutantId::BackupBuildsOnOtherCluster, members::test),
     (MutantId::BackupPruneUnverified, members::test),
     (MutantId::OperatorGroupNotPinned, members::test),
     (MutantId::ClientTrustsNamedNodes, members::test),
     (MutantId::TlsRenewalUnchecked, members::test),
-    (MutantId::KvNoDedup, members::test),
     (MutantId::FencingLaterEpochIgnored, recovery::test),
     (MutantId::ListenerNoHandshakeDeadline, api::test),
 ];

@@ -56,12 +56,12 @@ pub async fn change_settings(operator: &Operator) -> Result<(), Error> {
     let checked = command::run("config check /tmp/eraft.toml").await;
     always!(checked.is_ok(), "the example configuration is valid");
     command::run("config show /tmp/eraft.toml").await?;
-    operator.eraft("log level raft=debug --for 200ms").await?;
-    operator.eraft("log level").await?;
     operator.eraft("config set heartbeat 40ms").await?;
     operator.eraft("config set slow-request 10ms").await?;
     operator.eraft_elsewhere(&format!("config show --node n1:{PORT}")).await?;
     reachable!("a setting is changed");
+    operator.eraft("log level raft=debug --for 200ms").await?;
+    operator.eraft("log level").await?;
     Ok(())
 }
 

@@ -1,22 +1,24 @@
-//! Runs a few seeds of the production build. `make fuzz-production` runs more.
+//! Replays a shrunk failure of each mutant. `make fuzz` runs the scenarios without mutants.
 
+use std::path::Path;
 use std::process::Command;
 
-fn fuzz(arguments: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"));
-    let output =
-        command.arg("fuzz").args(arguments).args(["--out", env!("CARGO_TARGET_TMPDIR")]).output().unwrap();
-    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
+use eraft::mutants::PRODUCTION_CATALOGUE;
 
 #[test]
-fn production_build_passes_and_repeats() {
-    let (code, output) = fuzz(&["eraft", "--seeds", "0..12", "--check-determinism", "25"]);
-    assert_eq!(code, Some(0), "{output}");
-}
-
-#[test]
-fn production_build_with_a_mutant_is_not_linearizable() {
-    let (code, output) = fuzz(&["kv.no_dedup", "--seeds", "0..100", "--check-determinism", "0"]);
-    assert!(code == Some(1) && output.contains("fail: linearizability"), "{output}");
+fn production_oracles_detect_each_mutant_in_its_recorded_run() {
+    let own = PRODUCTION_CATALOGUE.iter().map(|mutant| (mutant.id, mutant.oracle));
+    for (mutant, oracle) in own.chain([("fencing.later_epoch_ignored", "assertion")]) {
+        let artifact = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("mutants/{mutant}.json"));
+        let run = Command::new(env!("CARGO_BIN_EXE_eraft-sim-production"))
+            .arg("replay")
+            .arg(artifact)
+            .output()
+            .unwrap();
+        let output = String::from_utf8_lossy(&[run.stdout, run.stderr].concat()).into_owned();
+        assert!(
+            run.status.code() == Some(1) && output.contains(&format!("\n{oracle}: ")),
+            "{mutant}: {output}"
+        );
+    }
 }

@@ -11,7 +11,7 @@ use super::state::{Result, State, Stop, errno};
 
 const CWD: usize = AT_FDCWD as usize;
 /// The user and group ID of all hosts.
-const USER: usize = 1_000;
+pub(super) const USER: u32 = 1_000;
 /// A restart raises a host's process ID by this much. It exceeds the number of hosts, so each process has its own ID.
 const PROCESS_ID_STEP: usize = 1_000;
 const DESCRIPTORS_MAX: u64 = 1 << 20;
@@ -167,7 +167,7 @@ fn process_call(state: &mut State, call: &mut Call) -> Result {
         }
         SYS_getpid => return Ok(state.host() + PROCESS_ID_STEP * (1 + state.machine().generation as usize)),
         SYS_gettid => return Ok(state.thread_id()),
-        SYS_getuid | SYS_geteuid | SYS_getgid | SYS_getegid => return Ok(USER),
+        SYS_getuid | SYS_geteuid | SYS_getgid | SYS_getegid => return Ok(USER as usize),
         SYS_umask => return Ok(0o022),
         SYS_sched_getaffinity => {
             call.memory.write(c, 1u64);

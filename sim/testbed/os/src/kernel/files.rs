@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 
-use super::calls::Call;
+use super::calls::{Call, USER};
 use super::descriptors::{Id, Object};
 use super::disk::{Change, Disk, Inode, Name, ROOT};
 use super::memory::{Buffer, Plain, capacity};
@@ -310,6 +310,7 @@ impl State {
         let (file, mut status) = (&disk.files[inode], libc::stat::zero());
         status.st_mode = file.mode | file.kind();
         (status.st_dev, status.st_ino) = (host as u64 + 1, inode as u64);
+        (status.st_uid, status.st_gid) = (USER, USER);
         status.st_nlink = disk.names.values().filter(|other| **other == inode).count() as u64;
         (status.st_size, status.st_blocks) = (file.data.len() as i64, file.data.len().div_ceil(512) as i64);
         (status.st_mtime, status.st_mtime_nsec) =
