@@ -105,10 +105,10 @@ impl Observer {
         }
     }
 
-    pub fn panicked(&mut self, node: NodeId, panic: &Panic) {
+    /// `who` names the node or the client in the message.
+    pub fn panicked(&mut self, node: NodeId, who: &str, panic: &Panic) {
         let has_failed =
             |site: &&registry::Site| site.kind == Kind::Always && site.counts().0 != site.counts().1;
-        let who = if node == WORLD { "the test".to_owned() } else { name(node) };
         match registry::sites().find(has_failed) {
             Some(site) => {
                 let message = format!("`{}` is false on {who}, at {}:{}", site.name, site.file, site.line);

@@ -129,7 +129,8 @@ pub(super) fn run<P: Protocol>(
         running: WORLD,
     };
     if let Err(panic) = panics::catch(|| engine.run()) {
-        engine.observer.panicked(engine.running, &panic);
+        let who = if engine.running == WORLD { "the test".to_owned() } else { name(engine.running) };
+        engine.observer.panicked(engine.running, &who, &panic);
     }
     engine.draw_messages_in_flight();
     engine.clients.finish(&mut engine.observer);

@@ -224,7 +224,7 @@ fn report_panics(shared: Arc<Shared>) {
             before(info);
             Panic::of(info)
         });
-        shared.observe(|observer| observer.panicked(shared.node(host), &panic));
+        shared.observe(|observer| observer.panicked(shared.node(host), &shared.lane(host), &panic));
         kernel::exit(101)
     }));
 }
