@@ -1,13 +1,12 @@
 //! Checks that histories of the size that the simulator records are decided quickly, with either verdict.
 
-mod common;
-
 use std::time::Instant;
 
-use common::generate::{Shape, legal, plant_stale_read};
-use common::{KvHistory, Rng};
 use eraft_checker::models::kv::Kv;
 use eraft_checker::{Options, Report, Role, Verdict, check};
+
+use crate::common::generate::{Shape, legal, plant_stale_read};
+use crate::common::{KvHistory, Rng};
 
 const SEEDS: u64 = 10;
 
@@ -51,7 +50,7 @@ const STANDARD: Shape = Shape {
 };
 
 #[test]
-fn a_standard_run() {
+fn standard_simulator_history_is_decided() {
     decide_all("standard", &STANDARD);
 }
 

@@ -1,5 +1,4 @@
 //! Shared test support: a seeded history generator, an independent key-value store, and two slow oracles.
-#![allow(dead_code, reason = "no test uses all of it")]
 
 pub mod erased;
 pub mod generate;

@@ -1,10 +1,5 @@
 //! Tests of the online checker. It reports exactly the first impossible return, and a clone is an independent fork.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal};
-use common::oracle::brute_force;
-use common::{KvHistory, Rng, histories};
 use eraft_checker::generate::{Shape as Family, generate, generate_model};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet};
 use eraft_checker::models::list::{ListAppend, ListOp};
@@ -14,6 +9,10 @@ use eraft_checker::{
     AnyHistory, Format, History, Model, ModelKind, Online, OnlineOptions, Operation, Options, Outcome,
     Report, Value, Verdict, check, follow_jsonl, read_history,
 };
+
+use crate::common::generate::{Shape, corrupt, legal};
+use crate::common::oracle::brute_force;
+use crate::common::{KvHistory, Rng, histories};
 
 /// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 3_000;
@@ -149,7 +148,7 @@ fn told(events: &[(u64, &str, Option<&str>)]) -> (Verdict, Option<usize>) {
 /// While the delete is pending, it can explain the read. The violation is its result, which says that it deleted
 /// nothing.
 #[test]
-fn a_deletion_without_an_answer_may_be_what_a_read_saw() {
+fn pending_delete_can_explain_a_read() {
     let events = |read| {
         [
             (0, "put 0", None),
@@ -170,7 +169,7 @@ fn a_deletion_without_an_answer_may_be_what_a_read_saw() {
 
 /// The initial value is written again after pruning has made another value the starting state.
 #[test]
-fn what_was_there_at_first_may_be_written_again() {
+fn initial_value_can_be_rewritten_after_pruning() {
     let mut events = vec![(0, "append 1", None), (0, "append", Some(""))];
     events.extend([(0, "append 2", None), (0, "append", Some(""))]);
     events.extend([(0, "get", None), (0, "get", Some(",\"value\":\"12\"")), (1, "append x", None)]);
@@ -180,7 +179,7 @@ fn what_was_there_at_first_may_be_written_again() {
 }
 
 #[test]
-fn a_violation_is_told_at_the_very_return() {
+fn violation_is_reported_at_the_first_impossible_return() {
     let mut seen = [0; 2];
     for seed in 0..histories(HISTORIES) {
         let (history, events) = sample(seed);
@@ -211,7 +210,7 @@ fn a_violation_is_told_at_the_very_return() {
 
 /// Uses histories that are long enough to be mostly pruned, with both unique and repeated values.
 #[test]
-fn what_is_forgotten_does_not_matter() {
+fn verdict_unchanged_by_pruning() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
     let verdict = |history: &KvHistory| check(&Kv::new(), history, &options).verdict;
     let mut seen = [0; 2];
@@ -280,7 +279,7 @@ fn as_lists(history: &KvHistory) -> History<ListOp, Option<Vec<Value>>> {
 
 /// An append-only history is pruned after each read, even with pending or timed-out operations.
 #[test]
-fn a_history_that_begins_later_goes_on_like_the_whole() {
+fn append_verdict_unchanged_by_pruning() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
     let mut seen = [0; 2];
     for seed in 0..histories(HISTORIES) / 2 {
@@ -326,7 +325,7 @@ fn a_history_that_begins_later_goes_on_like_the_whole() {
 
 /// The cost of an incremental check does not grow with the length of the appended value.
 #[test]
-fn appends_alone_are_followed_in_linear_time() {
+fn append_history_is_checked_in_linear_time() {
     let family =
         Family { operations: 2_000, keys: 1, appends: 95, reads: 5, clients: 10, ..Family::default() };
     for stale in [false, true] {
@@ -352,7 +351,7 @@ fn sets(family: &Family, seed: u64) -> History<WholeSetOp, WholeSetRet> {
 
 /// Elements are added repeatedly, and all but one addition of each are pruned.
 #[test]
-fn a_set_goes_on_like_the_whole_without_what_it_had() {
+fn set_verdict_unchanged_by_pruning() {
     let options = Options { confirm: false, verdict_only: true, ..Options::default() };
     let mut seen = [0; 2];
     for seed in 0..histories(HISTORIES) / 2 {
@@ -393,7 +392,7 @@ fn a_set_goes_on_like_the_whole_without_what_it_had() {
 /// The cost of an incremental check grows with the size of a set, but not with the number of repeated or failed
 /// additions.
 #[test]
-fn a_set_is_followed_in_linear_time() {
+fn set_history_is_checked_in_linear_time() {
     let family = Family { operations: 2_000, values: 10, reads: 20, clients: 10, ..Family::default() };
     let history = sets(&family, 7);
     let report = follow(WholeSet, &history);
@@ -414,7 +413,7 @@ fn a_set_is_followed_in_linear_time() {
 }
 
 #[test]
-fn a_snapshot_goes_on_by_itself() {
+fn cloned_checker_continues_independently() {
     for seed in 0..histories(HISTORIES) / 10 {
         let (history, events) = sample(seed);
         let (first, second) = events.split_at(events.len() / 2);
@@ -434,7 +433,7 @@ fn a_snapshot_goes_on_by_itself() {
 }
 
 #[test]
-fn long_histories_of_all_kinds_are_followed() {
+fn long_histories_of_all_kinds_are_decided() {
     let family = Family { operations: 20_000, ..Family::default() };
     let families = [
         Family { keys: 0, ..family },
@@ -467,7 +466,7 @@ fn follow<M: Model>(model: M, history: &History<M::Op, M::Ret>) -> Report {
 }
 
 #[test]
-fn what_does_not_end_is_told() {
+fn operation_pending_beyond_the_event_limit_is_undecided() {
     let options = OnlineOptions { waiting_events_max: 100, probe_every: 10, ..unconfirmed() };
     let mut online = Online::new(Register::plain(), options);
     online.invoke(0, RegisterOp::Read { key: None }, 1, None).unwrap();
@@ -481,7 +480,7 @@ fn what_does_not_end_is_told() {
 }
 
 #[test]
-fn processes_keep_to_the_rules() {
+fn invalid_event_sequences_are_rejected() {
     let mut online = Online::new(Kv::new(), unconfirmed());
     let get = || KvOp::Get { key: "a".into() };
     online.invoke(1, get(), 5, None).unwrap();

@@ -1,15 +1,14 @@
 //! Compares the shard controller model, which allows any balanced placement, with brute force over all placements.
 
-mod common;
-
 use std::collections::BTreeSet;
 
-use common::generate::sample;
-use common::oracle::{brute_force_of, has_order};
-use common::{Rng, assert_engines_agree, histories};
 use eraft_checker::models::controller::{Configuration, Controller, ControllerOp, ControllerRet};
 use eraft_checker::{History, HistoryBuilder, Options, Verdict, check, minimize};
 use stateright::semantics::SequentialSpec;
+
+use crate::common::generate::sample;
+use crate::common::oracle::{brute_force_of, has_order};
+use crate::common::{Rng, assert_engines_agree, histories};
 
 /// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 3_000;
@@ -17,7 +16,7 @@ const HISTORIES: u64 = 3_000;
 const SHARDS: usize = 3;
 
 #[test]
-fn a_controller_spreads_evenly_and_remembers() {
+fn controller_model_requires_balanced_and_stable_configs() {
     let config = |number: u64, groups: &[u32], shards: [u32; SHARDS]| {
         let groups = groups.iter().copied().collect();
         ControllerRet::Config(Configuration { number, groups, shards: shards.to_vec() })
@@ -169,7 +168,7 @@ fn some_controller(history: &History<ControllerOp, ControllerRet>) -> bool {
 
 /// The model permits any even placement, so it is compared with all of them.
 #[test]
-fn controller() {
+fn controller_model_matches_brute_force() {
     let model = Controller::new(SHARDS);
     let options = Options { confirm: false, ..Options::default() };
     let mut seen = [0; 2];

@@ -1,15 +1,14 @@
 //! Tests of incorrect model hints. With [`Options::confirm`], they can cause an undecided verdict but never a wrong
 //! one.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal};
-use common::oracle::brute_force;
-use common::{KvHistory, Rng};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet, KvState};
 use eraft_checker::{
     Class, Content, HistoryBuilder, Model, Online, OnlineOptions, Options, Reveal, Value, Verdict, check,
 };
+
+use crate::common::generate::{Shape, corrupt, legal};
+use crate::common::oracle::brute_force;
+use crate::common::{KvHistory, Rng};
 
 const HISTORIES: u64 = 2_000;
 
@@ -119,7 +118,7 @@ fn wrong_verdicts(lie: Option<Lie>) -> usize {
 }
 
 #[test]
-fn what_is_confirmed_is_right_whatever_the_hints_say() {
+fn confirmed_verdict_is_correct_despite_wrong_hints() {
     assert_eq!(wrong_verdicts(None), 0);
     for class in [Class::ReadOnly, Class::BlindWrite, Class::General] {
         println!("{class:?}: {} wrong", wrong_verdicts(Some(Lie::Class(class))));
@@ -137,7 +136,7 @@ fn what_is_confirmed_is_right_whatever_the_hints_say() {
 #[cfg(debug_assertions)]
 #[test]
 #[should_panic(expected = "apply and step differ")]
-fn a_step_in_place_that_is_another_step_is_caught() {
+fn debug_build_panics_if_apply_and_step_differ() {
     let mut history = HistoryBuilder::new();
     let key = Value::from("a");
     history.invoke(1, KvOp::Append { key, value: "1".into() }, 0, None).unwrap();
@@ -147,7 +146,7 @@ fn a_step_in_place_that_is_another_step_is_caught() {
 
 /// The online checker prunes by the value hints only if that leads to the same state.
 #[test]
-fn what_is_followed_is_right_whatever_the_contents_tell() {
+fn online_verdict_is_correct_despite_wrong_value_hints() {
     let verdict = |read: &str| {
         let options = OnlineOptions { probe_every: 1, confirm: true, ..OnlineOptions::default() };
         let mut online = Online::new(Lying { kv: Kv::new(), lie: Some(Lie::Overwrites) }, options);
@@ -165,7 +164,7 @@ fn what_is_followed_is_right_whatever_the_contents_tell() {
 
 /// A violation that is obvious with hints, but exceeds the confirmation's step limit without them.
 #[test]
-fn what_cannot_be_confirmed_is_undecided() {
+fn unconfirmed_violation_is_undecided() {
     let mut history = HistoryBuilder::new();
     let key = Value::from("a");
     for process in 0..12 {

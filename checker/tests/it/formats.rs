@@ -1,15 +1,14 @@
 //! Tests of reading and writing. Invalid input must be rejected at the right position, without a panic.
 
-mod common;
-
-use common::generate::{Shape, legal};
-use common::{KvHistory, Rng};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet};
 use eraft_checker::{
     AnyHistory, Format, Malformed, ModelKind, Options, Outcome, Value, Verdict, check_jsonl, read_history,
     write_jsonl,
 };
 use proptest::prelude::*;
+
+use crate::common::generate::{Shape, legal};
+use crate::common::{KvHistory, Rng};
 
 const HEADER: &str = r#"{"format":"eraft-history","version":1,"model":"kv"}"#;
 
@@ -27,7 +26,7 @@ fn refused(events: &str) -> (usize, usize, String) {
 }
 
 #[test]
-fn all_requests_and_answers() {
+fn jsonl_supports_every_kv_request_and_result() {
     let text = format!(
         r#"{HEADER}
 {{"process":1,"type":"invoke","f":"cas","key":"a","expected":null,"value":"1","time":5}}
@@ -63,7 +62,7 @@ fn all_requests_and_answers() {
 }
 
 #[test]
-fn an_index_places_an_operation_that_no_client_learned_of() {
+fn log_index_orders_an_operation_of_unknown_outcome() {
     let history = |indexes: [&str; 2]| {
         format!(
             r#"{{"format":"eraft-history","version":1,"model":"kv"}}
@@ -88,7 +87,7 @@ fn an_index_places_an_operation_that_no_client_learned_of() {
 }
 
 #[test]
-fn errors_say_where_and_what() {
+fn parse_errors_give_position_and_cause() {
     let put = r#"{"process":1,"type":"invoke","f":"put","key":"a","value":"1"}"#;
     let cases = [
         (r#"{"process":1,"type":"invoke","f":"put","key":"a""#, 48, "EOF while parsing"),
@@ -138,7 +137,7 @@ fn errors_say_where_and_what() {
 }
 
 #[test]
-fn a_read_without_a_value_is_not_a_read_of_nothing() {
+fn read_result_without_a_value_field_is_rejected() {
     let get = r#"{"process":1,"type":"invoke","f":"get","key":"a"}"#;
     let (line, _, message) = refused(&format!("{get}\n{}", r#"{"process":1,"type":"ok","f":"get"}"#));
     assert_eq!(line, 2);
@@ -148,7 +147,7 @@ fn a_read_without_a_value_is_not_a_read_of_nothing() {
 }
 
 #[test]
-fn the_header_and_the_request_must_agree() {
+fn header_model_must_match_the_specified_model() {
     let read = |text: &str, model| read_history(text.as_bytes(), Format::Auto, model).map(|_| ());
     assert_eq!(read(HEADER, None), Ok(()));
     assert_eq!(read(HEADER, Some(ModelKind::Kv)), Ok(()));
@@ -175,7 +174,7 @@ fn the_header_and_the_request_must_agree() {
 
 /// For each remaining model, a file round-trips and gets the expected verdict.
 #[test]
-fn the_other_models_have_files_too() {
+fn jsonl_round_trips_the_other_models() {
     let header = |model: &str| format!("{{\"format\":\"eraft-history\",\"version\":1,\"model\":{model}}}\n");
     let counter = r#"{"process":1,"type":"invoke","f":"add","amount":5}
 {"process":1,"type":"ok","f":"add"}
@@ -239,7 +238,7 @@ fn the_other_models_have_files_too() {
 }
 
 #[test]
-fn what_a_bank_cannot_be_asked_is_refused() {
+fn invalid_bank_request_is_rejected() {
     let bank = r#"{"format":"eraft-history","version":1,"model":"bank","accounts":{"1":10,"2":0}}
 {"process":1,"type":"invoke","f":"transfer","from":1,"to":2,"amount":4}
 {"process":1,"type":"ok","moved":true}
@@ -269,7 +268,7 @@ fn what_a_bank_cannot_be_asked_is_refused() {
 }
 
 #[test]
-fn other_formats_refuse_what_they_do_not_understand() {
+fn foreign_format_readers_reject_invalid_lines() {
     let jepsen = "INFO  jepsen.util - 0\t:invoke\t:write\t4\n";
     for (line, place) in [
         ("INFO  jepsen.util - 0\t:ok\t:write\t5", (2, 34)),
@@ -311,7 +310,7 @@ fn other_formats_refuse_what_they_do_not_understand() {
 
 /// `:read 12` and `:read 1` are both valid, so only the line break shows that the line is complete.
 #[test]
-fn a_log_that_was_cut_has_no_verdict() {
+fn truncated_log_is_rejected() {
     let begins = "INFO  jepsen.util - 0\t:invoke\t:write\t12\nINFO  jepsen.util - 0\t:ok\t:write\t12\n\
                   INFO  jepsen.util - 1\t:invoke\t:read\tnil\n";
     let last = "INFO  jepsen.util - 1\t:ok\t:read\t12\n";
@@ -373,13 +372,13 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_a_reader_panic(bytes: Vec<u8>, format in 0..4_usize) {
+    fn readers_never_panic_on_arbitrary_bytes(bytes: Vec<u8>, format in 0..4_usize) {
         let format = [Format::Auto, Format::Jsonl, Format::JepsenLog, Format::PorcupineKv][format];
         let _ = read_history(&bytes[..], format, Some(ModelKind::Kv));
     }
 
     #[test]
-    fn no_damage_makes_a_reader_panic(seed: u64, at: usize, byte: u8, form in 0..DAMAGED.len() + 1) {
+    fn readers_never_panic_on_corrupted_history(seed: u64, at: usize, byte: u8, form in 0..DAMAGED.len() + 1) {
         let mut rng = Rng(seed);
         let shape = Shape::small(&mut rng);
         let mut bytes = Vec::new();
@@ -454,7 +453,7 @@ fn survives(bytes: &[u8]) {
 }
 
 #[test]
-fn the_histories_that_are_damaged_are_whole() {
+fn corruption_test_inputs_are_valid_before_corruption() {
     for text in DAMAGED {
         read_history(text.as_bytes(), Format::Auto, None).unwrap_or_else(|error| panic!("{text}: {error}"));
         survives(text.as_bytes());

@@ -101,7 +101,7 @@ fn exit_codes() {
 }
 
 #[test]
-fn what_is_undecided_names_the_option_that_may_decide_it() {
+fn undecided_verdict_suggests_raising_the_limit() {
     let files = Files::new();
     for (limit, remedy) in [
         (["--steps", "1"], "--steps 100, or omit --steps"),
@@ -115,7 +115,7 @@ fn what_is_undecided_names_the_option_that_may_decide_it() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_has_no_verdict() {
+fn malformed_file_gets_an_error_and_no_verdict() {
     let output = Files::new().run(&["-o", "json", "broken", "legal"]);
     assert_eq!(stdout(&output).lines().count(), 1, "{}", stdout(&output));
     let message = stderr(&output);
@@ -123,7 +123,7 @@ fn a_file_that_cannot_be_read_has_no_verdict() {
 }
 
 #[test]
-fn json_is_a_line_for_each_file() {
+fn json_output_has_one_line_per_file() {
     let output = Files::new().run(&["-o", "json", "legal", "stale"]);
     let mut lines = stdout(&output).lines().map(|line| {
         let mut value: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -153,7 +153,7 @@ fn json_is_a_line_for_each_file() {
 }
 
 #[test]
-fn a_picture_is_drawn_of_one_history() {
+fn html_option_renders_a_single_history() {
     let files = Files::new();
     for (args, code, drawn) in [
         (&["stale", "--html", "picture.html"][..], 1, true),
@@ -176,7 +176,7 @@ fn a_picture_is_drawn_of_one_history() {
 }
 
 #[test]
-fn people_see_the_evidence() {
+fn text_output_explains_the_violation() {
     let files = Files::new();
     let plain = files.run(&["stale"]);
     let text = stdout(&plain);
@@ -197,7 +197,7 @@ fn people_see_the_evidence() {
 }
 
 #[test]
-fn build_servers_have_forms_of_their_own() {
+fn ci_output_formats_report_each_file() {
     let files = Files::new();
     let output = |form| stdout(&files.run(&["-o", form, "legal", "stale", "broken"])).to_owned();
     let junit = output("junit");
@@ -226,7 +226,7 @@ fn build_servers_have_forms_of_their_own() {
 }
 
 #[test]
-fn a_folder_of_jepsens_store_stands_for_its_history() {
+fn jepsen_store_directory_resolves_to_its_history() {
     let files = Files::new();
     std::fs::create_dir_all(files.path("store/latest")).unwrap();
     let read =
@@ -241,7 +241,7 @@ fn a_folder_of_jepsens_store_stands_for_its_history() {
 }
 
 #[test]
-fn standard_input_and_the_environment() {
+fn command_reads_stdin_with_model_from_environment() {
     let mut child = command()
         .args(["-o", "json", "-"])
         .env("ERAFT_MODEL", "register")
@@ -290,7 +290,7 @@ fn every_flag_may_come_from_the_environment() {
 }
 
 #[test]
-fn what_was_there_at_first_is_told_by_an_option() {
+fn initial_option_sets_the_initial_value() {
     let files = Files::new();
     let read = "{:type :invoke, :f :read, :value nil, :process 0, :time 1000000}\n\
                 {:type :ok, :f :read, :value -1, :process 0, :time 2000000}\n";
@@ -313,14 +313,14 @@ fn what_was_there_at_first_is_told_by_an_option() {
 }
 
 #[test]
-fn a_budget_is_told_as_it_was_given() {
+fn memory_limit_is_reported_as_given() {
     let output = Files::new().run(&["--memory", "64B", "legal"]);
     assert_eq!(output.status.code(), Some(5), "{output:?}");
     assert!(stdout(&output).contains("the memory limit of 64 B was reached"), "{output:?}");
 }
 
 #[test]
-fn a_violation_is_made_small_and_a_witness_is_verified() {
+fn minimize_and_witness_outputs_can_be_rechecked() {
     let files = Files::new();
     assert_eq!(files.run(&["--minimize", "core", "stale"]).status.code(), Some(1));
     let core = std::fs::read_to_string(files.path("core")).unwrap();
@@ -342,7 +342,7 @@ fn a_violation_is_made_small_and_a_witness_is_verified() {
 }
 
 #[test]
-fn what_there_is_not_is_not_written() {
+fn output_file_is_skipped_if_verdict_does_not_provide_it() {
     let files = Files::new();
     for (args, code, verdict) in [
         (&["--minimize", "core", "legal"][..], 0, "linearizable"),
@@ -369,7 +369,7 @@ fn what_there_is_not_is_not_written() {
 }
 
 #[test]
-fn a_history_is_never_written_over() {
+fn output_file_never_overwrites_the_input() {
     let files = Files::new();
     std::fs::hard_link(files.path("stale"), files.path("linked")).unwrap();
     for (args, message) in [
@@ -394,7 +394,7 @@ fn a_history_is_never_written_over() {
 }
 
 #[test]
-fn random_histories_are_written_and_checked() {
+fn generate_writes_checkable_histories() {
     let files = Files::new();
     for (name, options) in
         [("good", &[][..]), ("bad", &["--stale"]), ("register", &["--keys", "0", "--cas", "5"])]
@@ -419,7 +419,7 @@ fn random_histories_are_written_and_checked() {
 }
 
 #[test]
-fn a_history_is_followed_to_its_first_violation() {
+fn follow_stops_at_the_first_violation() {
     let files = Files::new();
     let legal = files.run(&["--follow", "legal"]);
     assert_eq!(legal.status.code(), Some(0), "{legal:?}");
@@ -437,7 +437,7 @@ fn a_history_is_followed_to_its_first_violation() {
 }
 
 #[test]
-fn what_had_returned_is_not_called_concurrent() {
+fn follow_does_not_report_completed_operations_as_concurrent() {
     let files = Files::new();
     // A compare-and-set forces a search, because the fast paths do not handle it.
     let lines = [
@@ -464,7 +464,7 @@ fn what_had_returned_is_not_called_concurrent() {
 /// The recorder is still running and has not closed its end of the pipe, so the verdict must come from what was written
 /// so far.
 #[test]
-fn whoever_writes_line_by_line_learns_of_a_violation_at_once() {
+fn follow_reports_a_violation_before_end_of_input() {
     let mut child = command()
         .args(["-o", "plain", "--follow", "-"])
         .stdin(Stdio::piped())

@@ -1,13 +1,12 @@
 //! Compares the fast paths with brute force on small random histories of each supported kind, and checks their
 //! explanations.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal};
-use common::oracle::brute_force;
-use common::{KvHistory, Rng, assert_engines_agree, histories};
 use eraft_checker::models::kv::Kv;
 use eraft_checker::{Options, Report, Verdict, check};
+
+use crate::common::generate::{Shape, corrupt, legal};
+use crate::common::oracle::brute_force;
+use crate::common::{KvHistory, Rng, assert_engines_agree, histories};
 
 /// The default number of histories per kind. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 8_000;

@@ -1,18 +1,17 @@
 //! Compares the checker with brute force on small histories of banks, counters, queues and stores, in which up to half
 //! of the operations time out.
 
-mod common;
-
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::hash::Hash;
 
-use common::histories;
 use eraft_checker::generate::{Shape, generate_model};
 use eraft_checker::models::bank::{BankOp, BankRet};
 use eraft_checker::models::counter::CounterOp;
 use eraft_checker::models::kv::{KvOp, KvRet};
 use eraft_checker::models::queue::{QueueOp, QueueRet};
 use eraft_checker::{AnyHistory, History, ModelKind, Operation, Options, Outcome, Value, Verdict};
+
+use crate::common::histories;
 
 /// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 1_000;
@@ -96,7 +95,7 @@ fn exchange<O, R: Clone>(seed: u64, history: &mut History<O, R>, shows: impl Fn(
 }
 
 #[test]
-fn banks() {
+fn bank_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
         let shape = Shape { keys: 3, values: 4 + seed % 20, ..shape(seed) };
@@ -126,7 +125,7 @@ fn banks() {
 }
 
 #[test]
-fn counters() {
+fn counter_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
         let shape = Shape { deletes: 25, values: 4 + seed % 20, ..shape(seed) };
@@ -145,7 +144,7 @@ fn counters() {
 }
 
 #[test]
-fn queues() {
+fn queue_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
         // A dequeue of unknown outcome may have taken anything, so with many of them nearly everything is possible.
@@ -172,7 +171,7 @@ fn queues() {
 }
 
 #[test]
-fn stores() {
+fn store_with_timeouts_matches_brute_force() {
     let mut seen = Seen::default();
     for seed in 0..histories(HISTORIES) {
         let AnyHistory::Kv(model, mut history) = generate_model(ModelKind::Kv, &shape(seed), seed) else {

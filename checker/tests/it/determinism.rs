@@ -1,11 +1,10 @@
 //! Checks that output is identical across runs and thread counts.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal, plant_stale_read};
-use common::{KvHistory, Rng};
 use eraft_checker::models::kv::Kv;
 use eraft_checker::{Options, Verdict, check, linearize, minimize, picture};
+
+use crate::common::generate::{Shape, corrupt, legal, plant_stale_read};
+use crate::common::{KvHistory, Rng};
 
 const RUNS: usize = 10;
 
@@ -44,7 +43,7 @@ fn told(history: &KvHistory, jobs: usize) -> (Verdict, String) {
 const MANY_OPERATIONS: usize = 60_000;
 
 #[test]
-fn the_same_bytes_when_partitions_are_decided_in_parallel() {
+fn output_is_identical_with_parallel_partitions() {
     let mut rng = Rng(1);
     let shape = Shape {
         operations: MANY_OPERATIONS,
@@ -78,7 +77,7 @@ fn the_same_bytes_when_partitions_are_decided_in_parallel() {
 }
 
 #[test]
-fn the_same_bytes_over_runs_and_threads() {
+fn output_is_identical_across_runs_and_thread_counts() {
     let mut violations = 0;
     for seed in 0..6 {
         let history = sample(seed);
@@ -94,7 +93,7 @@ fn the_same_bytes_over_runs_and_threads() {
 }
 
 #[test]
-fn a_quick_verdict_is_the_same_verdict() {
+fn verdict_only_mode_gives_the_same_verdict() {
     for seed in 0..6 {
         let history = sample(seed);
         let expected = told(&history, 1).0;

@@ -146,7 +146,7 @@ INFO  jepsen.util - 3 \t:invoke :read \tnil \t:hint 0\nINFO  jepsen.util - 3 \t:
 ];
 
 #[test]
-fn forms_that_people_have_are_read() {
+fn reader_accepts_common_jepsen_variants() {
     for (form, text, model, (right, wrong)) in FORMS {
         let recognised = Source::default().recognise(&mut text.as_bytes());
         let (history, guess) = recognised.unwrap_or_else(|error| panic!("{form}: {error}"));
@@ -168,7 +168,7 @@ fn forms_that_people_have_are_read() {
 
 /// The native format parses the same in any JSON layout, and keeps the file's line numbers.
 #[test]
-fn json_lines_may_be_printed_over_several_lines() {
+fn jsonl_reader_accepts_pretty_printed_json() {
     let text = r#"{"format":"eraft-history","version":1,"model":"register"}
 {"process":1,"type":"invoke","f":"write","value":"1"}
 {"process":1,"type":"ok"}
@@ -193,7 +193,7 @@ fn json_lines_may_be_printed_over_several_lines() {
 
 /// The error for an unsupported file names its type and the fix.
 #[test]
-fn forms_that_are_not_read_are_named() {
+fn unsupported_file_error_names_its_type() {
     for (text, message) in [
         ("{:valid? true}", "check history.edn"),
         (r#"{"valid?": true}"#, "check history.edn"),
@@ -215,7 +215,7 @@ fn forms_that_are_not_read_are_named() {
 /// No operation can have written the value that is read last, even if all timeouts took effect. A search would try all
 /// orders of the 42 swaps first.
 #[test]
-fn a_value_that_nobody_asked_for_is_a_violation_whoever_timed_out() {
+fn read_of_unwritten_value_is_a_violation_despite_timeouts() {
     let history = |read: &str| {
         let mut text = String::from(
             "{:type :invoke, :process 0, :f :write, :value 0}\n{:type :ok, :process 0, :f :write, :value 0}\n",

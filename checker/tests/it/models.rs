@@ -1,20 +1,10 @@
 //! Compares every model, and the Stateright adapter, with brute force over an independent implementation. The histories
 //! are small and random, and include unknown outcomes.
 
-mod common;
-// The generated listing of the released API is only type-checked, so it needs no test binary of its own.
-#[path = "released/api.rs"]
-#[rustfmt::skip]
-mod released;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use common::erased::erased;
-use common::generate::sample;
-use common::oracle::brute_force_of;
-use common::{Rng, assert_engines_agree, histories};
 use eraft_checker::models::bank::{Bank, BankOp, BankRet};
 use eraft_checker::models::counter::{Counter, CounterOp};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet};
@@ -28,6 +18,11 @@ use eraft_checker::{
     History, Model, Online, OnlineOptions, Options, Report, Tally, Value, Verdict, check, minimize,
 };
 use stateright::semantics::SequentialSpec;
+
+use crate::common::erased::erased;
+use crate::common::generate::sample;
+use crate::common::oracle::brute_force_of;
+use crate::common::{Rng, assert_engines_agree, histories};
 
 /// The default number of histories per model. `ERAFT_CROSSCHECK` can raise it.
 const HISTORIES: u64 = 3_000;
@@ -159,7 +154,7 @@ impl SequentialSpec for TestRegister {
 }
 
 #[test]
-fn register() {
+fn register_model_matches_brute_force() {
     let request = |values: usize, cas: usize| {
         move |rng: &mut Rng, asked: usize| {
             let new = if values == 0 { value(asked) } else { value(rng.below(values)) };
@@ -207,7 +202,7 @@ impl SequentialSpec for TestKey {
 
 /// Uses values that are empty or prefixes of each other, and sometimes an initial value.
 #[test]
-fn store() {
+fn store_model_matches_brute_force() {
     let text = |rng: &mut Rng| Value::from(["", "a", "b", "ab"][rng.below(4)]);
     for initial in [None, Some(Value::from("a"))] {
         compare("store", &Kv::starting_with(initial.clone()), &TestKey(initial), |rng, _| {
@@ -242,7 +237,7 @@ impl SequentialSpec for TestCounter {
 }
 
 #[test]
-fn counter() {
+fn counter_model_matches_brute_force() {
     for (name, amounts) in [
         ("counter", [-1, 0, 1]),
         ("counter that only rises", [0, 1, 2]),
@@ -272,7 +267,7 @@ impl SequentialSpec for TestSet {
 }
 
 #[test]
-fn set() {
+fn set_model_matches_brute_force() {
     compare("set", &Set, &TestSet::default(), |rng, _| {
         let element = value(rng.below(2));
         match rng.below(3) {
@@ -302,7 +297,7 @@ impl SequentialSpec for TestWholeSet {
 }
 
 #[test]
-fn whole_set() {
+fn whole_set_model_matches_brute_force() {
     compare("whole set", &WholeSet, &TestWholeSet::default(), |rng, _| match rng.below(2) {
         0 => WholeSetOp::Add(value(rng.below(4))),
         _ => WholeSetOp::Read,
@@ -328,7 +323,7 @@ impl SequentialSpec for TestLists {
 }
 
 #[test]
-fn list_append() {
+fn list_append_model_matches_brute_force() {
     for elements in [0, 3] {
         compare("list-append", &ListAppend::new(), &TestLists::default(), |rng, asked| {
             let key = value(rng.below(2));
@@ -358,7 +353,7 @@ impl SequentialSpec for TestQueue {
 }
 
 #[test]
-fn queue() {
+fn queue_model_matches_brute_force() {
     for elements in [0, 2] {
         compare("queue", &Queue::new(), &TestQueue::default(), |rng, asked| {
             let element = value(if elements == 0 { asked } else { rng.below(elements) });
@@ -392,7 +387,7 @@ impl SequentialSpec for TestBank {
 }
 
 #[test]
-fn bank() {
+fn bank_model_matches_brute_force() {
     let balances = [3, 1, 0];
     let model = Bank::new((0..).zip(balances).collect());
     compare("bank", &model, &TestBank(balances), |rng, _| match rng.below(2) {

@@ -1,15 +1,14 @@
 //! Compares the checker with brute force and with Stateright's tester on small random histories. On larger ones,
 //! compares the search with and without its reductions.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal};
-use common::oracle::{brute_force, stateright};
-use common::{KvHistory, Rng, Store, assert_engines_agree, histories};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet, KvState};
 use eraft_checker::models::whole::Whole;
 use eraft_checker::{Class, Model, Options, Value, Verdict, check, linearize};
 use stateright::semantics::SequentialSpec;
+
+use crate::common::generate::{Shape, corrupt, legal};
+use crate::common::oracle::{brute_force, stateright};
+use crate::common::{KvHistory, Rng, Store, assert_engines_agree, histories};
 
 /// The default number of histories. `ERAFT_CROSSCHECK` can raise it.
 const SMALL_HISTORIES: u64 = 8_000;
@@ -76,7 +75,7 @@ fn sample(seed: u64, shape: impl FnOnce(&mut Rng) -> Shape) -> KvHistory {
 }
 
 #[test]
-fn equal_to_brute_force_and_to_stateright() {
+fn checker_matches_brute_force_and_stateright() {
     // Verdict counts as [illegal, legal], for all histories and for those with unknown outcomes.
     let (mut seen, mut seen_unknown) = ([0; 2], [0; 2]);
     for seed in 0..histories(SMALL_HISTORIES) {
@@ -128,7 +127,7 @@ fn reductions_change_no_verdict_of_larger_histories() {
 }
 
 #[test]
-fn every_order_that_is_handed_out_explains_the_answers() {
+fn linearize_returns_orders_that_explain_all_results() {
     for seed in 0..SMALL_HISTORIES / 4 {
         let history = sample(seed, Shape::small);
         let Some(orders) = linearize(&Kv::new(), &history, &Options::default()) else {

@@ -1,11 +1,10 @@
 //! Metamorphic tests. Removing information keeps a history linearizable, and adding information preserves a violation.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal};
-use common::{KvHistory, Rng};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet};
 use eraft_checker::{Options, Outcome, Value, Verdict, check};
+
+use crate::common::generate::{Shape, corrupt, legal};
+use crate::common::{KvHistory, Rng};
 
 const HISTORIES: u64 = 300;
 
@@ -87,7 +86,7 @@ fn last_event(history: &KvHistory) -> usize {
 }
 
 #[test]
-fn knowing_less_keeps_a_history_linearizable() {
+fn removing_information_keeps_a_history_linearizable() {
     for seed in 0..HISTORIES {
         let mut rng = Rng(seed);
         let shape = medium(&mut rng);
@@ -119,7 +118,7 @@ fn knowing_less_keeps_a_history_linearizable() {
 }
 
 #[test]
-fn names_do_not_matter() {
+fn verdict_unchanged_by_renaming() {
     let mut violations = 0;
     for seed in 0..HISTORIES {
         let mut rng = Rng(seed);
@@ -138,7 +137,7 @@ fn names_do_not_matter() {
 }
 
 #[test]
-fn a_violation_begins_at_one_return_and_stays_and_is_told_no_later() {
+fn violation_persists_after_the_first_impossible_return() {
     let (mut violations, mut exact) = (0, 0);
     for seed in 0..HISTORIES {
         let mut rng = Rng(seed);
@@ -169,7 +168,7 @@ fn a_violation_begins_at_one_return_and_stays_and_is_told_no_later() {
 }
 
 #[test]
-fn a_search_without_means_is_undecided_and_says_why() {
+fn exhausted_budget_is_undecided_and_names_the_limit() {
     let shape = Shape { operations: 200, clients: 5, keys: 3, values: 0, ..medium(&mut Rng(1)) };
     let history = legal(&mut Rng(1), &shape);
     let poor = [

@@ -1,22 +1,19 @@
 //! Tests of the HTML timeline: its content, its size and its escaping. Browser tests check that it renders without
 //! errors and responds to input.
 
-#[path = "common/browser.rs"]
-mod browser;
-mod common;
-
 use std::io::Read;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use browser::{browser, document};
-use common::Rng;
-use common::generate::{Shape, legal, plant_stale_read};
 use eraft_checker::models::kv::{Kv, KvOp, KvRet, KvState};
 use eraft_checker::{Format, Model, Options, Value, Verdict, check, picture, read_history};
 use flate2::read::DeflateDecoder;
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
+
+use crate::browser::{browser, document};
+use crate::common::Rng;
+use crate::common::generate::{Shape, legal, plant_stale_read};
 
 const HOSTILE: &str =
     "</script><img src=x onerror=\"document.title='owned'\"><!-- & 'quoted' @@script@@ \\u003c";
@@ -69,7 +66,7 @@ fn columns(page: &str) -> Json {
 }
 
 #[test]
-fn nothing_in_a_history_becomes_markup() {
+fn page_escapes_history_content() {
     let page = page(&hostile(), HOSTILE);
     assert!(!page.contains("<img") && !page.contains("<!-- "), "markup from the history");
     for (tag, count) in [("<script", 2), ("</script", 2), ("<style", 1), ("</style", 1), ("<title", 1)] {
@@ -83,7 +80,7 @@ fn nothing_in_a_history_becomes_markup() {
 }
 
 #[test]
-fn the_page_needs_nothing_else_and_allows_nothing_else() {
+fn page_is_self_contained_and_blocks_external_resources() {
     let page = page(&hostile().replace(&serde_json::to_string(HOSTILE).unwrap(), "\"a\""), "a.jsonl");
     let markup = page.replace(between(&page, "type=\"application/json\">", "</script>"), "");
     for outside in
@@ -107,7 +104,7 @@ fn the_page_needs_nothing_else_and_allows_nothing_else() {
 }
 
 #[test]
-fn the_core_and_the_order_are_the_right_operations() {
+fn page_marks_the_operations_of_core_and_order() {
     let page = page(&hostile(), "a.jsonl");
     let (data, columns) = (data(&page), columns(&page));
     let operations: Vec<i64> =
@@ -123,7 +120,7 @@ fn the_core_and_the_order_are_the_right_operations() {
 }
 
 #[test]
-fn the_unplaceable_is_found_even_if_all_is_on_one_line() {
+fn page_identifies_the_violation_in_a_single_line_history() {
     // The same read three times, each on line 1; only the second is stale.
     let text = "[{:process 0, :type :invoke, :f :write, :value 1} {:process 0, :type :ok, :f :write, :value 1} \
         {:process 1, :type :invoke, :f :read} {:process 1, :type :ok, :f :read, :value 1} \
@@ -134,7 +131,7 @@ fn the_unplaceable_is_found_even_if_all_is_on_one_line() {
 }
 
 #[test]
-fn a_hundred_thousand_operations_stay_small_and_the_same() {
+fn page_of_100_000_operations_is_small_and_deterministic() {
     let mut rng = Rng(1);
     let shape = Shape {
         operations: 100_000,
@@ -173,7 +170,7 @@ fn a_hundred_thousand_operations_stay_small_and_the_same() {
 }
 
 #[test]
-fn histories_without_anything_to_draw() {
+fn page_renders_empty_and_undecided_histories() {
     let empty = page("{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}\n", "empty");
     assert!(empty.contains("<h1>Linearizable</h1>") && empty.contains("contains no operations"));
     let options = Options { steps_max: 1, ..Options::default() };
@@ -191,7 +188,7 @@ fn histories_without_anything_to_draw() {
 
 /// A long idle period around a violation does not hide it on either axis.
 #[test]
-fn the_core_is_in_view_on_every_axis() {
+fn violation_is_visible_on_every_axis() {
     let mut lines = vec![r#"{"format":"eraft-history","version":1,"model":"register"}"#.to_owned()];
     let mut add = |asked: &str, answered: &str, time: u64| {
         lines.push(format!(r#"{{"process":1,"type":"invoke",{asked},"time":{time}}}"#));
@@ -245,7 +242,7 @@ const press = async (key) => { document.dispatchEvent(new KeyboardEvent('keydown
 </script></body>"#;
 
 #[test]
-fn the_script_draws_and_obeys() {
+fn script_renders_and_responds_to_input() {
     let page = page(&hostile(), HOSTILE);
     let Some(dom) = in_browser(&page, "", "") else { return };
     assert!(dom.contains("data-ready=\"yes\"") && dom.contains("data-scope=\"key\""), "{dom:.400}");
@@ -296,7 +293,7 @@ const READER: &str = r#"<script>
 
 /// Texts are tokenized for compression, and the script must reassemble them exactly.
 #[test]
-fn every_operation_is_told_as_the_model_tells_it() {
+fn operation_labels_match_the_model_descriptions() {
     let (mut rng, model) = (Rng(7), Kv::new());
     let values = ["a b", "?", "\"quoted\" \\", " -> ok", "é\n", "", "1", "12", "put \"x\" ?", HOSTILE];
     let mut events = eraft_checker::HistoryBuilder::new();

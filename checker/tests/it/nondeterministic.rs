@@ -1,13 +1,12 @@
 //! Tests of nondeterministic models.
 
-mod common;
-
-use common::oracle::has_order;
-use common::{Rng, assert_engines_agree};
 use eraft_checker::models::nondeterministic::{Choices, Nondeterministic};
 use eraft_checker::models::stateright::FromStateright;
 use eraft_checker::{History, HistoryBuilder, Options, Verdict, check};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
+
+use crate::common::oracle::has_order;
+use crate::common::{Rng, assert_engines_agree};
 
 /// A die. A roll may produce any face, and a look must return the last rolled face.
 #[derive(Clone)]
@@ -33,7 +32,7 @@ impl Choices for Die {
 }
 
 #[test]
-fn a_die_may_fall_anyhow_but_lies_still() {
+fn nondeterministic_die_keeps_its_face_until_next_roll() {
     let verdict = |events: &[(bool, u8)]| {
         let mut builder = HistoryBuilder::new();
         for (roll, face) in events {
@@ -95,7 +94,7 @@ fn random_history(rng: &mut Rng) -> History<ForgetfulOp, u8> {
 }
 
 #[test]
-fn choices_are_explored_as_brute_force_does() {
+fn nondeterministic_model_matches_brute_force() {
     let mut seen = [0; 2];
     for seed in 0..4_000 {
         let history = random_history(&mut Rng(seed));
@@ -136,7 +135,7 @@ impl SequentialSpec for Thermometer {
 }
 
 #[test]
-fn an_object_of_stateright_says_which_answers_are_right() {
+fn stateright_adapter_matches_stateright_tester() {
     let mut seen = [0; 2];
     for seed in 0..2_000 {
         let mut rng = Rng(seed);

@@ -3,7 +3,7 @@
 use eraft_checker::{Format, Options, Report, Source, Value, Verdict, read_history};
 
 #[test]
-fn a_header_may_say_what_every_key_has_at_first() {
+fn header_sets_the_initial_value_of_every_key() {
     let text = |header: &str, read: &str| {
         format!(
             r#"{header}
@@ -33,7 +33,7 @@ fn a_header_may_say_what_every_key_has_at_first() {
 }
 
 #[test]
-fn registers_may_have_a_value_at_first_too() {
+fn header_sets_the_initial_value_of_a_register() {
     let text = |model: &str, initial: &str| {
         format!(
             "{{\"format\":\"eraft-history\",\"version\":1,\"model\":\"{model}\"{initial}}}\n\
@@ -72,7 +72,7 @@ fn registers_may_have_a_value_at_first_too() {
 }
 
 #[test]
-fn a_misspelt_field_of_the_header_is_refused() {
+fn unknown_header_field_is_rejected() {
     let header =
         |more: &str| format!("{{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\",{more}}}");
     let read = |text: &str| read_history(text.as_bytes(), Format::Auto, None).map(|_| ());

@@ -26,7 +26,7 @@ const STALE: &str = r#"
 "#;
 
 #[test]
-fn lines_of_maps() {
+fn reader_parses_one_map_per_line() {
     let AnyHistory::Register(_, history) = read(STALE).unwrap() else { panic!("not a register") };
     assert_eq!(history.operations.len(), 3);
     let cas = RegisterOp::Cas { key: None, expected: Some("1".into()), new: "2".into() };
@@ -48,7 +48,7 @@ fn lines_of_maps() {
 }
 
 #[test]
-fn a_vector_of_records_is_the_same() {
+fn reader_parses_a_vector_of_records() {
     let records = STALE.trim().replace("{:type", "#jepsen.history.Op{:type");
     for text in [
         format!("[{}]", STALE.trim()),
@@ -64,7 +64,7 @@ fn a_vector_of_records_is_the_same() {
 }
 
 #[test]
-fn keys_are_tuples_or_fields() {
+fn reader_takes_keys_from_tuples_or_fields() {
     let tuples = r#"
 {:process 0, :type :invoke, :f :write, :value [7 1]}
 {:process 0, :type :ok, :f :write, :value [7 1]}
@@ -97,7 +97,7 @@ fn keys_are_tuples_or_fields() {
 }
 
 #[test]
-fn what_failed_did_not_happen_and_what_is_unknown_may_have() {
+fn failed_operation_has_no_effect_but_unknown_one_may() {
     let text = |kind: &str, value: &str| {
         format!(
             "{{:process 0, :type :invoke, :f :cas, :value [nil 2]}}\n{{:process 0, :type {kind}, :f :cas, :value :timed-out}}\n\
@@ -112,7 +112,7 @@ fn what_failed_did_not_happen_and_what_is_unknown_may_have() {
 }
 
 #[test]
-fn whatever_does_not_fit_is_refused_at_its_place() {
+fn invalid_event_is_rejected_with_its_position() {
     let write = "{:process 0, :type :invoke, :f :write, :value 1}";
     for (line, column, message) in [
         ("{:process 0, :type :ok, :f :write, :value 2}", 43, "invocation, whose value is \"1\""),
@@ -166,7 +166,7 @@ fn whatever_does_not_fit_is_refused_at_its_place() {
 }
 
 #[test]
-fn the_model_may_be_named() {
+fn reader_uses_the_specified_model() {
     let cas = "{:process 0, :type :invoke, :f :cas, :value [1 2]}";
     let with = |model| read_history(cas.as_bytes(), Format::JepsenEdn, Some(model)).map(|_| ());
     assert_eq!(with(ModelKind::CasRegister), Ok(()));
@@ -190,7 +190,7 @@ const BEGINS_AT_ZERO: &str = r#"
 "#;
 
 #[test]
-fn a_register_may_begin_with_a_value() {
+fn register_accepts_an_initial_value() {
     let hint = "if this is the initial value, specify it with --initial";
     let report = read(BEGINS_AT_ZERO).unwrap().check(&Options::default());
     assert_eq!(report.verdict, Verdict::Violation);
@@ -235,7 +235,7 @@ fn sequence(steps: &[(&str, &str, &str)]) -> String {
 }
 
 #[test]
-fn the_usual_workloads_are_known() {
+fn reader_recognizes_standard_jepsen_workloads() {
     let set = sequence(&[
         (":add", "1", "1"),
         (":read", "nil", "#{1}"),
@@ -310,7 +310,7 @@ fn impossible_answers_are_violations() {
 }
 
 #[test]
-fn only_json_lines_are_followed() {
+fn follow_rejects_edn_input() {
     let error = Source::default().follow(&mut STALE.as_bytes(), OnlineOptions::default()).unwrap_err();
     assert_eq!(
         (error.line, error.message.contains("--follow supports only the JSON Lines format")),
@@ -321,7 +321,7 @@ fn only_json_lines_are_followed() {
 
 /// Porcupine's format requires an exact line layout. Lines with more fields are EDN.
 #[test]
-fn a_store_with_more_fields_is_not_porcupines() {
+fn kv_history_with_extra_fields_is_not_parsed_as_porcupine() {
     let text = r#"{:process 0, :type :invoke, :f :put, :key "x", :value "1", :node "n1"}
 {:process 0, :type :ok, :f :put, :key "x", :value "1", :node "n1"}
 {:process 1, :type :invoke, :f :get, :key "x", :value nil}
@@ -334,7 +334,7 @@ fn a_store_with_more_fields_is_not_porcupines() {
 }
 
 #[test]
-fn what_is_for_people_may_be_anything() {
+fn reader_ignores_diagnostic_fields() {
     let text = r##"{:type :invoke, :process 0, :f :write, :value 1, :time -1}
 {:type :info, :process 0, :f :write, :value 1, :error #object[java.lang.Object 0x12ab "x"], :load ##Inf, :match #"a\"b"}
 "##;
@@ -342,7 +342,7 @@ fn what_is_for_people_may_be_anything() {
 }
 
 #[test]
-fn a_bank_needs_to_know_what_its_accounts_have_at_first() {
+fn bank_history_requires_initial_balances() {
     let transfer = "{:from 0, :to 1, :amount 5}";
     let bank = sequence(&[(":transfer", transfer, transfer), (":read", "nil", "{0 5, 1 15}")]);
     let error = read(&bank).unwrap_err();
@@ -355,7 +355,7 @@ fn a_bank_needs_to_know_what_its_accounts_have_at_first() {
 }
 
 #[test]
-fn workloads_that_do_not_fit_are_refused_at_their_place() {
+fn unsupported_workload_is_rejected_with_its_position() {
     let add = "{:process 0, :type :invoke, :f :add, :value 1}\n{:process 0, :type :ok, :f :read";
     for (text, place, message) in [
         (
@@ -390,7 +390,7 @@ fn workloads_that_do_not_fit_are_refused_at_their_place() {
 }
 
 #[test]
-fn what_jepsen_writes_for_people_points_to_the_history() {
+fn jepsen_text_log_error_points_to_the_history_file() {
     for text in [
         "0\t:invoke\t:read\tnil\n0\t:ok\t:read\t3\n",
         ":nemesis\t:info\t:start\tnil\n",
@@ -404,7 +404,7 @@ fn what_jepsen_writes_for_people_points_to_the_history() {
 }
 
 #[test]
-fn no_depth_exhausts_the_stack() {
+fn deep_nesting_does_not_overflow_the_stack() {
     for text in ["[", "[[{", "#_[", "{:a [", "#a{:b "] {
         let deep = text.repeat(1_000_000);
         assert!(read_history(deep.as_bytes(), Format::Auto, None).is_err(), "{text}…");
@@ -417,12 +417,12 @@ fn no_depth_exhausts_the_stack() {
 
 proptest! {
     #[test]
-    fn no_text_makes_the_reader_panic(text in "[\\[\\]{}()#_:;\\\\\"a-z0-9 \n,ä]{0,60}") {
+    fn reader_never_panics_on_arbitrary_text(text in "[\\[\\]{}()#_:;\\\\\"a-z0-9 \n,ä]{0,60}") {
         let _ = read_history(text.as_bytes(), Format::JepsenEdn, None);
     }
 
     #[test]
-    fn no_damage_makes_the_reader_panic(at: usize, byte: u8) {
+    fn reader_never_panics_on_corrupted_history(at: usize, byte: u8) {
         let mut bytes = STALE.as_bytes().to_vec();
         let place = at % bytes.len();
         bytes[place] = byte;
@@ -433,7 +433,7 @@ proptest! {
 
     /// Losing a whole line may leave a valid history, but a truncated line is always an error.
     #[test]
-    fn a_cut_line_is_refused(at: usize) {
+    fn truncated_line_is_rejected(at: usize) {
         let text = STALE.trim();
         let last = text.rfind('\n').unwrap() + 1;
         let cut = last + 1 + at % (text.len() - last - 1);

@@ -32,7 +32,7 @@ fn failed(request: &str, value: &str) -> String {
 
 /// A read of a value whose write failed is attributed to that write, and not to an initial value.
 #[test]
-fn a_failed_operation_that_happened_is_named() {
+fn reason_names_a_failed_operation_that_took_effect() {
     for (failed, read_request) in [
         (failed(":write", "2"), read_as(":read", "nil", "2")),
         (failed(":add", "2"), read_as(":read", "nil", "#{2}")),
@@ -51,7 +51,7 @@ fn a_failed_operation_that_happened_is_named() {
 
 /// No failed operation is named if the value existed earlier or other operations explain it.
 #[test]
-fn a_failed_operation_that_explains_nothing_is_not_named() {
+fn reason_omits_an_irrelevant_failed_operation() {
     let stale = [ok(":write", "2"), ok(":write", "3"), failed(":cas", "[1 2]"), read_as(":read", "nil", "2")];
     let covered = [
         ok(":put", "[1 \"banana\"]"),
@@ -98,7 +98,7 @@ fn a_failed_operation_that_explains_nothing_is_not_named() {
 
 /// An operation that was invoked only later explains nothing, and does not hide the one that does.
 #[test]
-fn a_later_write_of_the_same_value_explains_nothing() {
+fn reason_names_a_failed_write_despite_a_later_equal_write() {
     let reason =
         reason(&read(&[failed(":write", "2"), read_as(":read", "nil", "2"), ok(":write", "2")].concat()));
     assert!(
@@ -120,7 +120,7 @@ fn a_later_write_of_the_same_value_explains_nothing() {
 
 /// The failed operation is named for any line layout, and in the minimized history.
 #[test]
-fn a_failed_operation_stays_with_the_violation() {
+fn minimized_history_keeps_the_failed_operation() {
     let text = "{:process 1, :type :invoke, :f :read, :value nil}
                 {:process 0, :type :invoke, :f :write, :value 1}
                 {:process 0, :type :ok, :f :write, :value 1}

@@ -149,7 +149,7 @@ fn assert_no_read_is_too_much(name: &str, text: &str, report: &Report) {
 }
 
 #[test]
-fn what_a_reason_names_is_a_violation_by_itself() {
+fn operations_in_a_reason_form_a_violation() {
     for kind in ModelKind::value_variants() {
         let (mut violations, mut proofs) = (0, 0);
         for seed in 0..HISTORIES {
@@ -179,7 +179,7 @@ fn what_a_reason_names_is_a_violation_by_itself() {
 
 /// An element is dequeued twice before its enqueue returns.
 #[test]
-fn what_brought_an_element_is_named() {
+fn reason_names_the_enqueue_of_an_element_dequeued_twice() {
     let text = r#"{"format":"eraft-history","version":1,"model":"queue"}
 {"process":0,"type":"invoke","f":"enqueue","value":"a"}
 {"process":1,"type":"invoke","f":"dequeue"}

@@ -1,12 +1,11 @@
 //! Checks that a reported core is itself a violation, and that witnesses verify.
 
-mod common;
-
-use common::generate::{Shape, corrupt, legal};
-use common::oracle::brute_force;
-use common::{KvHistory, Rng};
 use eraft_checker::models::kv::{Kv, KvOp};
 use eraft_checker::{Flaw, Options, Outcome, Report, Role, Verdict, check, linearize, minimize, verify};
+
+use crate::common::generate::{Shape, corrupt, legal};
+use crate::common::oracle::brute_force;
+use crate::common::{KvHistory, Rng};
 
 const HISTORIES: u64 = 2_000;
 
@@ -114,7 +113,7 @@ fn every_core_is_a_violation_by_itself() {
 /// Minimization preserves linearizability. If only one read's result is wrong, the minimized history must therefore
 /// keep that read.
 #[test]
-fn what_is_left_holds_the_wrong_answer() {
+fn minimized_history_keeps_the_incorrect_read() {
     for seed in 0..HISTORIES {
         let mut rng = Rng(seed);
         let whole = legal(&mut rng, &Shape { values: 0, ..Shape::small(&mut Rng(seed)) });
@@ -132,7 +131,7 @@ fn what_is_left_holds_the_wrong_answer() {
 }
 
 #[test]
-fn a_witness_is_verified_and_a_wrong_one_is_not() {
+fn verifier_accepts_only_valid_witnesses() {
     for seed in 0..HISTORIES / 4 {
         let mut rng = Rng(seed);
         let shape = Shape::small(&mut rng);
