@@ -10,8 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::error::{from_io, from_leveldb};
-use super::files::sync_directory;
+use super::error::from_leveldb;
+use super::files::{length_if_there, sync_directory};
 use super::recovery::logs_in;
 use super::values::{Appender, Values, Write};
 use crate::StorageError;
@@ -86,8 +86,8 @@ impl NewestLog {
             let reason = "it contains no LevelDB log file".to_string();
             return Err(StorageError::Io { action: format!("opening {}", directory.display()), reason });
         };
-        let metadata = fs::metadata(&path).map_err(|error| from_io("measuring", &path, &error))?;
-        Ok(Self { path, length: metadata.len() })
+        // A manual compaction may have replaced the log already. The next write then finds that it has not grown.
+        Ok(Self { length: length_if_there(&path)?.unwrap_or(0), path })
     }
 
     /// Called after each write. If the known log has not grown, LevelDB has begun a new one, and its name is not
@@ -99,8 +99,8 @@ impl NewestLog {
             self.length = metadata.len();
             return Ok(());
         }
-        sync_directory(directory)?;
+        // The sync comes last, because a manual compaction may begin yet another log at any time.
         *self = Self::find(directory)?;
-        Ok(())
+        sync_directory(directory)
     }
 }

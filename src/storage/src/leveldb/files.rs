@@ -3,6 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::super::StorageError;
@@ -60,15 +61,35 @@ fn parent_of(path: &Path) -> PathBuf {
 
 /// Replaces `directory/name` atomically: a reader sees the old or the new content, also after a crash.
 pub(super) fn replace_file(directory: &Path, name: &str, content: &[u8]) -> Result<(), StorageError> {
-    // Names of small files do not begin with a dot, so this name is free. If a crash leaves the file, the next
-    // replacement overwrites it.
+    // Names of small files do not begin with a dot, so this name is free. A file that a crash has left is deleted and not
+    // overwritten, because a copy of the directory may have a hard link to it.
     let beside = directory.join(format!(".{name}.new"));
-    let written = File::create(&beside).and_then(|mut file| {
+    let created = File::create_new(&beside).or_else(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => fs::remove_file(&beside).and_then(|()| File::create_new(&beside)),
+        _ => Err(error),
+    });
+    let written = created.and_then(|mut file| {
         file.write_all(content)?;
         file.sync_all()
     });
     written.map_err(|error| from_io("writing", &beside, &error))?;
     rename(&beside, &directory.join(name))
+}
+
+/// Deletes an unused file if it has other hard links, so that it is not overwritten under a copy of the directory. Returns
+/// whether it was deleted. The deletion need not be durable.
+pub(super) fn remove_if_linked(path: &Path) -> Result<bool, StorageError> {
+    let is_linked =
+        fs::symlink_metadata(path).map_err(|error| from_io("measuring", path, &error))?.nlink() > 1;
+    if is_linked {
+        fs::remove_file(path).map_err(|error| from_io("deleting", path, &error))?;
+    }
+    Ok(is_linked)
+}
+
+/// The free space on the disk of `path`, in bytes; unlimited if the file system does not report it.
+pub(super) fn free_bytes(path: &Path) -> u64 {
+    rustix::fs::statvfs(path).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// Renames a file within one directory, and syncs the directory.

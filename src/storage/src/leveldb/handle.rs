@@ -183,6 +183,49 @@ impl Database {
         iterator.error()
     }
 
+    /// The approximate size of the SSTable data for the keys from `start` up to `end`, including overwritten and deleted pairs.
+    pub fn table_bytes_between(&self, start: &[u8], end: &[u8]) -> u64 {
+        let [start, end] = [start, end].map(|key| (key.as_ptr().cast::<c_char>(), key.len()));
+        let mut bytes = 0;
+        // SAFETY: the database is live, each array has the one element that is announced, and the keys are readable.
+        unsafe {
+            let db = self.db.as_ptr();
+            sys::leveldb_approximate_sizes(
+                db,
+                1,
+                &raw const start.0,
+                &raw const start.1,
+                &raw const end.0,
+                &raw const end.1,
+                &raw mut bytes,
+            );
+        }
+        bytes
+    }
+
+    /// The number of SSTables at level 0.
+    pub fn level_0_tables(&self) -> u64 {
+        // SAFETY: the database is live, and the name ends with a zero byte.
+        let text =
+            unsafe { sys::leveldb_property_value(self.db.as_ptr(), c"leveldb.num-files-at-level0".as_ptr()) };
+        NonNull::new(text).and_then(|text| take_text(text).parse().ok()).unwrap_or(0)
+    }
+
+    /// Flushes the memtable, starts a new write-ahead log, and merges the SSTables with keys from `start` to `end` down to the
+    /// lowest level that has such keys. Blocks until that is done. After a failure, the next write fails.
+    pub fn compact(&self, start: &[u8], end: &[u8]) {
+        // SAFETY: the database is live, and the keys are readable for their lengths.
+        unsafe {
+            sys::leveldb_compact_range(
+                self.db.as_ptr(),
+                start.as_ptr().cast(),
+                start.len(),
+                end.as_ptr().cast(),
+                end.len(),
+            )
+        };
+    }
+
     /// Returns a point-in-time snapshot.
     pub fn snapshot(self: &Arc<Self>) -> Snapshot {
         // SAFETY: the database is live, and the snapshot keeps it so.
@@ -332,12 +375,16 @@ unsafe fn bytes<'a>(data: *const c_char, length: usize) -> &'a [u8] {
 fn checked<T>(call: impl FnOnce(*mut *mut c_char) -> T) -> Result<T, Message> {
     let mut error = null_mut();
     let value = call(&raw mut error);
-    let Some(error) = NonNull::new(error) else { return Ok(value) };
-    // SAFETY: LevelDB set the pointer to a string that it allocated for us, ended by a zero byte.
-    let message = unsafe { CStr::from_ptr(error.as_ptr()) }.to_string_lossy().into_owned();
-    // SAFETY: the message was allocated by LevelDB for us and is not used after this.
-    unsafe { sys::leveldb_free(error.as_ptr().cast()) };
-    Err(message)
+    NonNull::new(error).map_or(Ok(value), |error| Err(take_text(error)))
+}
+
+/// Copies and frees a string that LevelDB has returned.
+fn take_text(text: NonNull<c_char>) -> String {
+    // SAFETY: LevelDB allocated the string for us, ended by a zero byte.
+    let copy = unsafe { CStr::from_ptr(text.as_ptr()) }.to_string_lossy().into_owned();
+    // SAFETY: the string is not used after this.
+    unsafe { sys::leveldb_free(text.as_ptr().cast()) };
+    copy
 }
 
 /// How a database is opened.

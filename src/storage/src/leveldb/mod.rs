@@ -2,7 +2,7 @@
 //!
 //! - `handle`: the only module that calls LevelDB's C API.
 //! - `writer` and `committer`: one thread per store, which group-commits batches.
-//! - `values`: files for large values, their garbage collection, and compression.
+//! - `values`: files for large values, compression, and the garbage collection of those files and of deleted keys.
 //! - [`wal`] and `recovery`: integrity checks and torn-write truncation before LevelDB opens a store.
 //! - [`volume`]: the data directory.
 //! - `copy`: inspection of a stopped node's data directory.

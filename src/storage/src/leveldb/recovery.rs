@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::StorageError;
 use super::error::{MISSING, corrupt, from_io};
-use super::files::{cut, length_if_there, names_in, sync_file};
+use super::files::{cut, length_if_there, names_in, remove_if_linked, sync_file};
 use super::manifest::{self, Manifest};
 use super::wal::{self, Verdict};
 use eraft_base::mutants::{Mutants, mutate};
@@ -45,6 +45,22 @@ pub(super) fn prepare(directory: &Path, mutants: Mutants) -> Result<(), StorageE
         // LevelDB begins a new log now. If a killed process had written its last record without a sync, a loss of power
         // before the next MANIFEST would leave a torn record with a newer log after it, which is taken for damage.
         sync_file(path)?;
+    }
+    remove_linked_leftovers(directory, &manifest)
+}
+
+/// A crash leaves unfinished files whose names LevelDB uses again. It would overwrite them in place, also under a hard-linked
+/// copy of the directory.
+fn remove_linked_leftovers(directory: &Path, manifest: &Manifest) -> Result<(), StorageError> {
+    for name in names_in(directory)? {
+        let path = directory.join(&name);
+        let is_leftover = match name.strip_suffix(".ldb") {
+            Some(number) => number.parse().is_ok_and(|number| !manifest.tables.contains_key(&number)),
+            None => name.ends_with(".dbtmp") || (name.starts_with("MANIFEST-") && path != manifest.path),
+        };
+        if is_leftover {
+            remove_if_linked(&path)?;
+        }
     }
     Ok(())
 }

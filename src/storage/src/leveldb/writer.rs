@@ -171,9 +171,6 @@ impl Worker {
             for job in group {
                 finish(job, outcome.clone());
             }
-            if !self.values.pin().is_empty() {
-                self.collector.notify();
-            }
         }
     }
 
@@ -184,7 +181,9 @@ impl Worker {
                 (&key[..], value.as_deref().map(|value| Payload::new(value, self.compression)))
             })
             .collect();
-        self.committer.lock().commit(&writes)
+        self.committer.lock().commit(&writes)?;
+        self.collector.notify(&writes, !self.values.pin().is_empty());
+        Ok(())
     }
 }
 

@@ -10,7 +10,7 @@ use super::encoding::{Location, Payload, Stored, is_encoded};
 use super::{SUFFIX, Values};
 use crate::StorageError;
 use crate::leveldb::error::from_io;
-use crate::leveldb::files::{names_in, sync_directory, sync_parent};
+use crate::leveldb::files::{names_in, remove_if_linked, sync_directory, sync_parent};
 use crate::leveldb::handle::WriteBatch;
 
 /// Only values of at least this size go to a value file.
@@ -66,6 +66,11 @@ impl Appender {
         self.values.pin().keys().copied().filter(|number| Some(*number) != current).collect()
     }
 
+    /// Seals the current file if it has at least `bytes`, so that its garbage can be collected.
+    pub(super) fn seal_from(&mut self, bytes: u64) {
+        self.current.take_if(|current| current.length >= bytes);
+    }
+
     /// Returns the LevelDB batch for `writes`, after making everything durable that the batch points to.
     pub(in crate::leveldb) fn prepare(&mut self, writes: &[Write<'_>]) -> Result<WriteBatch, StorageError> {
         let is_large = |payload: &Payload<'_>| payload.bytes.len() >= VALUE_BYTES_MIN;
@@ -113,7 +118,12 @@ impl Appender {
     }
 
     fn start_file(&mut self) -> Result<Current, StorageError> {
-        let spare = self.spares.pop();
+        let mut spare = self.spares.pop();
+        if let Some(number) = spare
+            && remove_if_linked(&self.values.path(number))?
+        {
+            spare = None;
+        }
         let number = spare.unwrap_or(self.next_number);
         self.next_number = self.next_number.max(number.saturating_add(1));
         let path = self.values.path(number);

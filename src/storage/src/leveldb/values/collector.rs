@@ -1,23 +1,25 @@
 //! The garbage collector of a store's value files, which runs on its own thread.
 //!
 //! It finds the live values by scanning LevelDB, so writes need no bookkeeping and a crash can lose none. Files without live
-//! values are reused or deleted. If too much garbage remains, the live values of the emptiest files are written again.
+//! values are reused or deleted. If too much garbage remains, the live values of the emptiest files are written again. That
+//! limit is generous, so that overwrites stay cheap. Once keys have been deleted and the store is quiet, a strict one applies.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::ControlFlow;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::Values;
 use super::appender::FILE_BYTES;
+use super::compactor::{Backlog, Compactor, GARBAGE_PARTS, Sample, Usage, WORTHWHILE_BYTES};
 use super::encoding::{Location, Payload, Stored};
+use super::{Values, Write};
 use crate::StorageError;
 use crate::leveldb::committer::SharedCommitter;
 use crate::leveldb::error::from_io;
-use crate::leveldb::files::{length_if_there, names_in};
+use crate::leveldb::files::{free_bytes, length_if_there};
 
 /// The minimum pause between two scans.
 const TICK: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 100 });
@@ -36,16 +38,36 @@ const RELOCATED_BYTES_MAX: u64 = 1 << 20;
 const SPARES_MAX: usize = 8;
 const SPARES_KEPT: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 2_000 });
 
+/// The pause between two passes of the compactor. It grows with their duration, up to the second value.
+const PASS_PAUSE: (Duration, Duration) =
+    (Duration::from_millis(if cfg!(test) { 100 } else { 5_000 }), Duration::from_secs(30));
+
+/// A store is quiet if less than this was written to it during such a pause.
+const QUIET_BYTES: u64 = 4 << 20;
+
+/// The compactor waits while the writes of one pause exceed the store's size divided by this. LevelDB then compacts all the time.
+const BUSY_PARTS: u64 = 8;
+
 /// The handle of the thread. Dropping it ends the thread.
 pub(in crate::leveldb) struct Collector {
     signals: Arc<Signals>,
     thread: Option<JoinHandle<()>>,
 }
 
+#[derive(Default)]
 struct Signals {
     /// Whether the store has been written to since the last scan began.
     is_dirty: AtomicBool,
     is_closed: AtomicBool,
+    /// The bytes that were written, and the keys that were deleted, since the compactor last looked.
+    written: AtomicU64,
+    deleted: Mutex<Sample>,
+}
+
+impl Signals {
+    fn deleted(&self) -> MutexGuard<'_, Sample> {
+        self.deleted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Collector {
@@ -53,20 +75,35 @@ impl Collector {
         values: &Arc<Values>,
         committer: SharedCommitter,
     ) -> Result<Self, StorageError> {
-        let signals = Arc::new(Signals { is_dirty: true.into(), is_closed: false.into() });
-        let worker =
-            Worker { values: values.clone(), committer, signals: signals.clone(), retired: Vec::new() };
+        let signals = Arc::new(Signals { is_dirty: true.into(), ..Signals::default() });
+        let worker = Worker {
+            values: values.clone(),
+            committer,
+            signals: signals.clone(),
+            retired: Vec::new(),
+            backlog: Backlog::whole_store(),
+            strictness: Strictness::WhenQuiet,
+        };
         let thread = thread::Builder::new().name("leveldb-collect".to_owned()).spawn(|| worker.run());
         let thread = thread
             .map_err(|error| from_io("starting the garbage collector of", &values.directory, &error))?;
         Ok(Self { signals, thread: Some(thread) })
     }
 
-    /// Reports a completed write to a store that has value files.
-    pub(in crate::leveldb) fn notify(&self) {
-        if !self.signals.is_dirty.swap(true, Ordering::SeqCst)
-            && let Some(thread) = &self.thread
-        {
+    /// Reports completed `writes`.
+    pub(in crate::leveldb) fn notify(&self, writes: &[Write<'_>], has_value_files: bool) {
+        let mut is_news = has_value_files && !self.signals.is_dirty.swap(true, Ordering::SeqCst);
+        let (mut deleted, mut bytes) = (None, 0);
+        for (key, payload) in writes {
+            bytes += key.len() + payload.as_ref().map_or(0, |payload| payload.bytes.len());
+            if payload.is_none() {
+                let sample = deleted.get_or_insert_with(|| self.signals.deleted());
+                is_news |= sample.is_empty();
+                sample.add(key);
+            }
+        }
+        self.signals.written.fetch_add(bytes as u64, Ordering::Relaxed);
+        if let Some(thread) = self.thread.as_ref().filter(|_| is_news) {
             thread.thread().unpark();
         }
     }
@@ -89,6 +126,16 @@ struct Worker {
     signals: Arc<Signals>,
     /// Files without live values that a snapshot may still read.
     retired: Vec<(u64, Arc<()>)>,
+    backlog: Backlog,
+    strictness: Strictness,
+}
+
+/// When the strict limit on the garbage in value files applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Strictness {
+    NotNeeded,
+    WhenQuiet,
+    Now,
 }
 
 /// A key whose value is in a file.
@@ -102,10 +149,25 @@ impl Worker {
     fn run(mut self) {
         let (mut scanned_at, mut scan_time, mut backoff) = (Instant::now(), Duration::ZERO, TICK);
         let (mut started, mut used_at) = (0, Instant::now());
+        let (mut next_pass, mut pause) = (None, PASS_PAUSE.0);
         while !self.is_closed() {
+            if next_pass.take_if(|at| *at <= Instant::now()).is_some() {
+                let begun = Instant::now();
+                if let Err(error) = self.compact() {
+                    tracing::warn!(target: "eraft::storage::leveldb::values", %error, "cannot free the space of deleted keys");
+                }
+                pause = (begun.elapsed() * PAUSE_PER_SCAN).clamp(PASS_PAUSE.0, PASS_PAUSE.1);
+            }
+            if next_pass.is_none() && self.has_pass_pending() {
+                self.signals.written.store(0, Ordering::Relaxed);
+                next_pass = Some(Instant::now() + pause);
+            }
             let now_started = self.committer.lock().appender.started;
             if std::mem::replace(&mut started, now_started) != now_started {
                 (backoff, used_at) = (TICK, Instant::now());
+            }
+            if self.strictness == Strictness::Now {
+                backoff = TICK;
             }
             if scanned_at.elapsed() >= backoff.max(scan_time * PAUSE_PER_SCAN)
                 && self.signals.is_dirty.swap(false, Ordering::SeqCst)
@@ -120,6 +182,8 @@ impl Worker {
             let has_unused_files = self.release(if used_at.elapsed() < SPARES_KEPT { SPARES_MAX } else { 0 });
             if has_unused_files || self.signals.is_dirty.load(Ordering::SeqCst) {
                 thread::park_timeout(TICK);
+            } else if let Some(at) = next_pass {
+                thread::park_timeout(at.saturating_duration_since(Instant::now()));
             } else {
                 thread::park();
             }
@@ -128,6 +192,38 @@ impl Worker {
 
     fn is_closed(&self) -> bool {
         self.signals.is_closed.load(Ordering::SeqCst)
+    }
+
+    fn has_pass_pending(&self) -> bool {
+        !self.backlog.is_empty()
+            || self.strictness == Strictness::WhenQuiet
+            || !self.signals.deleted().is_empty()
+    }
+
+    /// Runs a pass of the compactor, unless it would be in vain, and asks for a strict collection if the store is quiet.
+    fn compact(&mut self) -> Result<(), StorageError> {
+        let (usage, written) = (Usage::of(&self.values)?, self.signals.written.load(Ordering::Relaxed));
+        // A snapshot holds a reference to the database, and keeps deleted values alive.
+        let has_snapshot = Arc::strong_count(&self.values.database) > 1;
+        if has_snapshot || written > QUIET_BYTES.max(usage.total / BUSY_PARTS) {
+            return Ok(());
+        }
+        let deleted = std::mem::take(&mut *self.signals.deleted());
+        if !deleted.is_empty() {
+            self.strictness = Strictness::WhenQuiet;
+        }
+        self.backlog.add(deleted);
+        if self.strictness == Strictness::WhenQuiet && written <= QUIET_BYTES {
+            self.committer.lock().appender.seal_from(WORTHWHILE_BYTES);
+            self.strictness = Strictness::Now;
+            self.signals.is_dirty.store(true, Ordering::SeqCst);
+        }
+        let compactor = Compactor {
+            values: &self.values,
+            committer: &self.committer,
+            is_closed: &self.signals.is_closed,
+        };
+        compactor.run(&mut self.backlog, &usage)
     }
 
     /// Turns retired files that nobody reads into spares, and deletes all but `spares_max` spares. Returns whether retired or
@@ -150,7 +246,10 @@ impl Worker {
     }
 
     fn collect(&mut self, scan_time: &mut Duration) -> Result<(), StorageError> {
-        let begun = Instant::now();
+        let (begun, is_strict) = (Instant::now(), self.strictness == Strictness::Now);
+        if is_strict {
+            self.strictness = Strictness::NotNeeded;
+        }
         let sealed = self.committer.lock().appender.sealed();
         // The size and the live bytes of each file.
         let mut usage = BTreeMap::new();
@@ -160,7 +259,7 @@ impl Worker {
         let bytes: u64 = usage.values().map(|(size, _)| size).sum();
         // A scan is not worth its cost if it can free only a small part of the store.
         let is_scanned = !usage.is_empty()
-            && bytes >= self.table_bytes()? / 4
+            && bytes >= Usage::of(&self.values)?.tables / GARBAGE_PARTS
             && self.scan(|_, location, _| {
                 if let Some((_, live)) = usage.get_mut(&location.file) {
                     *live += location.length;
@@ -172,13 +271,12 @@ impl Worker {
         }
         usage.iter().filter(|(_, (_, live))| *live == 0).for_each(|(number, _)| self.retire(*number));
         usage.retain(|_, (_, live)| *live > 0);
-        self.relocate(&emptiest(&usage))
-    }
-
-    fn table_bytes(&self) -> Result<u64, StorageError> {
-        let directory = &self.values.directory;
-        let tables = names_in(directory)?.into_iter().filter(|name| name.ends_with(".ldb"));
-        tables.map(|name| Ok(length_if_there(&directory.join(name))?.unwrap_or(0))).sum()
+        // More files may need to be emptied, even if nothing else is written.
+        if self.relocate(&emptiest(&usage, is_strict), if is_strict { 0 } else { SPARES_MAX })? {
+            self.signals.is_dirty.store(true, Ordering::SeqCst);
+            self.strictness = if is_strict { Strictness::Now } else { self.strictness };
+        }
+        Ok(())
     }
 
     /// Visits every key whose value is in a file. Returns false if the store was closed first.
@@ -204,8 +302,9 @@ impl Worker {
         }
     }
 
-    /// Writes the live values of `files` again, and retires the files.
-    fn relocate(&mut self, files: &[u64]) -> Result<(), StorageError> {
+    /// Writes the live values of `files` again, as far as the disk has space, and retires the files. Returns whether any
+    /// file was retired.
+    fn relocate(&mut self, files: &[u64], spares_max: usize) -> Result<bool, StorageError> {
         let mut by_file: BTreeMap<u64, Vec<Live>> =
             files.iter().map(|number| (*number, Vec::new())).collect();
         let list = |key: &[u8], location: Location, is_compressed| {
@@ -214,13 +313,18 @@ impl Worker {
             }
         };
         if files.is_empty() || !self.scan(list)? {
-            return Ok(());
+            return Ok(false);
         }
+        let mut has_retired = false;
         for (number, values) in by_file {
+            let live: u64 = values.iter().map(|live| live.location.length).sum();
+            if free_bytes(&self.values.directory) < live + WORTHWHILE_BYTES {
+                continue;
+            }
             let (mut chunk, mut bytes, mut open) = (Vec::new(), 0, None);
             for live in &values {
                 if self.is_closed() {
-                    return Ok(());
+                    return Ok(false);
                 }
                 chunk.push((live, self.values.read(live.location, &mut open)?));
                 bytes += live.location.length;
@@ -231,10 +335,10 @@ impl Worker {
             }
             self.rewrite(chunk)?;
             self.retire(number);
+            self.release(spares_max);
+            has_retired = true;
         }
-        // More files may need to be emptied, even if nothing else is written.
-        self.signals.is_dirty.store(true, Ordering::SeqCst);
-        Ok(())
+        Ok(has_retired)
     }
 
     /// Writes those of the payloads whose keys have not changed since the scan.
@@ -251,14 +355,14 @@ impl Worker {
 }
 
 /// Chooses the files to empty, given the size and the live bytes of each.
-fn emptiest(usage: &BTreeMap<u64, (u64, u64)>) -> Vec<u64> {
+fn emptiest(usage: &BTreeMap<u64, (u64, u64)>, is_strict: bool) -> Vec<u64> {
     let garbage = |(size, live): &(u64, u64)| size.saturating_sub(*live);
     let allowed = GARBAGE_BYTES.max(usage.values().map(|(_, live)| live).sum());
     let mut excess = usage.values().map(garbage).sum::<u64>().saturating_sub(allowed);
     let mut files: Vec<_> = usage.iter().collect();
     files.sort_by_key(|(_, (size, live))| live.saturating_mul(1024) / size.max(&1));
     let needed = files.into_iter().take(RELOCATED_FILES_MAX).take_while(|(_, usage)| {
-        let is_needed = excess > 0;
+        let is_needed = excess > 0 || (is_strict && garbage(usage) > usage.0 / GARBAGE_PARTS);
         excess = excess.saturating_sub(garbage(usage));
         is_needed
     });

@@ -11,6 +11,7 @@
 
 mod appender;
 mod collector;
+mod compactor;
 mod encoding;
 #[cfg(test)]
 mod tests;

@@ -152,3 +152,92 @@ async fn compression_shrinks_a_store_and_can_be_switched_off_again() {
     assert!(volume.bytes_used().await.unwrap() < 4 * VALUE_BYTES as u64);
     assert_holds(&*volume.open("state").await.unwrap(), &model);
 }
+
+/// Writes 8 MiB in values of `value_bytes`, and deletes the keys that `is_deleted` selects. Returns the remaining pairs.
+async fn fill_and_delete(
+    store: &dyn Store,
+    value_bytes: usize,
+    is_deleted: fn(usize, usize) -> bool,
+) -> Model {
+    let count = (8 << 20) / value_bytes;
+    let pair = |key: usize| (key.to_be_bytes().to_vec(), vec![key as u8; value_bytes]);
+    for first in (0..count).step_by(count / 16) {
+        let writes = (first..first + count / 16).map(pair).map(|(key, value)| (key, Some(value))).collect();
+        store.write(Batch { writes }).await.unwrap();
+    }
+    let (deleted, kept): (Vec<_>, Vec<_>) = (0..count).partition(|key| is_deleted(*key, count));
+    store
+        .write(Batch { writes: deleted.into_iter().map(|key| (pair(key).0, None)).collect() })
+        .await
+        .unwrap();
+    kept.into_iter().map(pair).collect()
+}
+
+/// Waits until the store takes little more space than `model`.
+async fn await_shrunk(volume: &LevelDbVolume, model: &Model) {
+    let (begun, live) = (Instant::now(), model.values().map(Vec::len).sum::<usize>() as u64);
+    while let bytes = volume.bytes_used().await.unwrap()
+        && bytes > live + (1 << 20)
+    {
+        assert!(begun.elapsed() < Duration::from_secs(60), "{bytes} bytes are used for {live}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[tokio::test]
+async fn deleted_keys_give_their_space_back_without_further_writes() {
+    let patterns: [fn(usize, usize) -> bool; 3] =
+        [|_, _| true, |key, _| key % 2 == 0, |key, count| key * 2 / count == 1];
+    // The values end up in the memtable, in tables, and in value files.
+    for (value_bytes, write_buffer_bytes) in [(1 << 10, 16 << 20), (1 << 10, 1 << 20), (VALUE_BYTES, 1 << 20)]
+    {
+        for is_deleted in patterns {
+            let directory = TempDir::new().unwrap();
+            let volume =
+                LevelDbVolume::open_sized(directory.path(), Sizes { write_buffer_bytes, ..Sizes::default() })
+                    .unwrap();
+            let store = volume.open("state").await.unwrap();
+            let model = fill_and_delete(&*store, value_bytes, is_deleted).await;
+            await_shrunk(&volume, &model).await;
+            assert_holds(&*store, &model);
+        }
+    }
+}
+
+#[tokio::test]
+async fn deleted_keys_give_their_space_back_after_a_snapshot_and_a_restart() {
+    let directory = TempDir::new().unwrap();
+    let volume = LevelDbVolume::open(directory.path()).unwrap();
+    let store = volume.open("state").await.unwrap();
+    // The snapshot keeps the first process from doing anything.
+    let snapshot = store.snapshot().unwrap();
+    let model = fill_and_delete(&*store, 1 << 10, |key, _| key % 8 != 0).await;
+    drop((store, snapshot));
+    let store = volume.open("state").await.unwrap();
+    await_shrunk(&volume, &model).await;
+    assert_holds(&*store, &model);
+}
+
+#[tokio::test]
+async fn hard_linked_copy_never_modifies_the_files_of_the_original() {
+    let (original, copy, mut model) = (TempDir::new().unwrap(), TempDir::new().unwrap(), Model::new());
+    put(&*open(original.path(), Compression::None).await, &mut model, 0..16, 0).await;
+    let [from, to] = [&original, &copy].map(|directory| directory.path().join("stores/state"));
+    // A crash can leave tables whose numbers LevelDB has not recorded.
+    (1..20).for_each(|number| fs::write(from.join(format!("{number:06}.ldb")), "unfinished").unwrap());
+    fs::create_dir_all(&to).unwrap();
+    let mut contents = Vec::new();
+    for entry in fs::read_dir(&from).unwrap().map(Result::unwrap) {
+        fs::hard_link(entry.path(), to.join(entry.file_name())).unwrap();
+        contents.push((entry.path(), fs::read(entry.path()).unwrap()));
+    }
+    let store = open(copy.path(), Compression::None).await;
+    for version in 1..10 {
+        put(&*store, &mut model, 0..16, version).await;
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_holds(&*store, &model);
+    for (path, content) in contents {
+        assert!(fs::read(&path).unwrap() == content, "{} has changed", path.display());
+    }
+}
