@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
 use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
@@ -58,8 +58,10 @@ impl TraceService for Exports {
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
         let token = request.metadata().get("x-token").map(|token| token.to_str().unwrap().to_owned());
+        let rejection = ExportTracePartialSuccess { rejected_spans: 1, error_message: "over quota".into() };
+        let partial_success = (token.as_deref() == Some("over-quota")).then_some(rejection);
         self.0.lock().unwrap().push((token, request.into_inner()));
-        Ok(Response::new(ExportTraceServiceResponse::default()))
+        Ok(Response::new(ExportTraceServiceResponse { partial_success }))
     }
 }
 
@@ -337,6 +339,24 @@ fn dead_or_hanging_collector_fails_neither_requests_nor_shutdown() {
         nodes[0].signal(libc::SIGTERM);
         assert_eq!(nodes[0].wait().code(), Some(0));
     }
+}
+
+#[test]
+fn exporter_logs_rejected_spans_and_decodes_resource_attributes() {
+    let harness = Harness::new();
+    let log = harness.directory.path().join("log");
+    let (_nodes, port) = harness.start(1, |_, node| {
+        node.env("OTEL_EXPORTER_OTLP_HEADERS", "x-token=over-quota")
+            .env("OTEL_RESOURCE_ATTRIBUTES", "team=a%2Cb");
+        node.args(["--otlp-endpoint", &harness.url, "--log-file"]).arg(&log)
+    });
+    harness.put(port, Some((1, true)));
+    let log = wait_until(|| {
+        let log = std::fs::read_to_string(&log).unwrap();
+        if log.contains("the collector rejected spans") { Ok(log) } else { Err(log) }
+    });
+    assert!(log.contains("over quota") && !log.contains("exporting spans"), "{log}");
+    assert_eq!(harness.spans()[0].attributes["team"], "a,b");
 }
 
 #[test]

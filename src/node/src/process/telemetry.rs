@@ -5,6 +5,7 @@
 
 mod convert;
 mod endpoint;
+mod rejections;
 mod worker;
 
 use std::sync::atomic::{AtomicU64, Ordering};

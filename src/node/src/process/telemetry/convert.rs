@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use opentelemetry::trace::{self as otel, SpanContext, SpanId, Status, TraceFlags, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
+use opentelemetry_sdk::resource::TelemetryResourceDetector;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 
 use crate::process::logging::node_labels;
@@ -26,7 +26,13 @@ pub(super) fn resource() -> Resource {
             KeyValue::new("eraft.node", node),
         ]);
     }
-    resource = resource.with_detector(Box::new(EnvResourceDetector::new()));
+    // The library's own detector does not percent-decode, which the OpenTelemetry specification requires.
+    let decode =
+        |text: &str| percent_encoding::percent_decode_str(text.trim()).decode_utf8_lossy().into_owned();
+    let attributes = std::env::var("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+    let attributes = attributes.split(',').filter_map(|attribute| attribute.split_once('='));
+    resource =
+        resource.with_attributes(attributes.map(|(name, value)| KeyValue::new(decode(name), decode(value))));
     if let Some(name) = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty()) {
         resource = resource.with_service_name(name);
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use opentelemetry_sdk::trace::SpanExporter;
 use tokio::sync::{mpsc, oneshot};
 
+use super::rejections::Rejections;
 use super::{TARGET, convert};
 use eraft_env::spans::Span;
 
@@ -28,12 +29,20 @@ pub(super) struct Worker<E> {
     /// The number of spans that were lost since the last warning.
     dropped: Arc<AtomicU64>,
     has_resource: bool,
+    rejections: Rejections,
     reports: Reports,
 }
 
 impl<E: SpanExporter> Worker<E> {
     pub fn new(exporter: E, endpoint: String, dropped: Arc<AtomicU64>) -> Self {
-        Self { exporter, endpoint, dropped, has_resource: false, reports: Reports::default() }
+        Self {
+            exporter,
+            endpoint,
+            dropped,
+            has_resource: false,
+            rejections: Rejections::new(),
+            reports: Reports::default(),
+        }
     }
 
     /// Exports `spans` until `stop` resolves and the queue is empty. While no spans arrive, the worker does not wake up.
@@ -71,17 +80,24 @@ impl<E: SpanExporter> Worker<E> {
             self.exporter.set_resource(&convert::resource());
         }
         let export = self.exporter.export(convert::spans(batch));
-        let error = match tokio::time::timeout(EXPORT_MAX, export).await {
+        let (result, rejection) = self.rejections.during(tokio::time::timeout(EXPORT_MAX, export)).await;
+        let error = match result {
             Ok(result) => result.err().map(|error| error.to_string()),
             Err(_) => Some(format!("no response within {EXPORT_MAX:?}")),
         };
-        if error.is_some() {
-            self.dropped.fetch_add(batch.len() as u64, Ordering::Relaxed);
-        }
+        let lost = if error.is_some() { batch.len() as u64 } else { rejection.spans.min(batch.len() as u64) };
+        self.dropped.fetch_add(lost, Ordering::Relaxed);
         let (endpoint, has_lost) = (&self.endpoint, self.dropped.load(Ordering::Relaxed) > 0);
-        match self.reports.after_export(error.is_none(), has_lost, Instant::now()) {
+        match self.reports.after_export(lost == 0, has_lost, Instant::now()) {
             None => {}
             Some(Report::Working) => tracing::info!(target: TARGET, endpoint, "exporting spans"),
+            Some(Report::Failing) if error.is_none() => {
+                let dropped = self.dropped.swap(0, Ordering::Relaxed);
+                tracing::warn!(
+                    target: TARGET, endpoint, dropped, reason = ?rejection.reason,
+                    "the collector rejected spans; check its limits and its log"
+                );
+            }
             Some(Report::Failing) => {
                 let dropped = self.dropped.swap(0, Ordering::Relaxed);
                 tracing::warn!(
