@@ -244,7 +244,7 @@ impl Outbound {
             // A stream is opened only when there is a message to send, so an unused peer costs nothing.
             let Some(first) = self.queue.recv().await else { return };
             let started = self.surroundings.clock.now();
-            match self.stream(first).await {
+            let is_rejected = match self.stream(first).await {
                 Ok(()) => return,
                 Err(error) => {
                     let code = ErrorCode::from_message(&error);
@@ -260,8 +260,9 @@ impl Outbound {
                         from = %self.membership_state.id(), to = %self.to, error,
                         "peer stream ended"
                     );
+                    code.is_some()
                 }
-            }
+            };
             // The backoff starts again after a stream that held for a while, even if the peer did not answer in time.
             // What is queued during a pause is lost. If the answers of both sides were lost that way, each would find
             // the other silent for ever.
@@ -283,6 +284,8 @@ impl Outbound {
             if !has_held && !self.hung_up {
                 self.membership_state.missed(self.to);
             }
+            // A stream that the peer accepted was broken by the network. Longer pauses would only cause elections.
+            let is_good = is_good || (has_held && !is_rejected);
             backoff_ms = if is_good { backoff_min } else { backoff_max.min(backoff_ms * 2) };
             let pause_ms = self.jitter.next().between(backoff_ms / 2, backoff_ms);
             self.surroundings.clock.sleep(ms(pause_ms)).await;
