@@ -13,8 +13,8 @@ use super::listening::listen_address;
 use super::output::Output;
 use super::telemetry::TracingArgs;
 use super::tls::NodeTlsArgs;
-use super::values::{Cluster, duration};
-use crate::client::{Client, ClientOptions, Endpoints, Topology};
+use super::values::duration;
+use crate::client::{ClientOptions, Discovered, Endpoints, Topology};
 use crate::env::Env;
 use crate::process::admin::Metrics;
 use crate::process::tls::{Refused, Server};
@@ -47,6 +47,10 @@ pub(super) struct GatewayArgs {
     /// Addresses of any nodes of the cluster, as HOST:PORT or a URL. The gateway waits until one of them answers.
     #[arg(long, value_name = "A,B", value_parser = endpoints)]
     endpoints: Endpoints,
+    /// Expected cluster name, or the cluster_uid from `eraft status -o json`. By default, the gateway belongs to the first
+    /// cluster that answers. It never uses a node of another cluster.
+    #[arg(long, value_name = "NAME")]
+    cluster_id: Option<String>,
     /// Per-client rate limit, in requests per second. Clients are identified by certificate, or else by IP address.
     /// Unlimited by default.
     #[arg(long, value_name = "N")]
@@ -103,16 +107,17 @@ impl GatewayArgs {
         if let Some(warning) = tls.exposed(self.listen).filter(|_| !tls.has_client_tls()) {
             tracing::warn!(target: "eraft::gateway", "{warning}");
         }
-        let (nodes, is_sharded) = match signals.end_before(find_cluster(&self.endpoints, &env)).await? {
-            Topology::Single(members) => (members, false),
-            Topology::Sharded(ctrlers) => (ctrlers, true),
+        let cluster_id = self.cluster_id.unwrap_or_default();
+        let cluster = signals.end_before(find_cluster(&self.endpoints, &cluster_id, &env)).await?;
+        let (kind, nodes) = match &cluster.topology {
+            Topology::Single(members) => ("unsharded cluster, nodes", members),
+            Topology::Sharded(ctrlers) => ("sharded cluster, controllers", ctrlers),
         };
-        let kind = if is_sharded { "sharded cluster, controllers" } else { "unsharded cluster, nodes" };
         let line = format!("gateway listens on {} ({kind} {nodes})", self.listen);
 
         let clock = env.clock.clone();
-        let client =
-            Client::forwarding(ClientOptions::new(Cluster::from(nodes).nodes()), env, is_sharded, None);
+        let options = ClientOptions { cluster_id, ..ClientOptions::new(Default::default()) };
+        let client = cluster.client(self.endpoints, options, env, true);
         let rate_limiter = self.client_requests_max.map(|max| Arc::new(RateLimiter::new(max)));
         self.api.limits = self.limits;
         let gateway = Gateway::new(client, self.api.options(), rate_limiter);
@@ -132,10 +137,10 @@ impl GatewayArgs {
 }
 
 /// Waits until an endpoint answers. Fails if all of them reject the gateway.
-async fn find_cluster(endpoints: &Endpoints, env: &Env) -> Result<Topology, Failure> {
+async fn find_cluster(endpoints: &Endpoints, cluster_id: &str, env: &Env) -> Result<Discovered, Failure> {
     loop {
-        match endpoints.discover(env, DISCOVERY_ROUND).await {
-            Ok(topology) => return Ok(topology),
+        match endpoints.find(cluster_id, env, DISCOVERY_ROUND, DISCOVERY_ROUND).await {
+            Ok(cluster) => return Ok(cluster),
             Err(error) if error.is_retryable() => {
                 tracing::warn!(target: "eraft::gateway", "waiting for the cluster: {}", error.message());
             }

@@ -202,6 +202,7 @@ fn does(service: &str, command: &[u8]) -> Option<String> {
     let (does, key) = match decoded.operation? {
         Operation::OpenSession(_) => return Some("open a session".to_owned()),
         Operation::CloseSession(_) => return Some("close a session".to_owned()),
+        Operation::Expire(_) => return Some("expire idempotency records".to_owned()),
         Operation::Report(_) => return None,
         Operation::Execute(execute) => match execute.mutation?.operation? {
             Mutation::Put(put) => ("put", put.key),

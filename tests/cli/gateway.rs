@@ -21,7 +21,7 @@ pub fn gateway(port: u16, endpoint: u16) -> Command {
     command
 }
 
-async fn channel(port: u16) -> Channel {
+pub async fn channel(port: u16) -> Channel {
     Channel::from_shared(format!("http://127.0.0.1:{port}")).unwrap().connect().await.expect("a connection")
 }
 
@@ -30,7 +30,7 @@ async fn health(port: u16) -> ServingStatus {
     response.unwrap().into_inner().status()
 }
 
-fn codes(status: &tonic::Status) -> (Code, &str) {
+pub fn codes(status: &tonic::Status) -> (Code, &str) {
     (status.code(), status.metadata().get("eraft-code").map_or("", |code| code.to_str().unwrap()))
 }
 

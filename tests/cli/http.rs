@@ -342,7 +342,8 @@ fn openapi_document_lists_exactly_the_methods_of_each_route() {
     let node = Single::start(db.path());
     let document = call(node.port, "GET /v1/openapi.json", &[], "").json();
     let paths = document["paths"].as_object().unwrap();
-    let routes = ["/v1/append/{key}", "/v1/health", "/v1/kv", "/v1/kv/{key}", "/v1/openapi.json"];
+    let routes =
+        ["/v1/append/{key}", "/v1/health", "/v1/kv", "/v1/kv/{key}", "/v1/openapi.json", "/v1/ready"];
     assert_eq!(paths.keys().map(String::as_str).collect::<BTreeSet<_>>(), routes.into());
     for (path, item) in paths {
         let reply = call(node.port, &format!("PATCH {}", path.replace("{key}", "a/b")), &[], "");

@@ -21,6 +21,7 @@ mod endpoints;
 mod endurance;
 mod fencing;
 mod gateway;
+mod gateway_faults;
 mod growing;
 mod health;
 mod http;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::http::call;
 use crate::support::{
     Said, Server, addresses, eraft, free_ports, run, serve, serve_as, wait_for, wait_until,
 };
@@ -61,6 +62,24 @@ fn a_group_takes_only_deletes_at_its_quota_and_goes_on_by_itself() {
     group.run(&["delete", "a"]).printed("OK\n");
     group.until(0, &["put", "c", "small"]);
     assert_eq!(group.run(&["status"]).err, "");
+}
+
+#[test]
+fn quota_ignores_idempotency_records_and_admits_retries_of_finished_writes() {
+    let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let _node = node(1, &addresses(port, 1), db.path(), &["--quota", "4KiB"]);
+    let put = |key: &str, id: usize, value: &str| {
+        call(port, &format!("PUT /v1/kv/{key}"), &[&format!("Idempotency-Key: {id}")], value)
+    };
+    for id in 0..200 {
+        put("a", id, "1").is(204, "");
+    }
+    let large = "x".repeat(8 << 10);
+    put("large", 0, &large).is(204, "");
+    wait_for("the quota is reached", || (call(port, "PUT /v1/kv/a", &[], "2").status == 507).then_some(()));
+    put("large", 0, &large).is(204, "");
+    put("large", 0, "other").is_problem(422, "idempotency_key_reused");
+    put("large", 1, &large).is_problem(507, "quota_exceeded");
 }
 
 /// A reserve of the whole disk stands for a full one: something is on every disk.

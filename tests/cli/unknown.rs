@@ -29,7 +29,7 @@ impl Kv for Silent {
             let request = pb::Request::decode(message).unwrap();
             let opened = done::Result::SessionOpened(true);
             let outcome = reply::Outcome::Done(pb::Done { result: Some(opened), index: 1 });
-            let reply = pb::Reply { id: request.id, outcome: Some(outcome) };
+            let reply = pb::Reply { id: request.id, outcome: Some(outcome), cluster: 0 };
             let opens = matches!(request.operation, Some(request::Operation::OpenSession(_)));
             let frame = opens.then(|| pb::Frame { payload: splitter.split(&reply).remove(0) });
             std::future::ready(frame.map(Ok))

@@ -41,7 +41,7 @@ impl Kv for Fake {
             let message = joiner.join(frame?.payload).expect("a frame").expect("a small message");
             let request = pb::Request::decode(message).expect("a request");
             fake.asked.fetch_add(1, Ordering::SeqCst);
-            let reply = pb::Reply { id: request.id, outcome: Some(fake.outcome.clone()) };
+            let reply = pb::Reply { id: request.id, outcome: Some(fake.outcome.clone()), cluster: 0 };
             Ok(pb::Frame { payload: splitter.split(&reply).remove(0) })
         });
         Ok(Response::new(Box::pin(replies)))

@@ -113,7 +113,7 @@ impl Decisions {
                 _ => (MessageKind::Request, None),
             },
             (_, Party::Client(_)) => match decode(frame) {
-                Some(kv::Reply { id, outcome: Some(kv::reply::Outcome::Done(done)) })
+                Some(kv::Reply { id, outcome: Some(kv::reply::Outcome::Done(done)), .. })
                     if matches!(done.result, Some(kv::done::Result::Mutation(_))) =>
                 {
                     (MessageKind::WriteReply, self.writes.remove(&(to, from, id)))

@@ -62,6 +62,7 @@ fn of_kv(command: &Bytes) -> Option<String> {
     let words = match kv::Command::decode(command.clone()).ok()?.operation? {
         Operation::OpenSession(_) => "open session".to_owned(),
         Operation::CloseSession(_) => "close session".to_owned(),
+        Operation::Expire(_) => "expire idempotency records".to_owned(),
         Operation::Execute(execute) => {
             format!("{} (number {})", mutation(execute.mutation.as_ref()), execute.sequence)
         }

@@ -137,6 +137,7 @@ fn of_request(request: &kv::Request) -> String {
         Some(Operation::Get(get)) => format!("get {}", String::from_utf8_lossy(&get.key)),
         Some(Operation::CloseSession(_)) => "close session".to_owned(),
         Some(Operation::Scan(scan)) => format!("scan {}", String::from_utf8_lossy(&scan.prefix)),
+        Some(Operation::Members(_)) => "poll for the members".to_owned(),
         Some(Operation::Changes(_)) => "poll for changed keys".to_owned(),
         Some(Operation::Pull(pull)) => format!("pull shard {}", pull.shard),
         Some(Operation::Arrived(confirm)) => format!("confirm shard {}", confirm.shard),

@@ -12,7 +12,7 @@ mod line;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
-use super::forwarding::Host;
+use super::cluster::Cluster;
 use super::group::Context;
 use eraft_base::errors::for_display;
 use eraft_base::mutants::{Mutants, mutate};
@@ -68,9 +68,6 @@ struct Asked {
     until: Moment,
 }
 
-/// The ID of the cluster that a node must belong to, or 0 for any. It is read whenever a stream is opened.
-pub(super) type RequiredCluster = Arc<AtomicU64>;
-
 /// A handle on the task that owns the stream.
 pub(super) struct Connection {
     node: NodeId,
@@ -86,12 +83,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(
-        node: NodeId,
-        address: SocketAddr,
-        cluster: Option<RequiredCluster>,
-        context: &Context,
-    ) -> Self {
+    pub(super) fn new(node: NodeId, address: SocketAddr, context: &Context) -> Self {
         let (options, surroundings) = (&context.options, context.surroundings.clone());
         let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
         let from = options.node.map_or(Party::Client(options.number), Party::Node);
@@ -101,7 +93,7 @@ impl Connection {
             cluster_id: options.cluster_id.clone(),
             party: options.number,
             node: options.node.map_or(0, |node| node.0),
-            forwards: context.forwarding.is_some(),
+            forwards: context.forwards,
             cluster: 0,
         };
         let connect_timeout = Duration::from_millis(options.attempt_ms);
@@ -112,8 +104,7 @@ impl Connection {
             route,
             address,
             hello,
-            cluster,
-            host: context.host().cloned(),
+            cluster: context.cluster.clone(),
             connect_timeout,
             surroundings: surroundings.clone(),
             mutants,
@@ -224,8 +215,7 @@ struct Task {
     route: Route,
     address: SocketAddr,
     hello: pb::ClientHello,
-    cluster: Option<RequiredCluster>,
-    host: Option<Arc<dyn Host>>,
+    cluster: Arc<Cluster>,
     connect_timeout: Duration,
     surroundings: Surroundings,
     mutants: Mutants,
@@ -316,11 +306,9 @@ impl Task {
         }
     }
 
-    /// The first frames of a stream. A node may learn its cluster's ID after the client was created.
+    /// The first frames of a stream. The client may have learned its cluster's ID since the last stream.
     fn hello(&self) -> Vec<Bytes> {
-        let required = self.cluster.as_ref().map_or(0, |cluster| cluster.load(Ordering::Relaxed));
-        let cluster = self.host.as_ref().map_or(required, |host| host.cluster());
-        Splitter::default().split(&pb::ClientHello { cluster, ..self.hello.clone() })
+        Splitter::default().split(&pb::ClientHello { cluster: self.cluster.id(), ..self.hello.clone() })
     }
 
     fn connect_timed_out(&self) -> Lost {
@@ -412,7 +400,10 @@ impl Task {
                     };
                     match reply.map(|reply| reply.map(pb::Reply::decode)) {
                         Ok(None) => {}
-                        Ok(Some(Ok(reply))) => line.answer(reply),
+                        Ok(Some(Ok(reply))) => match self.cluster.check(&reply) {
+                            Ok(()) => line.answer(reply),
+                            Err(reason) => break reason,
+                        },
                         Ok(Some(Err(error))) => break format!("cannot decode the node's reply: {error}"),
                         Err(reason) => break reason,
                     }

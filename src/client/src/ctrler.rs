@@ -274,10 +274,10 @@ impl ConfigCache {
         self.lock().as_ref().map(|known| known.config.clone())
     }
 
-    /// Starts with `config`, which does not come from the controllers, unless a usable config is already known.
+    /// Uses `config`, which does not come from the controllers, unless a usable one that is at least as new is known.
     pub(super) fn seed(&self, config: Config) -> Arc<Config> {
         let mut known = self.lock();
-        known.take_if(|known| known.config.groups.is_empty());
+        known.take_if(|known| known.config.groups.is_empty() || known.config.num < config.num);
         let doubtful_from = self.ctrlers.context.clock().now().after(ADOPTED_WITHIN);
         known.get_or_insert_with(|| Known { config: Arc::new(config), doubtful_from }).config.clone()
     }

@@ -7,13 +7,15 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tonic::{Code, Status};
 
+use crate::follow::Follower;
 use crate::store::Error;
-use crate::{Addresses, Endpoints, Env, ErrorCode};
+use crate::{Addresses, Client, ClientOptions, Endpoints, Env, ErrorCode, Role, named_members};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::errors::for_display;
 use eraft_env::names::{one_dialable, written};
 use eraft_proto::admin::admin_client::AdminClient;
 use eraft_proto::admin::{self, StatusRequest};
+use eraft_proto::fencing::{check_cluster_name, cluster_mismatch};
 
 /// The default timeout of one round of status requests.
 pub(crate) const ROUND: Duration = Duration::from_secs(2);
@@ -37,28 +39,74 @@ pub async fn discover(endpoints: &Addresses, env: &Env, timeout: Duration) -> Re
     Endpoints::from(endpoints).discover(env, timeout).await
 }
 
+/// A cluster that one of the seed endpoints belongs to.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct Discovered {
+    pub topology: Topology,
+    /// The cluster's ID, or 0 if it has none yet.
+    id: u64,
+}
+
+impl Discovered {
+    /// Creates a client of this cluster that follows its members in the background, and falls back to `seeds`. Replaces
+    /// `options.nodes`. With `forwards`, the client is that of a standalone gateway.
+    pub fn client(&self, seeds: Endpoints, options: ClientOptions, env: Env, forwards: bool) -> Client {
+        let (Topology::Single(nodes) | Topology::Sharded(nodes)) = &self.topology;
+        let options = ClientOptions { nodes: named_members(nodes, &env.link), ..options };
+        let role = Role { is_sharded: matches!(self.topology, Topology::Sharded(_)), forwards, host: None };
+        let client = Client::build(options, env, role, None);
+        client.context.cluster.pin(self.id);
+        Client { follower: Some(Follower::spawn(&client, seeds)), ..client }
+    }
+}
+
+/// The cluster that a node must belong to.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Expected<'a> {
+    /// The name or the ID, as the user has given it; empty for any.
+    pub name: &'a str,
+    /// The pinned ID; 0 for any.
+    pub id: u64,
+}
+
+impl Expected<'_> {
+    /// Returns the ID of the cluster of the node that has sent `status`, or an error if that is another cluster.
+    fn check(self, status: &admin::Status) -> Result<u64, String> {
+        let cluster = status.identities.unwrap_or_default().of_cluster();
+        check_cluster_name(self.name, &status.cluster_id, cluster)?;
+        if self.id == 0 || self.id == cluster.id {
+            Ok(cluster.id)
+        } else {
+            Err(cluster_mismatch(cluster.id, self.id))
+        }
+    }
+}
+
 impl Endpoints {
     /// See [`discover`].
     pub async fn discover(&self, env: &Env, timeout: Duration) -> Result<Topology, Error> {
-        Ok(self.discover_in_rounds(env, timeout, ROUND).await?.1)
+        Ok(self.find("", env, timeout, ROUND).await?.topology)
     }
 
     /// Like [`Self::discover`], without retries.
     pub async fn discover_once(&self, env: &Env, timeout: Duration) -> Result<Topology, Error> {
-        Ok(ask_all(&self.dialable(), env, timeout).await?.1)
+        Ok(ask_all(&self.dialable(), env, timeout, Expected::default()).await?.topology)
     }
 
-    /// Like [`Self::discover`], in rounds of at most `round`. Also returns the endpoint that answered.
-    pub(crate) async fn discover_in_rounds(
+    /// Like [`Self::discover`], in rounds of at most `round`. Unless `cluster_id` is empty, skips the nodes of clusters with
+    /// another name or ID.
+    pub async fn find(
         &self,
+        cluster_id: &str,
         env: &Env,
         timeout: Duration,
         round: Duration,
-    ) -> Result<(SocketAddr, Topology), Error> {
+    ) -> Result<Discovered, Error> {
         let (addresses, deadline) = (self.dialable(), env.clock.now().after(timeout));
         loop {
             let within = deadline.since(env.clock.now()).min(round).max(PAUSE);
-            match ask_all(&addresses, env, within).await {
+            match ask_all(&addresses, env, within, Expected { name: cluster_id, id: 0 }).await {
                 Err(error) if error.is_retryable() && env.clock.now().after(PAUSE) < deadline => {}
                 result => return result,
             }
@@ -67,35 +115,41 @@ impl Endpoints {
     }
 }
 
-/// Runs one round. The first node that knows its group decides.
-async fn ask_all(
+/// Runs one round. The first node of the `expected` cluster that knows its group decides.
+pub(crate) async fn ask_all(
     endpoints: &[SocketAddr],
     env: &Env,
     within: Duration,
-) -> Result<(SocketAddr, Topology), Error> {
+    expected: Expected<'_>,
+) -> Result<Discovered, Error> {
     let ask = |&address| async move { (address, status(address, env, within).await) };
     let mut answers: FuturesUnordered<_> = endpoints.iter().map(ask).collect();
     let (mut causes, mut is_retryable, mut fallback) = (Vec::new(), false, None);
     while let Some((address, answer)) = answers.next().await {
-        let cause = match answer {
-            Ok(status) if status.group != 0 || !status.ctrlers.is_empty() => {
+        let cause = match answer.map(|status| (expected.check(&status), status)) {
+            Ok((Err(mismatch), status)) => {
+                // A node that has no group yet has no cluster ID either.
+                is_retryable |= status.role == "waiting";
+                mismatch
+            }
+            Ok((Ok(id), status)) if status.group != 0 || !status.ctrlers.is_empty() => {
                 match status.ctrlers.join(",").parse() {
-                    Ok(ctrlers) => return Ok((address, Topology::Sharded(ctrlers))),
+                    Ok(ctrlers) => return Ok(Discovered { topology: Topology::Sharded(ctrlers), id }),
                     Err(_) => {
                         "this shard node does not report its controllers; use the address of a controller"
                             .to_owned()
                     }
                 }
             }
-            Ok(status) => {
+            Ok((Ok(id), status)) => {
                 if let Some(members) = members(&status, address, env, within).await {
-                    return Ok((address, topology(&status, members)));
+                    return Ok(Discovered { topology: topology(&status, members), id });
                 }
                 // The node is waiting for its group's bootstrap, or is of a version that does not report members.
                 let others = endpoints.iter().copied().filter(|other| *other != address);
                 let all = std::iter::once(address).chain(others).take(ADDRESSES_MAX).map(written);
                 let all = Addresses::new(all.collect()).ok();
-                fallback = fallback.or(all.map(|all| (address, topology(&status, all))));
+                fallback = fallback.or(all.map(|all| Discovered { topology: topology(&status, all), id }));
                 continue;
             }
             Err(status) => {

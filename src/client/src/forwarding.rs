@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::group::Context;
-use super::{Client, ClientOptions};
+use super::{Client, ClientOptions, Role};
 use eraft_env::trace::Traced;
 use eraft_env::{BoxFuture, Env};
 use eraft_machine::ctrler::Config;
@@ -21,15 +21,13 @@ pub trait Host: Send + Sync + 'static {
     /// The random ID of the node's cluster, or 0 if it is not known. Nodes of another cluster reject the client.
     fn cluster(&self) -> u64;
 
+    /// The latest addresses of the members of an unsharded cluster, or of the controllers.
+    fn members(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Executes `request` on the node. Returns `None` if the node has stopped and did not accept the request.
     fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>>;
-}
-
-/// The settings of a forwarding client.
-#[derive(Clone, Default)]
-pub(super) struct Forwarding {
-    /// `None` in a standalone gateway.
-    pub host: Option<Arc<dyn Host>>,
 }
 
 impl Client {
@@ -42,19 +40,17 @@ impl Client {
         is_sharded: bool,
         host: Option<Arc<dyn Host>>,
     ) -> Self {
-        let context = |options, env| Context::forwarding(options, env, Forwarding { host: host.clone() });
-        let first = Self::of_group(context(options.clone(), env.clone()), None);
-        if is_sharded { Self::of_shards(context(options, env), first, None) } else { first }
+        Self::build(options, env, Role { is_sharded, forwards: true, host }, None)
     }
 }
 
 impl Context {
     /// The node that the client runs in, if the client forwards requests.
     pub(super) fn host(&self) -> Option<&Arc<dyn Host>> {
-        self.forwarding.as_ref()?.host.as_ref()
+        self.cluster.host.as_ref()
     }
 
-    /// Returns the config that the host node has applied, if groups have joined in it. It lets a node route its first request
+    /// Returns the config that the host node has applied, if groups have joined in it. It lets a node route requests
     /// while the controllers are unreachable.
     pub(super) async fn host_config(&self) -> Option<Config> {
         let query = Query { which: Some(query::Which::Latest(true)), stale: true, ..Query::default() };

@@ -6,8 +6,7 @@
 //!
 //! Membership can change, so a non-leader also returns the addresses of all members. The client falls back to them only
 //! once its own list has failed: no listed node is reachable, or none has been leader for longer than an election
-//! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot. Such
-//! an address may be mistyped or reused, so its node must belong to the same cluster as the node that named it.
+//! takes. It does not use them earlier, because nodes may reach each other at addresses that clients cannot.
 
 mod attempts;
 mod failover;
@@ -18,13 +17,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use super::connection::{Connection, RequiredCluster};
-use super::forwarding::Forwarding;
+use super::cluster::Cluster;
+use super::connection::Connection;
 use super::session::Session;
 use super::{ClientOptions, Outcome};
 pub(super) use attempts::{Attempt, Attempts};
 use eraft_base::addresses::ADDRESSES_MAX;
-use eraft_base::mutants::{Mutants, mutate};
+use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::Surroundings;
 use eraft_env::buggify::Point;
@@ -40,29 +39,28 @@ pub(super) struct Context {
     pub surroundings: Surroundings,
     /// The trace that the client's operations belong to.
     pub trace: OnceLock<TraceId>,
-    /// Set if the client forwards requests for other callers.
-    pub forwarding: Option<Forwarding>,
+    pub cluster: Arc<Cluster>,
+    /// Whether the client forwards requests for other callers.
+    pub forwards: bool,
     jitter: Mutex<Site>,
     ids: Mutex<Site>,
 }
 
 impl Context {
+    #[cfg(all(test, not(madsim)))]
     pub(super) fn new(options: ClientOptions, surroundings: Surroundings) -> Arc<Self> {
-        Arc::new(Self::plain(options, surroundings))
+        Self::of_cluster(options, surroundings, Arc::default(), false)
     }
 
-    pub(super) fn forwarding(
+    pub(super) fn of_cluster(
         options: ClientOptions,
         surroundings: Surroundings,
-        forwarding: Forwarding,
+        cluster: Arc<Cluster>,
+        forwards: bool,
     ) -> Arc<Self> {
-        Arc::new(Self { forwarding: Some(forwarding), ..Self::plain(options, surroundings) })
-    }
-
-    fn plain(options: ClientOptions, surroundings: Surroundings) -> Self {
         let jitter = Mutex::new(surroundings.draws.site("client-backoff", options.number));
         let ids = Mutex::new(surroundings.draws.own_site("client-id", options.number));
-        Self { options, surroundings, trace: OnceLock::new(), forwarding: None, jitter, ids }
+        Arc::new(Self { options, surroundings, trace: OnceLock::new(), cluster, forwards, jitter, ids })
     }
 
     pub(super) fn clock(&self) -> &Clock {
@@ -116,8 +114,11 @@ impl Request<'_> {
 
     /// How long a node may deliberately delay its reply.
     fn wait(&self) -> Duration {
-        let request::Operation::Changes(changes) = &self.operation else { return Duration::ZERO };
-        Duration::from_millis(changes.wait_ms)
+        Duration::from_millis(match &self.operation {
+            request::Operation::Changes(poll) => poll.wait_ms,
+            request::Operation::Members(poll) => poll.wait_ms,
+            _ => 0,
+        })
     }
 
     /// Whether nodes before log version 3 do not know the operation.
@@ -156,8 +157,8 @@ pub(super) struct Group {
     /// The member to ask first: the last one that led, or one behind it if that did not answer since.
     first: AtomicU64,
     others: Mutex<Others>,
-    /// The cluster of the node that has last named members. It changes if a cluster is restored at the listed addresses.
-    cluster: RequiredCluster,
+    /// Whether this is the group in the client's options, whose latest addresses the client's [`Cluster`] holds.
+    is_configured: bool,
 }
 
 /// The members that only other nodes have named.
@@ -167,6 +168,18 @@ struct Others {
     addresses: VecDeque<SocketAddr>,
     /// The number of signs against the client's list since a node in it has served a request.
     doubt: usize,
+}
+
+impl Others {
+    /// Adds `addresses`. Other nodes may know fewer members or older ones, so no known address is dropped for that.
+    fn add(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {
+        for address in addresses.into_iter().take(OTHERS_MAX) {
+            if !self.addresses.contains(&address) {
+                self.addresses.push_front(address);
+            }
+        }
+        self.addresses.truncate(OTHERS_MAX);
+    }
 }
 
 /// The most addresses of other members that are kept. Beyond it the oldest are forgotten.
@@ -193,21 +206,33 @@ impl Group {
     /// Creates a group with these members. Connections are opened on first use.
     pub(super) fn new(context: Arc<Context>, members: &BTreeMap<NodeId, SocketAddr>) -> Self {
         let connection = |(node, address): (&NodeId, &SocketAddr)| {
-            (*node, Arc::new(Connection::new(*node, *address, None, &context)))
+            (*node, Arc::new(Connection::new(*node, *address, &context)))
         };
         let connections = members.iter().map(connection).collect();
         let last_listed = members.keys().last();
         let end = |node: Option<&NodeId>| node.copied().unwrap_or_default();
         let first = AtomicU64::new(end(members.keys().next()).0);
         let (members, others) = (Mutex::new(connections), Mutex::default());
-        Self { context, members, last_listed: end(last_listed), first, others, cluster: Arc::default() }
+        Self { context, members, last_listed: end(last_listed), first, others, is_configured: false }
     }
 
-    /// Creates the connection for `member`, which the link hook knows as `node`.
-    fn connect(&self, member: NodeId, node: NodeId, address: SocketAddr) -> Arc<Connection> {
-        let is_named =
-            mutate!(Mutants::of_process(), member > self.last_listed, ClientTrustsNamedNodes => false);
-        Arc::new(Connection::new(node, address, is_named.then(|| self.cluster.clone()), &self.context))
+    /// Creates the group in the client's options.
+    pub(super) fn configured(context: Arc<Context>) -> Self {
+        Self { is_configured: true, ..Self::new(context.clone(), &context.options.nodes) }
+    }
+
+    pub(super) fn context(&self) -> &Context {
+        &self.context
+    }
+
+    /// Whether the member to ask first is not in the client's list.
+    pub(super) fn has_moved(&self) -> bool {
+        self.first() > self.last_listed
+    }
+
+    /// Creates a connection to the member that the link hook knows as `node`.
+    fn connect(&self, node: NodeId, address: SocketAddr) -> Arc<Connection> {
+        Arc::new(Connection::new(node, address, &self.context))
     }
 
     /// The connection to `node`, if that is known. Another one takes its place if its task has ended.
@@ -215,7 +240,7 @@ impl Group {
         let mut members = self.lock();
         let connection = members.get_mut(&node)?;
         if connection.has_ended() {
-            *connection = self.connect(node, connection.node(), connection.address());
+            *connection = self.connect(connection.node(), connection.address());
         }
         Some(connection.clone())
     }
@@ -240,6 +265,13 @@ impl Group {
     /// members redirect the client to it, and its response makes it the first member again.
     pub(super) fn turn(&self, node: NodeId) {
         let next = self.after(node);
+        let _ = self.first.compare_exchange(node.0, next.0, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::turn`], for a member whose attempt was cancelled because it did not answer.
+    pub(super) fn skip_silent(&self, node: NodeId) {
+        self.others().doubt += GONE;
+        let next = self.next(node);
         let _ = self.first.compare_exchange(node.0, next.0, Ordering::Relaxed, Ordering::Relaxed);
     }
 
@@ -276,7 +308,7 @@ impl Group {
         let mut behind = (1..=ADDRESSES_MAX as u64).map(|place| NodeId(self.last_listed.0 + place));
         let free = behind.find(|node| !members.contains_key(node))?;
         let node = self.context.surroundings.link.node_at(address, id);
-        members.insert(free, self.connect(free, node, address));
+        members.insert(free, self.connect(node, address));
         Some(free)
     }
 
@@ -284,7 +316,7 @@ impl Group {
     /// each of those that the group has named is tried, and then the list again.
     fn next(&self, node: NodeId) -> NodeId {
         let listed = self.lock().range(..=self.last_listed).count();
-        let mut others = self.others();
+        let mut others = if self.is_out_of_reach() { self.latest_others() } else { self.others() };
         if others.doubt >= GONE * (listed + others.addresses.len()) {
             others.doubt = 0;
         } else if others.doubt >= GONE * listed
@@ -300,21 +332,19 @@ impl Group {
         self.after(node)
     }
 
-    /// Adds the members that a node has sent with `refused`. Other nodes may know fewer members or older ones, so no
-    /// known address is dropped.
+    /// Adds the members that a node has sent with `refused`.
     fn learn(&self, refused: &pb::Refused) {
-        if refused.cluster != 0 {
-            self.cluster.store(refused.cluster, Ordering::Relaxed);
-        }
         mutate!(self.context.options.mutants, (), MembersClientKeepsList => return);
+        self.others()
+            .add(refused.members.iter().take(ADDRESSES_MAX).filter_map(|address| one_dialable(address)));
+    }
+
+    /// Like [`Self::others`], including the addresses that the client has learned in the background.
+    fn latest_others(&self) -> MutexGuard<'_, Others> {
+        let latest = if self.is_configured { self.context.cluster.addresses() } else { Vec::new() };
         let mut others = self.others();
-        for address in refused.members.iter().take(ADDRESSES_MAX).filter_map(|address| one_dialable(address))
-        {
-            if !others.addresses.contains(&address) {
-                others.addresses.push_front(address);
-            }
-        }
-        others.addresses.truncate(OTHERS_MAX);
+        others.add(latest);
+        others
     }
 
     /// Notes the answer of `node`, which speaks for or against the client's list.

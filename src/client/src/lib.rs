@@ -44,12 +44,14 @@
 
 mod application;
 mod batch;
+mod cluster;
 mod connection;
 mod ctrler;
 mod discover;
 mod endpoints;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
+mod follow;
 mod forwarding;
 mod group;
 pub mod history;
@@ -74,7 +76,7 @@ pub use bytes::Bytes;
 use crate::history::{Operation, OperationResult, Outcome as Recorded, Recorder};
 pub use ctrler::{ConfigCache, Found, Which};
 #[doc(hidden)]
-pub use discover::{Topology, discover};
+pub use discover::{Discovered, Topology, discover};
 #[doc(hidden)]
 pub use endpoints::Endpoints;
 pub use eraft_base::addresses::Addresses;
@@ -99,6 +101,8 @@ pub use store::{Error, IntoBytes, Scan, Store, Watch};
 #[doc(hidden)]
 pub use transfer::Handover;
 
+use cluster::Cluster;
+use follow::Follower;
 use group::{Context, Group, Request, Router};
 use session::Session;
 use shards::Shards;
@@ -111,7 +115,7 @@ pub const CLOSE_MS: u64 = 1_000;
 pub struct ClientOptions {
     /// The members of the group. For a sharded store, its controllers.
     pub nodes: BTreeMap<NodeId, SocketAddr>,
-    /// The cluster that the nodes must belong to; empty for any.
+    /// The name or the ID of the cluster that the nodes must belong to; empty for the first cluster that answers.
     pub cluster_id: String,
     /// The simulator's number of this client; 0 otherwise.
     pub number: u64,
@@ -246,10 +250,24 @@ impl Refused {
 ///   The client remains usable.
 /// - A client can be created before a tokio runtime exists. If the runtime that holds its connections shuts down, it
 ///   reconnects in the next one.
+/// - A client belongs to the cluster that serves it first, and rejects the nodes of any other with
+///   [`ErrorCode::WrongCluster`]. A cluster that was restored from a backup is another cluster.
+/// - A client learns of new members only from the replies to its requests. A [`Store`] from `connect` also does so while idle.
 pub struct Client {
     context: Arc<Context>,
     recorder: Option<Arc<Recorder>>,
     target: Target,
+    #[expect(dead_code, reason = "dropping it stops its task")]
+    follower: Option<Follower>,
+}
+
+/// The kind of cluster that a client talks to, and on whose behalf.
+#[derive(Default)]
+struct Role {
+    is_sharded: bool,
+    /// Whether the client forwards the requests of other callers.
+    forwards: bool,
+    host: Option<Arc<dyn Host>>,
 }
 
 /// The destination of operations.
@@ -263,13 +281,29 @@ enum Target {
 impl Client {
     /// Creates a client of the group whose members are `options.nodes`. The client connects on first use.
     pub fn new(options: ClientOptions, surroundings: Surroundings, recorder: Option<Arc<Recorder>>) -> Self {
-        Self::of_group(Context::new(options, surroundings), recorder)
+        Self::build(options, surroundings, Role::default(), recorder)
     }
 
-    fn of_group(context: Arc<Context>, recorder: Option<Arc<Recorder>>) -> Self {
-        let group = Group::new(context.clone(), &context.options.nodes);
-        let session = Session::new(context.clone(), None);
-        Self { context, recorder, target: Target::Group(Box::new(group), Box::new(session)) }
+    /// The path that every constructor takes. All parts of the client check their connections against one [`Cluster`].
+    fn build(options: ClientOptions, env: Env, role: Role, recorder: Option<Arc<Recorder>>) -> Self {
+        let cluster = Arc::new(Cluster::new(role.host));
+        let context = || Context::of_cluster(options.clone(), env.clone(), cluster.clone(), role.forwards);
+        let client = match (context(), role.is_sharded) {
+            (own, false) => Self::of_group(own),
+            (own, true) => Self::of_shards(Shards::new(own, ConfigCache::new(Self::of_group(context())))),
+        };
+        Self { recorder, ..client }
+    }
+
+    fn of_group(context: Arc<Context>) -> Self {
+        let (group, session) = (Group::configured(context.clone()), Session::new(context.clone(), None));
+        let target = Target::Group(Box::new(group), Box::new(session));
+        Self { context, recorder: None, target, follower: None }
+    }
+
+    fn of_shards(shards: Shards) -> Self {
+        let context = shards.context().clone();
+        Self { context, recorder: None, target: Target::Shards(Box::new(shards)), follower: None }
     }
 
     /// Creates a client of the sharded store whose controllers are `options.nodes`. The client fetches the config on
@@ -279,13 +313,7 @@ impl Client {
         surroundings: Surroundings,
         recorder: Option<Arc<Recorder>>,
     ) -> Self {
-        let context = Context::new(options.clone(), surroundings.clone());
-        Self::of_shards(context, Client::new(options, surroundings, None), recorder)
-    }
-
-    fn of_shards(context: Arc<Context>, ctrlers: Client, recorder: Option<Arc<Recorder>>) -> Self {
-        let shards = Shards::new(context.clone(), ConfigCache::new(ctrlers));
-        Self { context, recorder, target: Target::Shards(Box::new(shards)) }
+        Self::build(options, surroundings, Role { is_sharded: true, ..Role::default() }, recorder)
     }
 
     /// Attaches `trace` to this client's operations, so that it appears in the nodes' logs.

@@ -1,9 +1,11 @@
 //! Paginated scans in key order, over one group or all shards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 
 use super::group::{Request, Router};
 use super::shards::Shards;
@@ -25,8 +27,17 @@ pub struct Page {
     pub more: bool,
 }
 
-/// The most pages that wait to be merged. Each may have some hundred KiB, and there may be thousands of shards.
+/// The size limit for the keys and values of a page that has more than one pair. gRPC clients accept 4 MiB by default.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The most pages that wait to be merged, unless they exceed the size of a page first. There may be thousands of shards.
 const PAGES_MAX: usize = 64;
+
+impl Page {
+    fn bytes(&self) -> usize {
+        self.pairs.iter().map(|(key, value)| key.len() + value.len()).sum()
+    }
+}
 
 /// The parameters of a scan.
 #[derive(Clone)]
@@ -39,7 +50,7 @@ struct Query {
 
 impl Client {
     /// Returns, in key order, the first pairs whose keys start with `prefix` and sort after `after`: at most
-    /// `pairs_max`, and at least one if any exists. While the page reports more pairs, pass its last key as `after` to
+    /// `pairs_max` and 2 MiB, but at least one if any exists. While the page reports more pairs, pass its last key as `after` to
     /// continue.
     ///
     /// For a single group, a page is a snapshot from one point during this call. For a sharded store, it is merged from
@@ -62,8 +73,36 @@ impl Client {
     ) -> Outcome<Page> {
         let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent };
         match &self.target {
-            Target::Group(group, _) => page(&**group, None, &query, deadline).await,
+            Target::Group(group, _) => {
+                let page = page(&**group, None, &query, deadline).await;
+                page.and_then(|page| Outcome::Ok(merge(vec![page], query.pairs_max)))
+            }
             Target::Shards(shards) => whole_page(shards, &query, deadline).await,
+        }
+    }
+
+    /// Reads from one shard of each group concurrently, until one read succeeds.
+    pub(super) async fn probe(&self, deadline: Moment) -> Outcome<()> {
+        // Few keys have this prefix, so the scan is cheap.
+        let query =
+            Query { prefix: Bytes::from_static(&[0xff; 16]), after: None, pairs_max: 1, parent: None };
+        let mut shards = BTreeMap::from([(None, None)]);
+        if let Target::Shards(router) = &self.target {
+            shards = match router.recent_config(deadline).await {
+                Ok(config) => {
+                    (0..).zip(&config.shards).map(|(shard, it)| (it.owner, Some(ShardId(shard)))).collect()
+                }
+                Err(refused) => return Outcome::Refused(refused),
+            };
+        }
+        let mut reads: FuturesUnordered<_> =
+            shards.into_values().map(|shard| page(self, shard, &query, deadline)).collect();
+        loop {
+            match reads.next().await {
+                Some(Outcome::Ok(_)) | None => return Outcome::Ok(()),
+                Some(failed) if reads.is_empty() => return failed.and_then(|_| Outcome::Ok(())),
+                Some(_) => {}
+            }
         }
     }
 
@@ -108,14 +147,13 @@ async fn whole_page(shards: &Shards, query: &Query, deadline: Moment) -> Outcome
         async move { page(shards, Some(ShardId(shard)), &query, deadline).await }
     });
     let mut parts = futures_util::stream::iter(asked).buffered(SHARDS_AT_ONCE);
-    let mut pages = Vec::new();
+    let (mut pages, mut bytes) = (Vec::new(), 0);
     while let Some(part) = parts.next().await {
-        match part {
-            Outcome::Ok(page) => pages.push(page),
-            other => return other,
-        }
-        if pages.len() == PAGES_MAX {
-            pages = vec![merge(pages, query.pairs_max)];
+        let Outcome::Ok(page) = part else { return part };
+        bytes += page.bytes();
+        pages.push(page);
+        if pages.len() == PAGES_MAX || bytes > PAGE_BYTES_MAX {
+            (pages, bytes) = (vec![merge(pages, query.pairs_max)], 0);
         }
     }
     Outcome::Ok(merge(pages, query.pairs_max))
@@ -132,7 +170,12 @@ fn merge(pages: Vec<Page>, pairs_max: usize) -> Page {
     if let Some(last) = known_to {
         pairs.retain(|(key, _)| *key <= last);
     }
-    pairs.truncate(pairs_max);
+    let mut bytes = 0;
+    let fitting = pairs.iter().take_while(|(key, value)| {
+        bytes += key.len() + value.len();
+        bytes <= PAGE_BYTES_MAX
+    });
+    pairs.truncate(fitting.count().max(1).min(pairs_max));
     if pairs.len() < found {
         // Copies the small keys and values that stay: they would keep the memory of their whole pages alive.
         pairs.iter_mut().flat_map(|(key, value)| [key, value]).for_each(|part| *part = own(part.clone()));
@@ -187,6 +230,17 @@ mod tests {
             let [first, second, third] = parts.clone();
             let in_steps = merge(vec![merge(vec![first, second], pairs_max), third], pairs_max);
             assert_eq!(in_steps, merge(parts.to_vec(), pairs_max), "{pairs_max}");
+        }
+    }
+
+    #[test]
+    fn merge_stops_at_the_byte_limit_but_returns_at_least_one_pair() {
+        let page =
+            |key: u8, bytes| Page { pairs: vec![(vec![key].into(), vec![0; bytes].into())], more: false };
+        for (bytes, count) in [(PAGE_BYTES_MAX / 4 - 1, 4), (PAGE_BYTES_MAX / 4, 3), (2 * PAGE_BYTES_MAX, 1)]
+        {
+            let merged = merge((0..5).map(|key| page(key, bytes)).collect(), 10);
+            assert_eq!((merged.pairs.len(), merged.more), (count, true));
         }
     }
 

@@ -2,8 +2,8 @@
 //! leader.
 //!
 //! - The config is cached, and refetched only when a group reports that it does not serve the shard or does not
-//!   respond. The cached config stays in use while the controllers are unreachable. A client may outlive its cluster:
-//!   after a restore from a backup, the config has a lower number and possibly a different number of shards.
+//!   respond. The cached config stays in use while the controllers are unreachable. A client may outlive a cluster
+//!   that has no ID: after a restore from a backup, the config has a lower number and possibly a different number of shards.
 //! - Each shard has its own session, which migrates with it. An operation keeps its sequence number across attempts at
 //!   the old and the new owner, so it takes effect at most once.
 //! - A migrating shard is served by its old owner until the new owner has copied most of it, so a request that reaches
@@ -81,6 +81,10 @@ impl Shards {
     /// Returns a router with the same config cache and its own connections.
     pub(super) fn sibling(&self) -> Self {
         Self { context: self.context.clone(), configs: self.configs.clone(), known: Mutex::default() }
+    }
+
+    pub(super) fn context(&self) -> &Arc<Context> {
+        &self.context
     }
 
     pub(super) fn configs(&self) -> &ConfigCache {
@@ -165,7 +169,7 @@ impl Shards {
         Ok(recent)
     }
 
-    /// Fetches a newer config. Returns `stale` if the controllers do not answer.
+    /// Fetches a newer config. If the controllers do not answer, returns the host node's config or `stale`.
     async fn newer_than(&self, stale: &Arc<Config>, deadline: Moment) -> Arc<Config> {
         if self.context.surroundings.buggify.forces(Point::StaleRoute) {
             return stale.clone();
@@ -176,15 +180,14 @@ impl Shards {
         let ctrlers = self.configs.ctrlers().one_group().0;
         let first = ctrlers.first();
         match clock.timeout(within, self.configs.newer_than(stale)).await {
-            Some(Outcome::Ok(config)) => config,
+            Some(Outcome::Ok(config)) => return config,
             // This timeout cancels the attempt before the attempt's own timeout can select another controller. The client
             // would otherwise keep asking a silent one.
-            None => {
-                ctrlers.turn(first);
-                stale.clone()
-            }
-            Some(_) => stale.clone(),
+            None => ctrlers.skip_silent(first),
+            Some(_) => {}
         }
+        let of_host = self.context.host_config().await.filter(|config| config.num > stale.num);
+        of_host.map_or_else(|| stale.clone(), |config| self.configs.seed(config))
     }
 
     /// The group to ask for `shard`: its owner, or the one that had it before if the owner does not have it yet. `last_takes`

@@ -80,7 +80,9 @@ where
             continue;
         };
         let request = pb::Request::decode(message).expect("a request");
-        for frame in splitter.split(&pb::Reply { id: request.id, outcome: Some(answer(hello, &request)) }) {
+        for frame in
+            splitter.split(&pb::Reply { id: request.id, outcome: Some(answer(hello, &request)), cluster: 0 })
+        {
             writer.push(&frame);
         }
     }

@@ -62,6 +62,18 @@ pub trait StateMachine: Clone + Send + Sync + 'static {
     fn own_prefixes() -> &'static [&'static [u8]] {
         &[]
     }
+
+    /// Whether `key` is one of the machine's internal records, which do not count towards the quota.
+    #[doc(hidden)]
+    fn is_own(key: &[u8]) -> bool {
+        Self::own_prefixes().iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Disjoint prefixes that cover exactly the keys in `view` that satisfy [`Self::is_own`].
+    #[doc(hidden)]
+    fn own_prefixes_in(_view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
+        Ok(Self::own_prefixes().iter().map(|prefix| prefix.to_vec()).collect())
+    }
 }
 
 /// The standard name of [`Content`].
@@ -138,10 +150,20 @@ pub fn hash_deltas(
     batch: &Batch,
     is_apart: impl Fn(&[u8]) -> bool,
 ) -> Result<(ContentDelta, i64), ViewError> {
+    split_deltas(view, batch, is_apart).map(|(all, apart)| (all, apart.keys))
+}
+
+/// Like [`hash_delta`]. Also returns the part of the change that concerns the keys that satisfy `is_apart`.
+#[doc(hidden)]
+pub fn split_deltas(
+    view: &dyn View,
+    batch: &Batch,
+    is_apart: impl Fn(&[u8]) -> bool,
+) -> Result<(ContentDelta, ContentDelta), ViewError> {
     let mut writes: Vec<(&[u8], Option<&[u8]>)> =
         batch.writes.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
     writes.sort_by_key(|(key, _)| *key); // those to one key stay in their order
-    let (mut delta, mut apart) = (ContentDelta::default(), 0);
+    let (mut delta, mut apart) = (ContentDelta::default(), ContentDelta::default());
     for (nth, (key, new)) in writes.iter().copied().enumerate() {
         if writes.get(nth + 1).is_some_and(|(next, _)| *next == key) {
             continue;
@@ -150,16 +172,16 @@ pub fn hash_deltas(
         if old.as_deref() == new {
             continue;
         }
-        if is_apart(key) {
-            apart += i64::from(new.is_some()) - i64::from(old.is_some());
-        }
+        let part = if is_apart(key) { &mut apart } else { &mut delta };
         if let Some(old) = old {
-            delta.exclude(key, &old);
+            part.exclude(key, &old);
         }
         if let Some(new) = new {
-            delta.include(key, new);
+            part.include(key, new);
         }
     }
+    delta.hash = delta.hash.wrapping_add(apart.hash);
+    (delta.keys, delta.bytes) = (delta.keys + apart.keys, delta.bytes + apart.bytes);
     Ok((delta, apart))
 }
 

@@ -19,6 +19,35 @@ use eraft_base::types::GroupId;
 use crate::ctrler::{Registration, Registry};
 use crate::raft::{GroupIdentity, Identities};
 
+/// Separates the cluster name from a number in the name of a group that was force-recovered after losing its majority:
+/// `CLUSTER~2`. Peers compare the whole name, which excludes the lost members. Everyone else compares only the cluster
+/// name, so that controllers and groups still find each other.
+pub const RECOVERED: char = '~';
+
+/// The name of the cluster that the group named `cluster_id` belongs to. Only a numeric suffix is stripped: `prod~a`
+/// and `prod~b` are different clusters.
+pub fn cluster_name(cluster_id: &str) -> &str {
+    let is_number = |ending: &str| !ending.is_empty() && ending.bytes().all(|byte| byte.is_ascii_digit());
+    let recovered = cluster_id.rsplit_once(RECOVERED).filter(|(_, ending)| is_number(ending));
+    recovered.map_or(cluster_id, |(cluster, _)| cluster)
+}
+
+/// Returns an error unless `wanted` is empty, or is the name or the ID of the cluster of a node that has `name` and `identity`.
+pub fn check_cluster_name(wanted: &str, name: &str, identity: GroupIdentity) -> Result<(), String> {
+    if wanted.is_empty() || cluster_name(wanted) == cluster_name(name) || identity.has_id(wanted) {
+        return Ok(());
+    }
+    Err(format!("cluster mismatch: this node belongs to cluster {name:?}, not {wanted:?}"))
+}
+
+/// The error for a node of the cluster with the ID `found`, whose caller belongs to the cluster `wanted`.
+pub fn cluster_mismatch(found: u64, wanted: u64) -> String {
+    format!(
+        "cluster mismatch: this node belongs to cluster {found:016x}, not {wanted:016x}: the address names another cluster, or the \
+         cluster has lost its data; if it was replaced on purpose, restart its clients and gateways"
+    )
+}
+
 /// How one group identity relates to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {

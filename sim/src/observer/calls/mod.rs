@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use eraft::env::observe::Event;
 use eraft::proto::admin::Status;
 use eraft::proto::kv::mutation::Operation;
+use eraft::proto::kv::mutation_result::Result as Did;
 use eraft::proto::kv::{Limits, RefusedReason, WriteKind, command};
 use eraft::raft::{Entry, Input, Timer};
 use eraft::types::{Index, NodeId};
@@ -93,14 +94,14 @@ impl Calls {
             }
             Event::Opened { applied, .. } | Event::SnapshotInstalled { applied, .. } => {
                 self.quota.stepped(node, None, false, now);
-                self.quota.resized(node, self.sizes_at(place, applied.index).bytes);
+                self.quota.resized(node, self.sizes_at(place, applied.index).user_bytes);
             }
             Event::Applied { entry, .. } => {
                 if let Some(Applied { sizes, served }) = applied {
                     self.sizes.insert((place, entry.index), sizes);
                     served.map_or(Ok(()), |served| self.served(place, entry, served))?;
                 }
-                self.quota.resized(node, self.sizes_at(place, entry.index).bytes);
+                self.quota.resized(node, self.sizes_at(place, entry.index).user_bytes);
             }
             _ => {}
         }
@@ -119,7 +120,7 @@ impl Calls {
             Some(command::Operation::OpenSession(open)) => (open.client, None),
             Some(command::Operation::CloseSession(close)) => (close.client, None),
             Some(command::Operation::Execute(execute)) => (execute.client, Some(execute)),
-            Some(command::Operation::Report(_)) | None => return Ok(()),
+            Some(command::Operation::Report(_) | command::Operation::Expire(_)) | None => return Ok(()),
         };
         let session = session_id(client);
         if let Some(limits) = command.limits.filter(|limits| !self.limits.contains(limits))
@@ -135,7 +136,14 @@ impl Calls {
         let result = if let Reply::Executed(result) = &reply { Some(result) } else { None };
         let counted = self.writes.applied(execute, operation, result, self.now);
         counted.map_err(|message| violation(API_WRITE, format!("at index {}, {message}", entry.index)))?;
-        let begun = self.writes.begun(operation).filter(|_| grows(operation) && session.0 != DIRECT_SESSION);
+        // A full group admits retries and redirects, which execute nothing.
+        let is_executed = result.is_some_and(|result| {
+            result.index == position && result.result != Some(Did::IdempotencyKeyReused(true))
+        });
+        let begun = self
+            .writes
+            .begun(operation)
+            .filter(|_| is_executed && grows(operation) && session.0 != DIRECT_SESSION);
         match begun.and_then(|begun| self.quota.full_leader(place, entry.term, begun)) {
             Some(leader) => {
                 let message = format!(
@@ -179,7 +187,7 @@ impl Calls {
             Place::Group(_) => (sizes.keys, sizes.sessions) == (status.keys, status.sessions),
             _ => at.keys == status.keys && [0, sizes.sessions].contains(&status.sessions),
         };
-        if status.bytes == at.bytes && later.chain([at]).any(fits) {
+        if (status.bytes, status.user_bytes) == (at.bytes, at.user_bytes) && later.chain([at]).any(fits) {
             return Ok(());
         }
         Err(format!(
@@ -267,8 +275,12 @@ mod tests {
     #[test]
     fn check_status_rejects_sizes_that_the_log_does_not_add_up_to() {
         let mut calls = Calls::new(&Cluster::default(), Default::default());
-        calls.sizes.insert((Place::Alone, Index(4)), Sizes { bytes: 30, keys: 2, sessions: 1 });
-        calls.sizes.insert((Place::Alone, Index(5)), Sizes { bytes: 50, keys: 3, sessions: 2 });
+        calls
+            .sizes
+            .insert((Place::Alone, Index(4)), Sizes { bytes: 30, user_bytes: 0, keys: 2, sessions: 1 });
+        calls
+            .sizes
+            .insert((Place::Alone, Index(5)), Sizes { bytes: 50, user_bytes: 0, keys: 3, sessions: 2 });
         let fits = |bytes, keys, sessions| {
             let status = Status { applied: 4, bytes, keys, sessions, ..Status::default() };
             calls.check_status(Place::Alone, &status).is_ok()

@@ -1,6 +1,6 @@
 //! Tracks when a leader may and when it must reject writes because of the quota, for api.refusal.
 //!
-//! A leader compares its state with the quota at least once per heartbeat. Once the state has reached the quota, the leader
+//! A leader compares the size of its clients' pairs with the quota at least once per heartbeat. Once the state has reached the quota, the leader
 //! rejects writes until 5% of the quota is free.
 
 use std::collections::BTreeMap;

@@ -42,7 +42,13 @@ pub(crate) struct Writes {
 }
 
 fn encoded(operation: &Operation) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let (mut bytes, mut operation) = (Vec::new(), operation.clone());
+    // A leader keeps a record for more than the documented number of entries if all members can expire it by time.
+    if let Operation::Write(write) = &mut operation
+        && let Some(keyed) = &mut write.idempotency
+    {
+        keyed.keep_entries = keyed.keep_entries.min(10_000);
+    }
     operation.encode(&mut bytes);
     bytes
 }

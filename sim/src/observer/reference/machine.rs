@@ -77,7 +77,7 @@ impl<'a> Step<'a> {
             command::Operation::OpenSession(open) => step.open(&session_key(open.client?)),
             command::Operation::CloseSession(close) => step.close(&session_key(close.client?)),
             command::Operation::Execute(execute) => step.execute(execute)?,
-            command::Operation::Report(_) => return None,
+            command::Operation::Report(_) | command::Operation::Expire(_) => return None,
         };
         step.expire(queue_end);
         step.changes.insert(TABLE.to_vec(), Some(step.table.encode_to_vec()));

@@ -34,6 +34,8 @@ pub(crate) use machine::{Reply, Step, hash};
 pub(super) struct Sizes {
     /// The bytes of all keys and values, including the state machine's own.
     pub bytes: u64,
+    /// The bytes of the clients' pairs.
+    pub user_bytes: u64,
     /// The number of keys that clients have written.
     pub keys: u64,
     /// The number of open sessions.
@@ -179,6 +181,7 @@ impl GroupState {
             let (old, new) = (sizes_of(place, key, old.as_deref()), sizes_of(place, key, value.as_deref()));
             self.sizes = Sizes {
                 bytes: self.sizes.bytes + new.bytes - old.bytes,
+                user_bytes: self.sizes.user_bytes + new.user_bytes - old.user_bytes,
                 keys: self.sizes.keys + new.keys - old.keys,
                 sessions: self.sizes.sessions + new.sessions - old.sessions,
             };
@@ -196,11 +199,8 @@ fn sizes_of(place: Place, key: &[u8], value: Option<&[u8]>) -> Sizes {
     let Some(value) = value else { return Sizes::default() };
     let inner = if place == Place::Alone { Some(key) } else { DataKey::of(key).map(|data| data.key) };
     let table = inner.filter(|key| *key == TABLE).and_then(|_| kv::SessionTable::decode(value).ok());
-    Sizes {
-        bytes: (key.len() + value.len()) as u64,
-        keys: inner.and_then(client_key).is_some().into(),
-        sessions: table.map_or(0, |table| table.sessions),
-    }
+    let (bytes, keys) = ((key.len() + value.len()) as u64, u64::from(inner.and_then(client_key).is_some()));
+    Sizes { bytes, user_bytes: keys * bytes, keys, sessions: table.map_or(0, |table| table.sessions) }
 }
 
 /// Describes the `value` that is stored under `key`.

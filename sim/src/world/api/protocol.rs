@@ -196,7 +196,9 @@ impl ApiClient {
             command::Operation::Execute(it) => {
                 ("execute", it.client, Some(it.sequence), request::Operation::Execute(it))
             }
-            command::Operation::Report(_) => unreachable!("API clients send no reports"),
+            command::Operation::Report(_) | command::Operation::Expire(_) => {
+                unreachable!("only nodes send these")
+            }
         };
         let (session, number) = (session_id(client), sequence.map(|it| format!(" {it}")).unwrap_or_default());
         let what = format!(

@@ -191,7 +191,10 @@ impl Watcher {
         loop {
             let reply =
                 replies.next().await.unwrap_or_else(|| Err(Failure::Lost("the stream ended".to_owned())));
-            if let (true, Err(problem @ Failure::Problem { .. })) = (has_begun, &reply) {
+            // A gateway that cannot reach the leader ends its watches as unavailable.
+            if let (true, Err(problem @ Failure::Problem { status, .. })) = (has_begun, &reply)
+                && *status != tonic::Code::Unavailable
+            {
                 self.world
                     .report(GATEWAY_WATCH_LIVENESS, format!("{} ended with {problem}", self.name(node)));
             }

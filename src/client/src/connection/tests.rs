@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn connection(address: SocketAddr) -> Connection {
     let options = crate::ClientOptions { attempt_ms: 20_000, ..options(address) };
-    Connection::new(NodeId(1), address, None, &super::Context::new(options, surroundings()))
+    Connection::new(NodeId(1), address, &super::Context::new(options, surroundings()))
 }
 
 fn request(bytes: usize) -> Traced {
@@ -40,7 +40,11 @@ fn replies(message: u64, splitter: &mut Splitter) -> Vec<Bytes> {
         _ => 0,
     };
     let refused = pb::Refused { detail: "-".repeat(bytes), ..pb::Refused::default() };
-    splitter.split(&pb::Reply { id: message - 1, outcome: Some(pb::reply::Outcome::Refused(refused)) })
+    splitter.split(&pb::Reply {
+        id: message - 1,
+        outcome: Some(pb::reply::Outcome::Refused(refused)),
+        cluster: 0,
+    })
 }
 
 /// Serves two requests, and reads nothing while it sends the reply to the first.
@@ -159,7 +163,7 @@ async fn a_request_leaves_at_once_if_no_other_is_under_way() {
     let (first, mut reply) = asked();
     assert!(line.send_alone(first, now).is_none() && sent.try_recv().is_ok());
     assert!(matches!(line.send_alone(asked().0, now), Some(Some(_))), "the first one is under way");
-    open.answer(pb::Reply { id: 1, outcome: None });
+    open.answer(pb::Reply { id: 1, outcome: None, cluster: 0 });
     assert!(matches!(reply.try_recv(), Ok(Ok(pb::Reply { id: 1, .. }))));
     assert!(line.send_alone(asked().0, now).is_none());
     drop(open);

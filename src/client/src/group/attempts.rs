@@ -54,6 +54,8 @@ pub struct Attempts<'a> {
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
+    /// Whether one of them belongs to another cluster, so that the group may be at other addresses.
+    has_met_other_cluster: bool,
     /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
     /// this is the first member that named a leader, and later the member that was tried last.
     turn: Option<NodeId>,
@@ -72,6 +74,7 @@ impl<'a> Attempts<'a> {
             failover: Failover::default(),
             maybe_taken: false,
             barred_at,
+            has_met_other_cluster: false,
             turn: None,
             last: None,
         }
@@ -122,6 +125,13 @@ impl<'a> Attempts<'a> {
                 }
                 (Some(Attempt::Again(None)), detail)
             }
+            Err(Lost::TurnedAway(detail))
+                if ErrorCode::from_message(&detail) == Some(ErrorCode::WrongCluster) =>
+            {
+                group.forget(node);
+                self.has_met_other_cluster = true;
+                (None, detail)
+            }
             Err(Lost::TurnedAway(detail) | Lost::Barred(detail)) => (None, detail),
         };
         self.note(format!("{}: {detail}", written(connection.address())));
@@ -133,8 +143,10 @@ impl<'a> Attempts<'a> {
 
     /// Whether every member of `group` has permanently rejected this request.
     pub fn is_barred(&self, group: &Group) -> bool {
+        let is_barred = |address: &SocketAddr| self.barred_at.contains(address);
         !self.barred_at.is_empty()
-            && group.lock().values().all(|member| self.barred_at.contains(&member.address()))
+            && group.lock().values().all(|member| is_barred(&member.address()))
+            && (!self.has_met_other_cluster || group.latest_others().addresses.iter().all(is_barred))
     }
 
     async fn call(&self, connection: &Connection) -> Result<pb::Reply, Lost> {

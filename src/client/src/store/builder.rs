@@ -2,15 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use super::{CallOptions, Error, Store};
+use super::{Error, Store};
 use crate::discover::ROUND;
-use crate::{Client, ClientOptions, Endpoints, Env, ErrorCode, Topology, named_members};
-use eraft_base::types::NodeId;
+use crate::{ClientOptions, Endpoints, Env, ErrorCode};
 use eraft_env::link::Link;
 
 /// Longer timeouts, such as `Duration::MAX`, are reduced to this, so that deadlines cannot overflow.
@@ -21,6 +17,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The address of any one node is enough, whether the cluster is sharded or not. Further addresses let the call succeed while
 /// that node is down. Each endpoint is a `SocketAddr` or a string such as `db1:5001` or `http://db1:5001`, and a string may
 /// hold a comma-separated list. The client then connects to the nodes at their advertised addresses, which must be reachable.
+///
+/// The store belongs to the cluster that answers first, and never uses a node of another one. It follows changes of the members
+/// in the background, and asks the endpoints again if it loses contact with all members.
 ///
 /// # Errors
 ///
@@ -120,17 +119,10 @@ impl Builder {
         let env = Env { link: self.link, ..env };
 
         let round = ROUND.max(Duration::from_millis(attempt_ms));
-        let (endpoint, topology) = endpoints.discover_in_rounds(&env, connect_timeout, round).await?;
-        let (Topology::Single(nodes) | Topology::Sharded(nodes)) = &topology;
-        let defaults = ClientOptions::new(named_members(nodes, &env.link));
+        let found = endpoints.find(&self.cluster_id, &env, connect_timeout, round).await?;
+        let defaults = ClientOptions::new(BTreeMap::new());
         let options = ClientOptions { cluster_id: self.cluster_id, deadline_ms, attempt_ms, ..defaults };
-        if !options.cluster_id.is_empty() {
-            check_cluster_id(endpoint, &options, &env, round.min(connect_timeout)).await?;
-        }
-        Ok(Store::from(match topology {
-            Topology::Single(_) => Client::new(options, env, None),
-            Topology::Sharded(_) => Client::sharded(options, env, None),
-        }))
+        Ok(found.client(endpoints, options, env, false).into())
     }
 }
 
@@ -141,23 +133,4 @@ fn milliseconds(name: &str, timeout: Duration) -> Result<u64, Error> {
         return Err(Error::permanent(ErrorCode::InvalidRequest, message));
     }
     Ok(timeout.min(TIMEOUT_MAX).as_nanos().div_ceil(1_000_000) as u64)
-}
-
-/// Reports a wrong cluster ID before the first operation. A node checks the ID whenever a stream is opened, so any request
-/// reveals a mismatch, and other errors do not matter here.
-async fn check_cluster_id(
-    endpoint: SocketAddr,
-    options: &ClientOptions,
-    env: &Env,
-    timeout: Duration,
-) -> Result<(), Error> {
-    let options = ClientOptions { nodes: BTreeMap::from([(NodeId(1), endpoint)]), ..options.clone() };
-    let probe = Store::from(Client::new(options, env.clone(), None));
-    match probe
-        .read(Bytes::new(), true, CallOptions { timeout: Some(timeout), ..CallOptions::default() })
-        .await
-    {
-        Err(error) if error.code() == ErrorCode::WrongCluster => Err(error),
-        _ => Ok(()),
-    }
 }

@@ -6,6 +6,8 @@
 //!
 //! No change is missed if a watcher subscribes before it reads. If the feed already has a cursor, later changes come after that
 //! cursor. Otherwise the feed's first reply is a reset.
+//!
+//! Silence does not mean that nothing has changed. A feed ends with an error if no leader answers it for [`SILENCE_MAX`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,15 +20,19 @@ use tokio::task::JoinHandle;
 
 use super::Error;
 use crate::group::{Request, Router as _};
-use crate::{Client, Outcome, unexpected};
+use crate::{Client, ErrorCode, Outcome, unexpected};
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
 use eraft_machine::kv::change_hash;
 use eraft_proto::kv::{self as pb, done, request};
 
 /// The duration of a long poll. An empty reply shows that the leader is still reachable, so this also bounds how long a silent
 /// failure of the leader delays a notification.
 const POLL: Duration = Duration::from_secs(5);
+
+/// The time without an answer after which a watch fails. It leaves ten seconds for a failover after a whole poll.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// The number of feeds that share connections. It stays below the nodes' limit of in-flight requests per stream. Feeds do not
 /// use the connections of ordinary requests, where a long poll would delay the detection of a dead connection.
@@ -171,11 +177,12 @@ impl Feed {
     }
 }
 
-/// Runs the feed of `shard` until a poll ends without subscriptions, or fails permanently.
+/// Runs the feed of `shard` until a poll ends without subscriptions, or fails permanently or for too long.
 async fn run(shared: Arc<Shared>, client: Arc<Client>, shard: Option<ShardId>) {
-    let mut after = None;
+    let clock = client.context.clock();
+    let (mut after, mut deadline) = (None, clock.now().after(SILENCE_MAX));
     loop {
-        let polled = poll(&client, shard, after).await;
+        let polled = poll(&client, shard, after, deadline).await;
         let mut state = shared.lock();
         let Some(feed) = state.feeds.get(&shard) else { return };
         match polled {
@@ -183,12 +190,13 @@ async fn run(shared: Arc<Shared>, client: Arc<Client>, shard: Option<ShardId>) {
             Ok(changes) => {
                 mutate!(client.context.options.mutants, feed.deliver(&changes),
                     GatewayResetIgnored if changes.reset && after.is_some() => ());
-                after = changes.next;
+                (after, deadline) = (changes.next, clock.now().after(SILENCE_MAX));
                 continue;
             }
             // The cursor stays, so nothing is missed.
-            Err(error) if error.is_retryable() => continue,
+            Err(error) if error.is_retryable() && clock.now() < deadline => continue,
             Err(error) => {
+                let error = unconfirmed(error);
                 for (slot, _) in feed.keys.values() {
                     let _ = slot.error.set(error.clone());
                     slot.notify();
@@ -200,14 +208,27 @@ async fn run(shared: Arc<Shared>, client: Arc<Client>, shard: Option<ShardId>) {
     }
 }
 
+/// The error that ends a watch whose last attempt has failed with `last`.
+fn unconfirmed(last: Error) -> Error {
+    if !last.is_retryable() {
+        return last;
+    }
+    let message = format!(
+        "no leader has answered the watch for {SILENCE_MAX:?}, so the key may have changed; watch it again ({})",
+        last.message()
+    );
+    Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message }
+}
+
 async fn poll(
     client: &Client,
     shard: Option<ShardId>,
     after: Option<pb::Cursor>,
+    deadline: Moment,
 ) -> Result<pb::ChangesResult, Error> {
     let changes = pb::Changes { after, wait_ms: POLL.as_millis() as u64 };
     let request = Request { shard, ..Request::new(request::Operation::Changes(changes)) };
-    let outcome = client.send(&request, client.context.deadline().after(POLL)).await;
+    let outcome = client.send(&request, deadline).await;
     Error::of_read(outcome.and_then(|done| match done.result {
         Some(done::Result::Changes(changes)) => Outcome::Ok(changes),
         other => unexpected(&other),

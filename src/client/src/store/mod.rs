@@ -102,7 +102,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         let (client, sessions) = (self.client.clone(), self.sessions.all());
         let has_runtime = tokio::runtime::Handle::try_current().is_ok();
-        if has_runtime && !sessions.is_empty() && client.context.forwarding.is_none() {
+        if has_runtime && !sessions.is_empty() && !client.context.forwards {
             eraft_env::spawn(async move { close_sessions(&client, &sessions).await });
         }
     }
@@ -125,11 +125,6 @@ impl Store {
     pub async fn close(&self) {
         close_sessions(&self.0.client, &self.0.sessions.all()).await;
     }
-
-    fn deadline(&self, options: CallOptions) -> Moment {
-        let timeout_ms = options.timeout.and_then(|timeout| u64::try_from(timeout.as_millis()).ok());
-        self.0.client.context.deadline_within(timeout_ms.unwrap_or(u64::MAX))
-    }
 }
 
 /// The operations that the public methods and the nodes' gateway are built on.
@@ -137,6 +132,12 @@ impl Store {
 impl Store {
     pub fn clock(&self) -> &Clock {
         self.0.client.context.clock()
+    }
+
+    /// The deadline of an operation that begins now.
+    pub fn deadline(&self, options: CallOptions) -> Moment {
+        let timeout_ms = options.timeout.and_then(|timeout| u64::try_from(timeout.as_millis()).ok());
+        self.0.client.context.deadline_within(timeout_ms.unwrap_or(u64::MAX))
     }
 
     /// Reads `key`. A `stale` read is answered by any replica, preferably by the node that the client runs in.
@@ -192,6 +193,12 @@ impl Store {
         Error::of_read(
             self.0.client.scan_in(options.parent, prefix, after, limit, self.deadline(options)).await,
         )
+    }
+
+    /// Succeeds once the leader of some group has confirmed a read. One group is enough: otherwise the failure of a group
+    /// would take all gateways out of service.
+    pub async fn probe(&self, options: CallOptions) -> Result<(), Error> {
+        Error::of_read(self.0.client.probe(self.deadline(options)).await)
     }
 
     pub fn watcher(&self, key: Bytes) -> Watcher {

@@ -46,12 +46,9 @@ impl Client {
 
     /// Returns a client of the same cluster with its own connections.
     pub(super) fn sibling(&self) -> Self {
-        let context = self.context.clone();
         match &self.target {
-            Target::Group(..) => Self::of_group(context, None),
-            Target::Shards(shards) => {
-                Self { context, recorder: None, target: Target::Shards(Box::new(shards.sibling())) }
-            }
+            Target::Group(..) => Self::of_group(self.context.clone()),
+            Target::Shards(shards) => Self::of_shards(shards.sibling()),
         }
     }
 }

@@ -38,8 +38,10 @@ impl Store {
     ///
     /// The first value is read linearizably when the stream is first polled, and later values are never older. **Intermediate
     /// values may be skipped**, but the latest value always arrives. The watch continues across failovers and shard
-    /// migrations, and waits while the cluster is unavailable. It ends after an error, which occurs only if the first read
-    /// fails or a retry cannot help. All watches of a shard share one long poll.
+    /// migrations. All watches of a shard share one long poll.
+    ///
+    /// The stream ends after an error. If the client cannot reach the key's leader, it returns a
+    /// [retryable](Error::is_retryable) error within 20 seconds, because the key may have changed. Call `watch` again to continue.
     ///
     /// ```no_run
     /// # async fn example(store: eraft_client::Store) -> Result<(), eraft_client::Error> {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 
-use super::feeds::Subscription;
+use super::feeds::{SILENCE_MAX, Subscription};
 use super::{CallOptions, Error, Store};
 use crate::{ErrorCode, Outcome};
+use eraft_env::timers::Moment;
 
 /// The pause before a failed read is repeated. The read itself has already been retried until its deadline.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -23,11 +24,13 @@ pub struct Watcher {
     seen: Option<u64>,
     /// The subscription's generation when the last successful read ended.
     last_read_ended: u64,
+    /// The time until which failed reads may be repeated; `None` if the last read has succeeded.
+    retry_until: Option<Moment>,
 }
 
 impl Watcher {
     pub(super) fn new(store: Store, key: Bytes) -> Self {
-        Self { store, key, subscription: None, seen: None, last_read_ended: 0 }
+        Self { store, key, subscription: None, seen: None, last_read_ended: 0, retry_until: None }
     }
 
     /// Waits until the key may have changed since the last [`Self::read`], or until that read should be repeated because
@@ -39,6 +42,11 @@ impl Watcher {
         }
     }
 
+    /// Whether the watch may continue after a read has failed with `error`.
+    pub fn may_retry(&self, error: &Error) -> bool {
+        error.is_retryable() && self.retry_until.is_some_and(|until| self.store.clock().now() < until)
+    }
+
     /// Reads the key. The first read is linearizable, and later reads never return an older value.
     ///
     /// The future is boxed so that it does not enlarge the futures of idle watchers.
@@ -48,6 +56,10 @@ impl Watcher {
     ) -> futures_util::future::BoxFuture<'_, Result<Option<Bytes>, Error>> {
         Box::pin(async move {
             let mut previous = self.seen.take();
+            let now = self.store.clock().now();
+            let left = self.retry_until.get_or_insert(now.after(SILENCE_MAX)).since(now);
+            let options =
+                CallOptions { timeout: Some(options.timeout.map_or(left, |own| own.min(left))), ..options };
             loop {
                 let shard = self.shard(options).await?;
                 // The key has another shard if the cluster was restored with a different number of shards.
@@ -55,6 +67,7 @@ impl Watcher {
                     self.subscription.take().filter(|subscription| subscription.shard == shard);
                 if let Some(error) = subscription.as_ref().and_then(|subscription| subscription.slot.error())
                 {
+                    self.retry_until = Some(now);
                     return Err(error.clone());
                 }
                 previous = previous.filter(|_| subscription.is_some());
@@ -63,7 +76,7 @@ impl Watcher {
                 self.subscription = Some(subscription.unwrap_or_else(subscribe));
                 let (seen, value) = self.read_subscribed(previous, options).await?;
                 if self.shard(options).await? == shard {
-                    self.seen = Some(seen);
+                    (self.seen, self.retry_until) = (Some(seen), None);
                     self.last_read_ended =
                         self.subscription.as_ref().map_or(0, |subscription| subscription.slot.generation());
                     return Ok(value);
@@ -113,7 +126,7 @@ impl Watcher {
     }
 
     /// Returns the key's current value, and then each value that differs from the previous one. Errors that may be temporary
-    /// are retried once the first value has been read. The stream ends after any other error.
+    /// are retried for a while once the first value has been read. The stream ends after it has returned an error.
     pub fn into_stream(
         mut self,
         options: CallOptions,
@@ -129,7 +142,7 @@ impl Watcher {
                             yield Ok(value);
                         }
                     }
-                    Err(error) if error.is_retryable() && last.is_some() => {}
+                    Err(error) if self.may_retry(&error) && last.is_some() => {}
                     Err(error) => {
                         yield Err(error);
                         return;

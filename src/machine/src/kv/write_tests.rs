@@ -1,10 +1,12 @@
 //! Tests of conditional writes and idempotency keys.
 
+use prost::Message as _;
+
 use super::machine_tests::{Group, append, execute, open};
 use super::{ETag, KvLimits, KvReply};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
-use eraft_proto::kv::{Idempotency, Tags, Write, WriteKind};
+use eraft_proto::kv::{Command, Expire, Idempotency, Tags, Write, WriteKind, command};
 
 const DONE: Did = Did::Done(true);
 const MISMATCH: Did = Did::CasMismatch(true);
@@ -172,6 +174,19 @@ fn idempotency_records_stay_bounded_and_disappear_under_plain_writes() {
     cluster.time_ms += KEEP_MS;
     (0..KEEP_ENTRIES).for_each(|_| drop(cluster.run(append("other", "."))));
     assert_eq!(cluster.records(), 0);
+}
+
+#[test]
+fn expire_deletes_a_bounded_number_of_the_records_below_its_limit() {
+    let mut cluster = Cluster::new();
+    for number in 0..300 {
+        cluster.write(keyed("", &number.to_string(), write(WriteKind::WritePut, "x")));
+    }
+    for (below, left) in [(10, 290), (10, 290), (u64::MAX, 34), (u64::MAX, 0)] {
+        let operation = Some(command::Operation::Expire(Expire { below }));
+        cluster.group.apply(&Command { operation, ..Command::default() }.encode_to_vec());
+        assert_eq!(cluster.records(), 2 * left);
+    }
 }
 
 /// Nodes of different versions must derive the same state from these entries.

@@ -10,16 +10,20 @@
 //! # Expiry
 //!
 //! Records expire in the order of their creation, through a queue with consecutive numbers. The queue needs only point lookups,
-//! so the tombstones of expired records cost nothing. Like a session, a record expires only after both a time and a number of
-//! entries, which limits the damage from a leader whose clock jumps ahead. Each command deletes up to [`EXPIRED_PER_ENTRY`]
-//! records.
+//! so the tombstones of expired records cost nothing. There are two ways to expire:
+//! - The leader proposes `Expire` for the records that it has seen in the queue ten minutes ago, by its monotonic clock. This
+//!   needs no client traffic and no wall clock.
+//! - Each command deletes up to [`EXPIRED_PER_ENTRY`] records whose log time and log index have both been reached. Versions
+//!   without `Expire` rely on this, and later ones set an index that cannot be reached within ten minutes.
+
+use std::ops::Range;
 
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::table::damaged;
+use super::table::{damaged, load_table};
 use crate::view::{Batch, View, ViewError};
-use eraft_base::types::Index;
+use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{
     Idempotency, IdempotencyExpiry, IdempotencyRecord, MutationResult, SessionTable, Write,
@@ -28,11 +32,33 @@ use eraft_proto::kv::{
 /// The minimum time for which a node keeps the idempotency records that it proposes, measured by the timestamps in the log.
 pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;
 
-/// The minimum number of log entries for which those records are *also* kept.
+/// The minimum number of log entries for which those records are *also* kept while some member does not know `Expire`.
 pub const IDEMPOTENCY_KEPT_ENTRIES: u64 = 10_000;
 
 /// An entry creates at most one record, so deleting several lets the queue shrink.
 const EXPIRED_PER_ENTRY: u64 = 4;
+
+/// The maximum number of records that one `Expire` deletes. All replicas must agree on it.
+#[doc(hidden)]
+pub const EXPIRED_PER_COMMAND: u64 = 256;
+
+/// The numbers of the records in one session table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct ExpiryQueue {
+    /// The shard and its data epoch, in a sharded store.
+    pub shard: Option<(ShardId, ConfigNum)>,
+    pub numbers: Range<u64>,
+}
+
+impl ExpiryQueue {
+    /// Returns the queue in `view`, unless it is empty.
+    pub fn of(view: &dyn View) -> Result<Option<Self>, ViewError> {
+        let table = load_table(view)?;
+        let numbers = table.expiry_first..table.expiry_next;
+        Ok((!numbers.is_empty()).then_some(Self { shard: None, numbers }))
+    }
+}
 
 /// Both prefixes start with the session table's key, which [`super::OWN_PREFIXES`] lists.
 const RECORD_PREFIX: &[u8] = b"ti";
@@ -106,18 +132,39 @@ pub(super) fn expire(
 ) -> Result<(), ViewError> {
     let end = stored_next.min(table.expiry_first.saturating_add(EXPIRED_PER_ENTRY));
     while table.expiry_first < end && table.expiry_due_ms <= table.time_ms {
-        let key = queue_key(table.expiry_first);
-        let expiry = load::<IdempotencyExpiry>(view, &key)?;
-        let expiry = expiry.ok_or_else(|| damaged(&key, "the expiry of an idempotency record is missing"))?;
+        let expiry = oldest(view, table)?;
         table.expiry_due_ms = expiry.time_ms;
         if table.time_ms < expiry.time_ms || index.0 < expiry.index {
             break;
         }
-        batch.delete(record_key(&expiry.id));
-        batch.delete(key);
-        table.expiry_first += 1;
+        delete_oldest(&expiry, table, batch);
     }
     Ok(())
+}
+
+/// Deletes the oldest of the records whose numbers are less than `below`, whatever their time and index.
+pub(super) fn expire_below(
+    view: &dyn View,
+    below: u64,
+    table: &mut SessionTable,
+    batch: &mut Batch,
+) -> Result<(), ViewError> {
+    let end = below.min(table.expiry_next).min(table.expiry_first.saturating_add(EXPIRED_PER_COMMAND));
+    while table.expiry_first < end {
+        delete_oldest(&oldest(view, table)?, table, batch);
+    }
+    Ok(())
+}
+
+fn oldest(view: &dyn View, table: &SessionTable) -> Result<IdempotencyExpiry, ViewError> {
+    let key = queue_key(table.expiry_first);
+    load(view, &key)?.ok_or_else(|| damaged(&key, "the expiry of an idempotency record is missing"))
+}
+
+fn delete_oldest(expiry: &IdempotencyExpiry, table: &mut SessionTable, batch: &mut Batch) {
+    batch.delete(record_key(&expiry.id));
+    batch.delete(queue_key(table.expiry_first));
+    table.expiry_first += 1;
 }
 
 fn update_delimited(hasher: &mut Sha256, part: &[u8]) {

@@ -23,6 +23,8 @@ use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
 
 use idempotency::Keyed;
+#[doc(hidden)]
+pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue};
 pub use idempotency::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, Sessions, acknowledge, look_up, remember};
@@ -65,7 +67,7 @@ impl Default for SessionLimits {
 pub enum Reply {
     /// The session is open, as a result of this request or an earlier one.
     SessionOpened,
-    /// The session is closed, or was not open.
+    /// The session is closed, or was not open. Also the reply to `Expire`, which no client sends.
     SessionClosed,
     /// The result of the mutation, executed by this entry or an earlier one. A `refused` result was also
     /// decided by applying an entry.
@@ -114,6 +116,10 @@ pub(crate) fn apply(
         },
         Kind::Close(client) => {
             sessions.close(&client, &mut batch)?;
+            Reply::SessionClosed
+        }
+        Kind::Expire { below } => {
+            sessions.expire_below(below, &mut batch)?;
             Reply::SessionClosed
         }
         Kind::Execute(request) => execute_once(limits, mutants, &mut sessions, request, &mut batch, execute)?,
@@ -202,6 +208,7 @@ pub(crate) struct SessionCommand {
 enum Kind {
     Open(ClientId),
     Close(ClientId),
+    Expire { below: u64 },
     Execute(Request),
 }
 
@@ -239,6 +246,7 @@ impl SessionCommand {
                     .and_then(|mutation| mutation.operation)
                     .ok_or("the command holds no mutation")?,
             }),
+            command::Operation::Expire(expire) => Kind::Expire { below: expire.below },
             command::Operation::Report(_) => return Err("the command is of another service"),
         };
         Ok(Self { time_ms: command.time_ms, limits: command.limits, kind })
@@ -249,10 +257,10 @@ impl SessionCommand {
         self.limits
     }
 
-    /// The mutation; `None` if the command opens or closes a session.
+    /// The mutation; `None` for the other commands.
     pub(crate) fn operation(&self) -> Option<&mutation::Operation> {
         match &self.kind {
-            Kind::Open(_) | Kind::Close(_) => None,
+            Kind::Open(_) | Kind::Close(_) | Kind::Expire { .. } => None,
             Kind::Execute(request) => Some(&request.operation),
         }
     }

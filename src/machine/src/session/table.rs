@@ -170,6 +170,11 @@ impl<'a> Sessions<'a> {
         keyed.record(result, &mut self.table, batch);
     }
 
+    /// Deletes the oldest idempotency records whose numbers are less than `below`.
+    pub(super) fn expire_below(&mut self, below: u64, batch: &mut Batch) -> Result<(), ViewError> {
+        idempotency::expire_below(self.view, below, &mut self.table, batch)
+    }
+
     /// Deletes expired idempotency records, and writes the table if this entry changed it.
     pub(super) fn finish(mut self, batch: &mut Batch) -> Result<(), ViewError> {
         idempotency::expire(self.view, self.at.index, &mut self.table, self.stored.expiry_next, batch)?;

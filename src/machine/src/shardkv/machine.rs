@@ -13,7 +13,9 @@ use super::chunk::check;
 use super::live::{Journal, clearing};
 use super::migrate::{ChunkSummary, NotServed, Stage, TenureId, Tenures};
 use super::query::{ShardAnswer, ShardQuery};
-use super::record::{Adopted, damaged, data_prefix, load_adopted, load_tenures, save_tenures};
+use super::record::{
+    Adopted, damaged, data_of_key, data_prefix, load_adopted, load_tenures, own_prefixes, save_tenures,
+};
 use crate::ctrler::shard_of;
 use crate::kv::{KvLimits, KvMachine, KvReply, LimitError, USER_PREFIX};
 use crate::session::SessionCommand;
@@ -291,6 +293,14 @@ impl StateMachine for ShardMachine {
 
     fn read(&self, view: &dyn View, query: &ShardQuery) -> Result<ShardAnswer, ViewError> {
         self.answer(view, query)
+    }
+
+    fn is_own(key: &[u8]) -> bool {
+        data_of_key(key).is_none_or(|(_, _, key)| !key.starts_with(USER_PREFIX))
+    }
+
+    fn own_prefixes_in(view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
+        own_prefixes(view)
     }
 }
 

@@ -8,6 +8,7 @@ use super::record::{data_prefix, load_adopted, load_all_tenures, load_config, lo
 use super::task::Tasks;
 use crate::ctrler::{Config, shard_of};
 use crate::kv::{KvAnswer, KvQuery, USER_PREFIX};
+use crate::session::ExpiryQueue;
 use crate::view::{KeyRange, PageLimit, View, ViewError, Within, collect};
 use crate::{Content, StateMachine as _};
 use eraft_base::mutants::mutate;
@@ -232,6 +233,18 @@ impl ShardMachine {
         let tenures = load_tenures(view, shard)?;
         let served = tenures.served(false, self.mutants).ok();
         Ok(served.map(|tenure| [&data_prefix(shard, tenure.born)[..], USER_PREFIX].concat()))
+    }
+
+    /// Returns the nonempty queues of idempotency records of the shards that the group serves in `view`.
+    #[doc(hidden)]
+    pub fn expiry_queues(&self, view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
+        let mut queues = Vec::new();
+        for (shard, tenures) in load_all_tenures(view)? {
+            let Ok(&Tenure { born, .. }) = tenures.served(true, self.mutants) else { continue };
+            let queue = ExpiryQueue::of(&Within::new(view, &data_prefix(shard, born)))?;
+            queues.extend(queue.map(|queue| ExpiryQueue { shard: Some((shard, born)), ..queue }));
+        }
+        Ok(queues)
     }
 
     fn pull(

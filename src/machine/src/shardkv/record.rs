@@ -5,6 +5,7 @@ use prost::Message as _;
 use super::migrate::{Next, Stage, Tenure, TenureId, Tenures};
 use crate::Content;
 use crate::ctrler::Config;
+use crate::session::OWN_PREFIXES;
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
 use eraft_base::addresses::Addresses;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
@@ -64,6 +65,18 @@ pub(super) fn journal_key(shard: ShardId, born: ConfigNum) -> Vec<u8> {
 /// The prefix of that journal's entries.
 pub(super) fn journal_prefix(shard: ShardId, born: ConfigNum) -> Vec<u8> {
     [JOURNAL_PREFIX, &shard_bytes(shard), &born.0.to_be_bytes()].concat()
+}
+
+/// Disjoint prefixes that cover all keys in `view` except those of users.
+pub(super) fn own_prefixes(view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
+    let of_group = [ADOPTED_KEY, CONFIG_KEY, TENURES_PREFIX, JOURNAL_STATE_PREFIX, JOURNAL_PREFIX];
+    let mut prefixes = of_group.map(<[u8]>::to_vec).to_vec();
+    for (shard, tenures) in load_all_tenures(view)? {
+        for data in tenures.0.keys().map(|born| data_prefix(shard, *born)) {
+            prefixes.extend(OWN_PREFIXES.iter().map(|own| [&data, *own].concat()));
+        }
+    }
+    Ok(prefixes)
 }
 
 /// The prefix of all data of `shard` at the group.

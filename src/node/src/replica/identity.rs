@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 
 use eraft_base::types::{GroupId, NodeId};
 use eraft_proto::FORMAT_VERSION;
+#[doc(inline)]
+pub use eraft_proto::fencing::{RECOVERED, cluster_name};
 use eraft_proto::raft as pb;
 
 /// The version of the log entry format. A replica can apply this version and all earlier ones. A leader proposes only
@@ -18,20 +20,8 @@ use eraft_proto::raft as pb;
 /// | 3 | conditional writes and idempotency keys |
 /// | 4 | live shard migration |
 /// | 5 | batches of puts, and rebalancing by load |
-pub(super) const LOG_VERSION: u32 = 5;
-
-/// Separates the cluster name from a number in the name of a group that was force-recovered after losing its majority:
-/// `CLUSTER~2`. Peers compare the whole name, which excludes the lost members. Everyone else compares only the cluster
-/// name, so that controllers and groups still find each other.
-pub const RECOVERED: char = '~';
-
-/// The name of the cluster that the group named `cluster_id` belongs to. Only a numeric suffix is stripped: `prod~a`
-/// and `prod~b` are different clusters.
-pub fn cluster_name(cluster_id: &str) -> &str {
-    let is_number = |ending: &str| !ending.is_empty() && ending.bytes().all(|byte| byte.is_ascii_digit());
-    let recovered = cluster_id.rsplit_once(RECOVERED).filter(|(_, ending)| is_number(ending));
-    recovered.map_or(cluster_id, |(cluster, _)| cluster)
-}
+/// | 6 | expiry of idempotency records by the leader |
+pub(super) const LOG_VERSION: u32 = 6;
 
 /// The service that a Raft group provides. Groups in one cluster reuse node IDs, and the service distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -65,6 +65,8 @@ pub(super) struct MembershipState {
     returned: Mutex<BTreeSet<NodeId>>,
     /// Notified when a question comes from a node that this node has not met yet.
     stirred: Notify,
+    /// Notified when the members may have changed.
+    pub changed: Notify,
     /// Set once the group has said that this node is not a member any more.
     removed: AtomicBool,
     /// The active mutant, if any. Zero-sized without the `mutants` feature.
@@ -127,6 +129,7 @@ impl MembershipState {
             claimed_by: Mutex::default(),
             returned: Mutex::default(),
             stirred: Notify::new(),
+            changed: Notify::new(),
             removed: AtomicBool::new(false),
             mutants,
         }
@@ -467,6 +470,7 @@ impl MembershipState {
     /// advances.
     pub fn belongs_as(&self, raft: &Raft) {
         *self.place() = Place::Group(Known::of(raft));
+        self.changed.notify_waiters();
     }
 
     /// Returns the records that the group of `membership` should have, or `None` if they are up to date. There are

@@ -65,7 +65,7 @@ use eraft_env::buggify::Point;
 use eraft_env::observe::Observer;
 use eraft_env::trace::Stages;
 use eraft_machine::StateMachine;
-use eraft_machine::view::ViewError;
+use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_raft::founding::Founding;
@@ -368,6 +368,11 @@ impl<M: StateMachine> Handle<M> {
         self.context.membership_state.addresses()
     }
 
+    /// Resolves when [`Self::addresses`] may have changed after the returned future was enabled.
+    pub(crate) fn members_changed(&self) -> Notified<'_> {
+        self.context.membership_state.changed.notified()
+    }
+
     /// Whether this replica has left its group, or is about to leave it.
     pub(crate) fn has_left(&self) -> bool {
         self.context.membership_state.has_left()
@@ -497,6 +502,23 @@ impl<M: StateMachine> Handle<M> {
         let (reply, copy) = oneshot::channel();
         self.events.send(Event::CopyState { reply }).await.ok()?;
         copy.await.ok()
+    }
+
+    /// Runs `read` on the applied state, in the replica's loop, so it must return quickly. Returns `None` if the replica does
+    /// not run, or stops because the state is unreadable.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn View) -> Result<T, ViewError> + Send + 'static,
+    ) -> Option<T> {
+        let (reply, result) = oneshot::channel();
+        self.events.send(Event::Inspect(Box::new(move |view| drop(reply.send(read(view)))))).await.ok()?;
+        match result.await.ok()? {
+            Ok(result) => Some(result),
+            Err(error) => {
+                self.report_unreadable(error).await;
+                None
+            }
+        }
     }
 
     /// Stops the replica because a copy of its state could not be read. The next start verifies the whole state.

@@ -21,7 +21,7 @@ use super::wire::{Malformed, position};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Index;
 use eraft_machine::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError};
-use eraft_machine::{Content, DRIVER_PREFIX, hash_deltas};
+use eraft_machine::{Content, DRIVER_PREFIX, StateMachine, split_deltas};
 use eraft_proto::raft as pb;
 use eraft_raft::{Base, Membership, Position};
 use eraft_storage::{BoxFuture, StorageError, Store};
@@ -90,9 +90,10 @@ pub struct State {
     named_at: Option<Index>,
     /// The summary as of the last completed flush.
     durable: Summary,
-    /// The prefixes of the keys that the machine uses for its own records, and the number of these keys. The number is
-    /// not stored, because then all replicas would have to agree on it.
-    own: (&'static [&'static [u8]], u64),
+    /// Whether the machine uses a key for its own records.
+    is_own: fn(&[u8]) -> bool,
+    /// The digest of those records. It is not stored, because then all replicas would have to agree on it.
+    own: Content,
     mutants: Mutants,
 }
 
@@ -123,7 +124,8 @@ impl State {
             durable: summary.clone(),
             now: summary,
             named_at: None,
-            own: (&[], 0),
+            is_own: |_| false,
+            own: Content::default(),
             mutants,
         })
     }
@@ -134,16 +136,16 @@ impl State {
         self.durable = self.now.clone();
     }
 
-    /// Excludes keys that begin with one of `prefixes` from [`State::user_keys`]. Counts them by reading all of them.
-    pub fn set_apart(&mut self, prefixes: &'static [&'static [u8]]) -> Result<(), ViewError> {
-        self.own = (prefixes, 0);
-        for prefix in prefixes {
-            let mut range = KeyRange::prefix(prefix);
+    /// Excludes the records of `M` from [`State::user_keys`] and [`State::user_bytes`]. Reads all of them.
+    pub fn set_apart<M: StateMachine>(&mut self) -> Result<(), ViewError> {
+        (self.is_own, self.own) = (M::is_own, Content::default());
+        for prefix in M::own_prefixes_in(self)? {
+            let mut range = KeyRange::prefix(&prefix);
             loop {
                 let page = self.page(&range, WALK_PAGE)?;
                 let Some((last, _)) = page.last() else { break };
                 range = range.after(last);
-                self.own.1 += page.len() as u64;
+                self.own = page.iter().fold(self.own, |own, (key, value)| own.with(key, value));
             }
         }
         Ok(())
@@ -151,7 +153,12 @@ impl State {
 
     /// The number of keys that users have stored.
     pub fn user_keys(&self) -> u64 {
-        self.now.content.keys.saturating_sub(self.own.1)
+        self.now.content.keys.saturating_sub(self.own.keys)
+    }
+
+    /// The size of those keys and their values.
+    pub fn user_bytes(&self) -> u64 {
+        self.now.content.bytes.saturating_sub(self.own.bytes)
     }
 
     /// Reads the whole store, and returns an error unless its checksum matches the one in the applied-state record.
@@ -203,10 +210,8 @@ impl State {
         named: &(Index, Membership),
         batch: &Batch,
     ) -> Result<(), ViewError> {
-        let (prefixes, own) = self.own;
-        let is_own = |key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix));
-        let (delta, own_delta) = hash_deltas(self, batch, is_own)?;
-        self.own.1 = own.saturating_add_signed(own_delta);
+        let (delta, own_delta) = split_deltas(self, batch, self.is_own)?;
+        self.own = self.own.after(own_delta);
         self.now.base.position = position;
         if self.named_at != Some(named.0) {
             (self.named_at, self.now.base.membership) = (Some(named.0), named.1.clone());
@@ -405,12 +410,10 @@ mod tests {
     use eraft_raft::Membership;
     use eraft_storage::memory::MemoryStore;
 
-    const OWN: &[&[u8]] = &[b"s/", b"t"];
-
     fn opened(store: &Arc<dyn Store>) -> State {
         let mut state =
             State::open(store.clone(), &Membership::default(), Mutants::default()).expect("it opens");
-        state.set_apart(OWN).expect("it is readable");
+        state.set_apart::<eraft_machine::kv::KvMachine>().expect("it is readable");
         state
     }
 
@@ -464,8 +467,9 @@ mod tests {
                 if restarts {
                     state = opened(&store);
                 }
-                let users = model.keys().filter(|key| key.starts_with(b"k/")).count() as u64;
-                prop_assert_eq!(state.user_keys(), users);
+                let users = model.iter().filter(|(key, _)| key.starts_with(b"k/"));
+                let users = users.fold(Content::default(), |users, (key, value)| users.with(key, value));
+                prop_assert_eq!((state.user_keys(), state.user_bytes()), (users.keys, users.bytes));
             }
         }
 

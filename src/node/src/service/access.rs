@@ -57,7 +57,7 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
             Some(_) => &[Operator],
             None => &[Client, Operator],
         },
-        request::Operation::Query(_) => &[Client, Operator, Peer],
+        request::Operation::Query(_) | request::Operation::Members(_) => &[Client, Operator, Peer],
         request::Operation::Report(_) | request::Operation::Pull(_) | request::Operation::Arrived(_) => {
             &[Peer]
         }
@@ -73,6 +73,7 @@ pub(super) fn forwarded(operation: &request::Operation) -> Needed {
         | request::Operation::Get(_)
         | request::Operation::Scan(_)
         | request::Operation::Changes(_)
+        | request::Operation::Members(_)
         | request::Operation::Query(_) => &[Peer],
         request::Operation::Execute(execute) => {
             let mutation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());

@@ -27,12 +27,17 @@ pub(super) const REPLY_BYTES_PER_STREAM_MAX: usize = 8 << 20;
 const REPLY_BYTES_MAX: usize = 128 << 20;
 const REPLY_BYTES_FREE: usize = 64 << 10;
 
+/// The bound for the replies to single calls, which wait only until their tasks run.
+const CALL_BYTES_MAX: usize = 32 << 20;
+
 /// The replies to the requests of one stream, in the order in which they were made.
 #[derive(Default)]
 pub(super) struct Answered {
     replies: Mutex<Replies>,
     /// The bytes of those that wait for all streams of the node.
     all_bytes: Arc<AtomicUsize>,
+    /// Whether the queue is for a single call instead of a stream.
+    is_call: bool,
 }
 
 #[derive(Default)]
@@ -50,7 +55,12 @@ impl Answered {
     /// Creates the reply queue of one stream. `all_bytes` counts the queued bytes of all the node's streams. The queue
     /// must be [closed](Self::close) after use.
     pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
-        Self { replies: Mutex::default(), all_bytes }
+        Self { replies: Mutex::default(), all_bytes, is_call: false }
+    }
+
+    /// Creates the queue of one call. `all_bytes` counts the queued bytes of all the node's calls.
+    pub(super) fn of_call(all_bytes: Arc<AtomicUsize>) -> Self {
+        Self { replies: Mutex::default(), all_bytes, is_call: true }
     }
 
     fn lock(&self) -> MutexGuard<'_, Replies> {
@@ -59,7 +69,8 @@ impl Answered {
 
     /// Notes how many bytes wait for this stream.
     fn count(&self, replies: &mut Replies, bytes: usize) {
-        let [before, after] = [replies.bytes, bytes].map(|bytes| bytes.saturating_sub(REPLY_BYTES_FREE));
+        let free = if self.is_call { 0 } else { REPLY_BYTES_FREE };
+        let [before, after] = [replies.bytes, bytes].map(|bytes| bytes.saturating_sub(free));
         replies.bytes = bytes;
         if before != after {
             self.all_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed); // less than zero wraps round
@@ -68,8 +79,11 @@ impl Answered {
 
     /// Whether a further read should be answered. A single reply may be larger than any bound.
     fn has_room(&self) -> bool {
-        let replies = self.lock();
         let all_bytes = || self.all_bytes.load(Ordering::Relaxed);
+        if self.is_call {
+            return all_bytes() < CALL_BYTES_MAX;
+        }
+        let replies = self.lock();
         let is_free = replies.is_closed || replies.bytes < REPLY_BYTES_FREE;
         is_free || (replies.bytes < REPLY_BYTES_PER_STREAM_MAX && all_bytes() < REPLY_BYTES_MAX)
     }
@@ -113,6 +127,13 @@ impl Answered {
             replies.waker = Some(context.waker().clone());
         }
         Poll::Pending
+    }
+}
+
+impl Drop for Answered {
+    /// A cancelled call leaves its reply in the queue.
+    fn drop(&mut self) {
+        self.close();
     }
 }
 
@@ -230,8 +251,8 @@ mod tests {
         assert!(next().now_or_never().is_none());
         let waiting = next();
         let paying = async {
-            second.respond(Reply { id: 2, outcome: None });
-            first.respond(Reply { id: 1, outcome: None });
+            second.respond(Reply { id: 2, outcome: None, cluster: 0 });
+            first.respond(Reply { id: 1, outcome: None, cluster: 0 });
             drop(third);
         };
         let ((begun, reply), ()) = tokio::join!(waiting, paying);
@@ -254,7 +275,7 @@ mod tests {
 
     fn large(id: u64) -> Reply {
         let refused = Refused { detail: "-".repeat(REPLY_BYTES_PER_STREAM_MAX), ..Refused::default() };
-        Reply { id, outcome: Some(reply::Outcome::Refused(refused)) }
+        Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
     }
 
     #[tokio::test]
@@ -262,7 +283,7 @@ mod tests {
         for others in [0, REPLY_BYTES_MAX] {
             let all = Arc::new(AtomicUsize::new(others));
             let answered = Answered::new(all.clone());
-            answered.add(Begun::default(), Reply { id: 1, outcome: None });
+            answered.add(Begun::default(), Reply { id: 1, outcome: None, cluster: 0 });
             assert!(answered.has_room());
             answered.add(Begun::default(), large(2));
             assert!(!answered.has_room() && all.load(Ordering::Relaxed) > others);
@@ -278,11 +299,25 @@ mod tests {
     }
 
     #[test]
+    fn reads_of_calls_wait_until_earlier_replies_are_taken_or_dropped() {
+        let all = Arc::new(AtomicUsize::new(0));
+        let call = || Answered::of_call(all.clone());
+        let earlier: Vec<_> = (0..CALL_BYTES_MAX / REPLY_BYTES_PER_STREAM_MAX).map(|_| call()).collect();
+        earlier.iter().for_each(|answered| answered.add(Begun::default(), large(1)));
+        assert!(!call().has_room());
+        drop(earlier);
+        assert_eq!(all.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
     fn reads_of_a_stream_wait_while_others_have_most_of_the_room() {
         let all = Arc::new(AtomicUsize::new(0));
         let answered = Answered::new(all.clone());
         let refused = Refused { detail: "-".repeat(REPLY_BYTES_FREE), ..Refused::default() };
-        answered.add(Begun::default(), Reply { id: 1, outcome: Some(reply::Outcome::Refused(refused)) });
+        answered.add(
+            Begun::default(),
+            Reply { id: 1, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 },
+        );
         assert!(answered.has_room());
         all.fetch_add(REPLY_BYTES_MAX, Ordering::Relaxed);
         assert!(!answered.has_room());

@@ -43,6 +43,7 @@ impl Served for CtrlerMachine {
             }
             request::Operation::Get(_)
             | request::Operation::Scan(_)
+            | request::Operation::Members(_)
             | request::Operation::Changes(_)
             | request::Operation::Read(_)
             | request::Operation::Pull(_)

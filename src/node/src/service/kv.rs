@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::service::{Action, Refusal, Served, of_reply};
 use eraft_base::types::{Index, ShardId};
 use eraft_machine::kv::{KvAnswer, KvLimits, KvMachine, KvQuery, KvReply, USER_PREFIX, VALUE_BYTES_CEILING};
+use eraft_machine::session::ExpiryQueue;
 use eraft_machine::view::{PageLimit, View, ViewError};
 use eraft_proto::admin;
 use eraft_proto::kv::mutation::Operation;
@@ -34,7 +35,7 @@ impl Served for KvMachine {
             request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
                 Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
             ),
-            request::Operation::Changes(_) => {
+            request::Operation::Changes(_) | request::Operation::Members(_) => {
                 Action::Refused(Refusal::not_served("this node does not support watches"))
             }
             request::Operation::Read(_) => Action::Refused(no_application()),
@@ -74,6 +75,10 @@ impl Served for KvMachine {
 
     fn user_prefix(&self, _: &dyn View, shard: Option<ShardId>) -> Result<Option<Vec<u8>>, ViewError> {
         Ok(shard.is_none().then(|| USER_PREFIX.to_vec()))
+    }
+
+    fn expiry_queues(&self, view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
+        Ok(ExpiryQueue::of(view)?.into_iter().collect())
     }
 
     fn status_query() -> KvQuery {

@@ -5,6 +5,8 @@ mod authenticator;
 #[cfg(not(madsim))]
 mod connection;
 #[cfg(not(madsim))]
+mod counted;
+#[cfg(not(madsim))]
 mod direct;
 #[cfg(not(madsim))]
 mod executor;

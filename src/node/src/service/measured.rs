@@ -31,6 +31,7 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
         Some(request::Operation::Get(_)) => "get",
         Some(request::Operation::Scan(_)) => "scan",
         Some(request::Operation::Changes(_)) => "changes",
+        Some(request::Operation::Members(_)) => "members",
         Some(request::Operation::Query(_)) => "config",
         Some(request::Operation::Report(_)) => "report",
         Some(request::Operation::Pull(_)) => "pull",

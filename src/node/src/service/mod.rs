@@ -7,6 +7,9 @@
 //! | `served.rs` | the trait that translates requests into commands and queries, and results into replies |
 //! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | implementations of that trait for each state machine |
 //! | `writes.rs`, `changes.rs` | prepare conditional and idempotent writes; report changed keys to watchers |
+//! | `room.rs`, `expiry.rs` | admit writes to a full group; expire idempotency records |
+//! | `members.rs` | reports changes of the members to long-lived clients |
+//! | `unsent.rs` | limits the memory of responses that clients have not read |
 //! | `gateway/` | the HTTP and typed gRPC APIs, which forward requests to the right group and leader |
 //! | `api.rs`, `standalone.rs` | add those APIs to a server; run them without a node |
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
@@ -28,6 +31,7 @@ mod controls;
 mod ctrler;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
+mod expiry;
 mod fencing;
 #[doc(hidden)] // shared with the simulator and the command line
 pub mod gateway;
@@ -37,6 +41,7 @@ mod in_flight;
 mod kv;
 mod listen;
 mod measured;
+mod members;
 pub mod node;
 mod operators;
 mod rate_limiter;
@@ -51,6 +56,7 @@ mod stamps;
 #[doc(hidden)] // shared with the command line
 pub mod standalone;
 mod streams;
+mod unsent;
 mod writes;
 
 #[doc(hidden)]

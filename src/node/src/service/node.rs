@@ -221,9 +221,7 @@ pub async fn serve_with<M: Served>(
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     let (id, clock) = (identity.id, surroundings.clock.clone());
-    #[cfg(not(madsim))]
-    let health =
-        HealthService { handle: handle.clone(), clock: clock.clone(), is_draining: asked.is_draining };
+    let expiry = super::expiry::run(machine.clone(), handle.clone(), clock.clone());
     let service = ClientService::new(machine, handle.clone(), identity, surroundings);
     let service = service
         .observed_by(observer)
@@ -249,7 +247,10 @@ pub async fn serve_with<M: Served>(
     #[cfg(not(madsim))]
     let router = {
         let advertised = eraft_env::names::written(address);
+        let health =
+            HealthService::of_node(handle.clone(), asked.is_draining, gateway.clone(), clock.clone());
         add_apis(router, gateway, clock.clone(), Some(&advertised), health.readiness())
+            .with_unsent(shared.unsent.clone())
             .add_service(for_operators(HealthServer::new(health)))
     };
     #[cfg(madsim)]
@@ -265,7 +266,7 @@ pub async fn serve_with<M: Served>(
     #[cfg(madsim)]
     let serving = serve_router(router, listener, id, clock, stopped);
     let server = spawn(serving);
-    let adoption = spawn(handle.clone().adopt_identity());
+    let upkeep = spawn(futures_util::future::join(handle.clone().adopt_identity(), expiry));
     let work = beside(handle.clone()).map(tokio::spawn);
     if let Some(ready) = ready {
         let _ = ready.send(handle);
@@ -276,7 +277,7 @@ pub async fn serve_with<M: Served>(
     if let Some(work) = work {
         work.abort();
     }
-    adoption.abort();
+    upkeep.abort();
     server.abort();
     Ok(result?)
 }

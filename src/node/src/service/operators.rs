@@ -48,7 +48,10 @@ impl<M: Served> Admin for ClientService<M> {
         if let Service::Shard(group) = self.identity.service {
             status.group = group.0;
         }
-        status.ctrlers = self.ctrlers.to_vec();
+        // Clients that start from this node need addresses that still work.
+        let moved =
+            self.ctrlers_client.as_ref().map(|client| client.followed_members()).filter(|it| it.has_moved);
+        status.ctrlers = moved.map_or_else(|| self.ctrlers.to_vec(), |members| members.addresses);
         self.observer.describe(&mut status);
         Ok(Response::new(status))
     }

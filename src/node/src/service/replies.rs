@@ -5,23 +5,27 @@ use crate::replica::{Decision, Denial};
 use eraft_proto::kv::{self as pb, RefusedReason, done, reply};
 
 pub(super) fn accepted(id: u64, result: done::Result, index: u64) -> pb::Reply {
-    pb::Reply { id, outcome: Some(reply::Outcome::Done(pb::Done { result: Some(result), index })) }
+    pb::Reply {
+        id,
+        outcome: Some(reply::Outcome::Done(pb::Done { result: Some(result), index })),
+        cluster: 0,
+    }
 }
 
 pub(super) fn refusal(id: u64, reason: RefusedReason, detail: impl Into<String>, leader: u64) -> pb::Reply {
     let detail = detail.into();
     let refused = pb::Refused { reason: reason.into(), detail, leader, ..Default::default() };
-    pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)) }
+    pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
 }
 
 pub(super) fn refusal_of(id: u64, Refusal { reason, detail, config }: Refusal) -> pb::Reply {
     let refused = pb::Refused { reason: reason.into(), detail, config: config.0, ..Default::default() };
-    pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)) }
+    pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
 }
 
 pub(super) fn unknown(id: u64, detail: &str, leader: u64) -> pb::Reply {
     let unknown = pb::Unknown { detail: detail.to_owned(), leader, ..Default::default() };
-    pb::Reply { id, outcome: Some(reply::Outcome::Unknown(unknown)) }
+    pb::Reply { id, outcome: Some(reply::Outcome::Unknown(unknown)), cluster: 0 }
 }
 
 pub(super) fn denied(id: u64, denial: &Denial) -> pb::Reply {

@@ -20,6 +20,7 @@ use super::node::Ctrlers;
 use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
 use super::shardkv::LiveMigration;
 use super::stamps::Stamps;
+use super::unsent::Unsent;
 use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, writes};
 use crate::replica::{Decision, Denial, Handle, Identity, Service, entry_trace};
 use eraft_base::types::{GroupId, NodeId, ShardId};
@@ -77,6 +78,10 @@ pub struct ClientService<M: Served> {
     pub(super) streams: Arc<Semaphore>,
     /// The total size of the replies queued for all streams, in bytes.
     pub(super) reply_bytes: Arc<AtomicUsize>,
+    /// The same for the replies to single calls, which include the requests of the node's own gateway.
+    call_bytes: Arc<AtomicUsize>,
+    /// The replies that have left those queues and wait in a connection.
+    pub(super) unsent: Arc<Unsent>,
     /// Copies of the state that are being read.
     pub(super) copies: Arc<Semaphore>,
     pub(super) observer: Arc<dyn Observer>,
@@ -102,11 +107,13 @@ impl<M: Served> ClientService<M> {
             machine,
             handle,
             identity: identity.into(),
+            unsent: Unsent::new(surroundings.clock.clone()),
             surroundings,
             in_flight,
             stamps,
             streams,
             reply_bytes: Arc::default(),
+            call_bytes: Arc::default(),
             copies,
             observer: Arc::new(NoObserver),
             controls: None,
@@ -176,7 +183,7 @@ impl<M: Served> ClientService<M> {
         caller: &Caller,
         trace: Option<TraceContext>,
     ) -> pb::Reply {
-        let answered = Arc::default();
+        let answered = Arc::new(Answered::of_call(self.call_bytes.clone()));
         if let Some(work) = self.begin(request, caller, trace, &answered) {
             work.await;
         }
@@ -220,7 +227,7 @@ impl<M: Served> ClientService<M> {
         };
         let responder = Responder::new(begun, answered.clone());
         if let Some(operation) = &mut request.operation {
-            writes::scope_idempotency(operation, caller);
+            writes::scope_idempotency(operation, caller, &self.handle);
         }
         match admitted {
             Ok(()) => self.decide(request, responder),
@@ -328,7 +335,7 @@ impl<M: Served> ClientService<M> {
             && refused.reason() == RefusedReason::RefusedNotLeader
         {
             refused.members = self.handle.addresses();
-            refused.cluster = self.handle.identities().of_cluster().id;
+            refused.cluster = self.cluster_id();
             refused.not_member = self.handle.has_left();
             if let Some(notice) = self.handle.fence_notice() {
                 refused.detail = notice;
@@ -390,6 +397,13 @@ impl<M: Served> ClientService<M> {
                 Some(Box::pin(async move {
                     responder.respond(service.poll_changes(id, poll, shard, deadline).await)
                 }))
+            }
+            request::Operation::Members(poll) => {
+                responder.exclude_from_metrics();
+                let service = self.clone();
+                Some(Box::pin(
+                    async move { responder.respond(service.poll_members(id, poll, deadline).await) },
+                ))
             }
             request::Operation::Arrived(confirm) => {
                 let service = self.clone();
@@ -459,7 +473,7 @@ impl<M: Served> ClientService<M> {
             Entry::Joined(outcome) => {
                 return Some(Box::pin(async move {
                     responder.respond(match outcome.await {
-                        Ok(outcome) => pb::Reply { id, outcome: Some(outcome) },
+                        Ok(outcome) => pb::Reply { id, outcome: Some(outcome), cluster: 0 },
                         Err(_) => {
                             let detail =
                                 "this node stopped tracking an earlier attempt of this request, which may \
@@ -476,7 +490,8 @@ impl<M: Served> ClientService<M> {
         let opens = matches!(command, command::Operation::OpenSession(_));
         let delayed_until =
             self.live_migration.admit_write(shard, &command, &self.surroundings.clock, deadline);
-        if !opens && delayed_until.is_none() && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
+        let is_plain = !opens && delayed_until.is_none() && self.blocked(&command).is_none();
+        if is_plain && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
             self.execute_in_loop(first, command, shard, deadline, responder);
             return None;
         }
@@ -505,13 +520,18 @@ impl<M: Served> ClientService<M> {
         if matches!(operation, command::Operation::OpenSession(_)) {
             self.look_at_time(shard, deadline).await;
         }
-        match self.entry(operation, shard, parent) {
-            Ok(entry) => {
-                let (decision, stages) = self.handle.propose_timed(entry, deadline).await;
-                (stages, decided::<M>(id, decision))
-            }
-            Err(refused) => (Stages::default(), refusal_of(id, refused)),
+        let blocked = self.blocked(&operation);
+        let entry = match self.entry(operation, shard, parent) {
+            Ok(entry) => entry,
+            Err(refused) => return (Stages::default(), refusal_of(id, refused)),
+        };
+        if let Some(blocked) = blocked
+            && let Err(refused) = self.admit_blocked(id, blocked, entry.clone(), shard, deadline).await
+        {
+            return (Stages::default(), refused);
         }
+        let (decision, stages) = self.handle.propose_timed(entry, deadline).await;
+        (stages, decided::<M>(id, decision))
     }
 
     /// As [`Self::execute`], for a command that needs nothing but its entry. The replica's loop ends it, which takes no task.
@@ -544,11 +564,6 @@ impl<M: Served> ClientService<M> {
         shard: Option<ShardId>,
         parent: Option<TraceParent>,
     ) -> Result<Bytes, Refusal> {
-        if super::room::needs_room(&operation)
-            && let Some(full) = self.handle.full()
-        {
-            return Err(Refusal::new(RefusedReason::RefusedFull, full.why));
-        }
         if let Some(refusal) = writes::unsupported(&operation, &self.handle) {
             return Err(refusal);
         }

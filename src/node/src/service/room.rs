@@ -1,15 +1,74 @@
-//! Classifies commands by whether they grow the state.
+//! Decides which commands a group admits while it is at its quota or low on disk space.
 
+use bytes::Bytes;
+
+use super::replies::{denied, refusal};
+use super::writes::mutation_of;
+use super::{ClientService, Served};
+use crate::replica::{Decision, Denial, Full};
+use eraft_base::types::{Index, Position, ShardId, Term};
+use eraft_env::timers::Moment;
 use eraft_proto::kv::mutation::Operation::{Append, Cas, Put, PutBatch, Write};
-use eraft_proto::kv::{WriteKind, command};
+use eraft_proto::kv::{self as pb, RefusedReason, WriteKind, command, done, mutation_result};
+
+/// The index of a dry run. A result that was recorded earlier has less than half of it, in any shard.
+const DRY_RUN: Index = Index(1 << 62);
 
 /// Whether a command may grow the state. False for the commands of a custom application, because their effect is
 /// unknown and they may be the application's only way to free space.
-pub(super) fn needs_room(command: &command::Operation) -> bool {
-    let command::Operation::Execute(execute) = command else { return false };
-    let mutation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
-    match mutation {
+fn needs_room(command: &command::Operation) -> bool {
+    match mutation_of(command) {
         Some(Write(write)) => write.kind() != WriteKind::WriteDelete,
         other => matches!(other, Some(Put(_) | PutBatch(_) | Append(_) | Cas(_))),
+    }
+}
+
+/// A write that the group rejects, unless it turns out to be a retry.
+pub(super) struct Blocked {
+    full: Full,
+    has_idempotency_key: bool,
+}
+
+impl<M: Served> ClientService<M> {
+    /// Returns `None` if the group has the space for `command`, or the command needs none.
+    pub(super) fn blocked(&self, command: &command::Operation) -> Option<Blocked> {
+        let full = needs_room(command).then(|| self.handle.full())??;
+        let has_idempotency_key =
+            matches!(mutation_of(command), Some(Write(write)) if write.idempotency.is_some());
+        Some(Blocked { full, has_idempotency_key })
+    }
+
+    /// Returns the refusal of the request `id`, unless a dry run shows that its `entry` would write no key. A retry must get
+    /// the first result, and a write to a shard that has moved must be redirected.
+    #[allow(clippy::result_large_err, reason = "the error is the reply")]
+    pub(super) async fn admit_blocked(
+        &self,
+        id: u64,
+        Blocked { full, has_idempotency_key }: Blocked,
+        entry: Bytes,
+        shard: Option<ShardId>,
+        deadline: Moment,
+    ) -> Result<(), pb::Reply> {
+        // An earlier leader may have committed the first attempt.
+        let barrier = M::time_query(shard).unwrap_or_else(M::status_query);
+        if let Decision::Refused(denial) = self.handle.query(barrier, false, deadline).await {
+            return Err(denied(id, &denial));
+        }
+        let (machine, at) = (self.machine.clone(), Position { index: DRY_RUN, term: Term(0) });
+        let reply = self.handle.inspect(move |view| Ok(machine.apply(view, at, &entry)?.1)).await;
+        let writes_nothing = match M::told(reply.ok_or_else(|| denied(id, &Denial::Unhealthy))?) {
+            Ok(done::Result::Mutation(result)) => {
+                result.index < DRY_RUN.0 / 2
+                    || matches!(result.result, Some(mutation_result::Result::IdempotencyKeyReused(_)))
+            }
+            Ok(_) => false,
+            Err(refused) => match refused.reason {
+                RefusedReason::RefusedElsewhere | RefusedReason::RefusedNotArrived => true,
+                // The client repeats the write in a new session, where the key may have a result.
+                RefusedReason::RefusedSessionExpired => has_idempotency_key,
+                _ => false,
+            },
+        };
+        if writes_nothing { Ok(()) } else { Err(refusal(id, RefusedReason::RefusedFull, full.why, 0)) }
     }
 }

@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_machine::StateMachine;
-use eraft_machine::session::Reply;
+use eraft_machine::session::{ExpiryQueue, Reply};
 use eraft_machine::view::{View, ViewError};
 use eraft_proto::admin;
 use eraft_proto::kv::{self as pb, RefusedReason, command, done, request};
@@ -61,6 +61,12 @@ pub trait Served: StateMachine<Query: Clone + Sync> {
     /// state machine. Returns `None` if these keys are not served in `view`.
     fn user_prefix(&self, _view: &dyn View, _shard: Option<ShardId>) -> Result<Option<Vec<u8>>, ViewError> {
         Ok(None)
+    }
+
+    /// Returns the nonempty queues of idempotency records in `view`.
+    #[doc(hidden)]
+    fn expiry_queues(&self, _view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
+        Ok(Vec::new())
     }
 
     /// The query for the machine's part of the status.

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tonic_health::ServingStatus;
-use tonic_health::server::health_reporter;
+use tonic_health::pb::health_server::HealthServer;
 
 use super::Authenticator;
 use super::api::add_apis;
 use super::gateway::Gateway;
-use super::gateway::http::Readiness;
+use super::health::Question;
+use super::health::grpc::{Checked, HealthService};
 use super::listen::{Listener, for_operators, listen, serve_router, server};
 use super::node::NodeError;
+use eraft_env::BoxFuture;
 use eraft_env::timers::Clock;
 
 /// The gRPC health service names that report readiness. The empty name refers to the whole process.
-const READY: [&str; 3] = ["", "readyz", "eraft.api.v1.KeyValue"];
-const LIVES: &str = "livez";
+const READY: &[&str] = &["", "readyz", "eraft.api.v1.KeyValue"];
 
 /// The port of a standalone gateway.
 pub struct GatewayServer(Listener);
@@ -41,34 +41,30 @@ impl GatewayServer {
         delay: Duration,
         shutdown: impl Future<Output = ()> + Send,
     ) {
-        let (mut reporter, health) = health_reporter();
-        for name in READY.into_iter().chain([LIVES]) {
-            reporter.set_service_status(name, ServingStatus::Serving).await;
-        }
-        let is_draining = Arc::new(AtomicBool::new(false));
-        let routes = add_apis(server(), gateway, clock.clone(), None, readiness(is_draining.clone()))
-            .add_service(for_operators(health));
+        // Whether the gateway is draining, and whether it has stopped.
+        let state = Arc::new([false; 2].map(AtomicBool::new));
+        let shared = state.clone();
+        let check = move |question| -> BoxFuture<Checked> {
+            let [is_draining, has_stopped] = shared.each_ref().map(|flag| flag.load(Ordering::Relaxed));
+            let fails = is_draining && question == Question::Ready;
+            let result = if fails { Err("the gateway is shutting down".to_owned()) } else { Ok(()) };
+            Box::pin(std::future::ready(Checked { result, has_stopped }))
+        };
+        let health = HealthService {
+            ready: READY,
+            check: Arc::new(check),
+            gateway: gateway.clone(),
+            clock: clock.clone(),
+        };
+        let routes = add_apis(server(), gateway, clock.clone(), None, health.readiness())
+            .add_service(for_operators(HealthServer::new(health)));
         let stopped = async {
+            let [is_draining, has_stopped] = &*state;
             shutdown.await;
             is_draining.store(true, Ordering::Relaxed);
-            for name in READY {
-                reporter.set_service_status(name, ServingStatus::NotServing).await;
-            }
             clock.sleep(delay).await;
-            // This ends the health service's watch streams, which would keep their connections open.
-            for name in READY.into_iter().chain([LIVES]) {
-                reporter.clear_service_status(name).await;
-            }
+            has_stopped.store(true, Ordering::Relaxed);
         };
         serve_router(routes, self.0, "the gateway", clock.clone(), None, stopped).await;
     }
-}
-
-fn readiness(is_draining: Arc<AtomicBool>) -> Readiness {
-    Arc::new(move || {
-        Box::pin(std::future::ready(match is_draining.load(Ordering::Relaxed) {
-            true => Err("the gateway is shutting down".to_owned()),
-            false => Ok(()),
-        }))
-    })
 }

@@ -16,9 +16,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answered::Answered;
+use super::replies::refusal;
 use super::requests::Work;
+use super::unsent::NO_ROOM;
 use super::{ClientService, Served};
-use crate::replica::{FORMAT_VERSION, cluster_name};
+use crate::replica::FORMAT_VERSION;
 use eraft_base::types::NodeId;
 use eraft_env::caller::Caller;
 use eraft_env::frames::{Joiner, Splitter};
@@ -26,8 +28,9 @@ use eraft_env::hello::{HANDSHAKE_MAX, first_message};
 use eraft_env::incoming;
 use eraft_env::link::{Channel, Frames, Party, Route};
 use eraft_env::trace::{TraceContext, TraceParent};
-use eraft_proto::kv as pb;
+use eraft_proto::fencing::{check_cluster_name, cluster_mismatch};
 use eraft_proto::kv::kv_server::Kv;
+use eraft_proto::kv::{self as pb, RefusedReason, reply};
 
 /// The maximum number of in-flight requests per stream.
 pub const REQUESTS_PER_STREAM_MAX: usize = 256;
@@ -36,15 +39,14 @@ pub const REQUESTS_PER_STREAM_MAX: usize = 256;
 pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
 impl<M: Served> ClientService<M> {
-    /// Reads the first message of a stream. Returns its sender, and whether the sender forwards requests.
-    async fn hello(&self, requests: &mut (impl Requests + Unpin)) -> Result<(Party, bool), String> {
+    /// Reads and checks the first message of a stream.
+    async fn hello(&self, requests: &mut (impl Requests + Unpin)) -> Result<Greeted, String> {
         let hello = first_message(requests, HANDSHAKE_MAX).await?;
-        let hello = pb::ClientHello::decode(hello).map_err(|error| error.to_string())?;
-        Ok((self.check(&hello)?, hello.forwards))
+        self.check(&pb::ClientHello::decode(hello).map_err(|error| error.to_string())?)
     }
 
     /// Returns the sender of `hello`, or why this node does not talk to it.
-    fn check(&self, hello: &pb::ClientHello) -> Result<Party, String> {
+    fn check(&self, hello: &pb::ClientHello) -> Result<Greeted, String> {
         if hello.format_version != FORMAT_VERSION {
             return Err(format!(
                 "message format version mismatch: got {}, but this node uses {FORMAT_VERSION}",
@@ -52,33 +54,53 @@ impl<M: Served> ClientService<M> {
             ));
         }
         self.check_cluster(&hello.cluster_id)?;
-        let own = self.handle.identities().of_cluster().id;
+        let own = self.cluster_id();
         if hello.cluster != 0 && own != 0 && hello.cluster != own {
-            return Err(format!(
-                "cluster mismatch: this node belongs to cluster {own:016x}, not {:016x}",
-                hello.cluster
-            ));
+            return Err(cluster_mismatch(own, hello.cluster));
         }
-        Ok(match hello.node {
+        let party = match hello.node {
             0 => Party::Client(hello.party),
             node => Party::Node(NodeId(node)),
-        })
+        };
+        let unverified = (own == 0 || hello.cluster == 0).then_some(own);
+        Ok(Greeted { party, forwards: hello.forwards, unverified })
+    }
+
+    /// The ID of this node's cluster, or 0 if it has none yet.
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.handle.identities().of_cluster().id
     }
 
     /// Returns an error if a request is for another cluster. `cluster_id` is the cluster's name or its ID.
     pub(super) fn check_cluster(&self, cluster_id: &str) -> Result<(), String> {
-        if cluster_id.is_empty() || cluster_name(cluster_id) == cluster_name(&self.identity.cluster_id) {
-            return Ok(());
-        }
-        let cluster = self.handle.identities().of_cluster();
-        if cluster.has_id(cluster_id) {
-            return Ok(());
-        }
-        Err(format!(
-            "cluster mismatch: this node belongs to cluster {:?}, not {cluster_id:?}",
-            self.identity.cluster_id
-        ))
+        check_cluster_name(cluster_id, &self.identity.cluster_id, self.handle.identities().of_cluster())
     }
+
+    /// Prepares `reply` for a client on the network: names the cluster if the hello could not be verified, and rejects a read
+    /// whose result does not fit into the memory for unsent responses.
+    fn finish(&self, reply: &mut pb::Reply, unverified: &mut Option<u64>) {
+        use pb::done::Result::{Get, Read, Scan};
+        if let Some(reply::Outcome::Done(pb::Done { result: Some(Get(_) | Scan(_) | Read(_)), .. })) =
+            reply.outcome
+            && !self.unsent.make_room(reply.encoded_len())
+        {
+            *reply = refusal(reply.id, RefusedReason::RefusedOverloaded, NO_ROOM, 0);
+        }
+        if let Some(cluster) = unverified {
+            if *cluster == 0 {
+                *cluster = self.cluster_id();
+            }
+            reply.cluster = *cluster;
+        }
+    }
+}
+
+/// The sender of a hello that this node has accepted.
+struct Greeted {
+    party: Party,
+    forwards: bool,
+    /// The ID of this node's cluster so far, unless both sides knew theirs. The client then has to check the replies.
+    unverified: Option<u64>,
 }
 
 /// The trace that the caller has begun, as the metadata of its call says.
@@ -107,7 +129,7 @@ impl<M: Served> ClientService<M> {
         };
         let service = Arc::new(self.clone());
         let replies = async move {
-            let (party, forwards) = match service.hello(&mut requests).await {
+            let Greeted { party, forwards, unverified } = match service.hello(&mut requests).await {
                 Ok(hello) => hello,
                 // Only this case has this status. It tells the client that nothing on the stream was taken.
                 Err(reason) => {
@@ -124,6 +146,7 @@ impl<M: Served> ClientService<M> {
                 joiner: Joiner::default(),
                 caller: caller.forwarding(forwards),
                 trace,
+                unverified,
                 service,
                 under_way: 0,
                 work: FuturesUnordered::new(),
@@ -147,6 +170,8 @@ struct Conversation<M: Served> {
     joiner: Joiner,
     caller: Caller,
     trace: Option<TraceContext>,
+    /// See [`Greeted`].
+    unverified: Option<u64>,
     service: Arc<ClientService<M>>,
     /// The number of requests that have no reply yet.
     under_way: usize,
@@ -195,6 +220,7 @@ impl<M: Served> Stream for Conversation<M> {
                 if this.service.handle.has_stopped() {
                     this.is_open = false;
                 }
+                this.service.finish(&mut reply, &mut this.unverified);
                 this.service.end(begun, &mut reply);
                 this.reply = this.splitter.split(&reply).into_iter();
                 continue;
@@ -253,12 +279,9 @@ impl<M: Served> Kv for ClientService<M> {
         let payload = request.into_inner().payload;
         let call = pb::Call::decode(payload.clone())
             .map_err(|error| Status::invalid_argument(format!("cannot decode the request: {error}")))?;
-        let hello = call.hello.unwrap_or_default();
-        let caller = caller.forwarding(hello.forwards);
-        let party = match self.check(&hello) {
-            Ok(party) => party,
-            Err(reason) => return Err(Status::failed_precondition(reason)),
-        };
+        let Greeted { party, forwards, mut unverified } =
+            self.check(&call.hello.unwrap_or_default()).map_err(Status::failed_precondition)?;
+        let caller = caller.forwarding(forwards);
         let Some(request) = call.request else {
             return Err(Status::invalid_argument("the call contains no request"));
         };
@@ -268,7 +291,9 @@ impl<M: Served> Kv for ClientService<M> {
         let one = |payload| futures_util::stream::iter([Ok(payload)]).boxed();
         let lost = || Err("the request was dropped".to_owned());
         link.inbound(route, one(payload)).next().await.unwrap_or_else(lost).map_err(Status::unavailable)?;
-        let reply = Arc::new(self.clone()).answer(request, &caller, trace).await.encode_to_vec().into();
+        let mut reply = Arc::new(self.clone()).answer(request, &caller, trace).await;
+        self.finish(&mut reply, &mut unverified);
+        let reply = reply.encode_to_vec().into();
         let reply = link.outbound(route.back(), one(reply)).next().await.unwrap_or_else(lost);
         Ok(Response::new(pb::Frame { payload: reply.map_err(Status::unavailable)? }))
     }

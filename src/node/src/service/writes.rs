@@ -1,11 +1,11 @@
 //! Validates and completes writes before they are proposed.
 
-use super::Refusal;
+use super::{Refusal, expiry};
 use crate::replica::{Denial, Handle};
 use eraft_env::caller::Caller;
 use eraft_machine::StateMachine;
 use eraft_machine::kv::keys_of;
-use eraft_machine::session::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
+use eraft_machine::session::IDEMPOTENCY_KEPT_MS;
 use eraft_proto::ctrler::{Change, change};
 use eraft_proto::kv::{self as pb, RefusedReason, command, mutation, request};
 
@@ -17,7 +17,11 @@ pub const ETAGS_MAX: usize = 64;
 
 /// Sets the scope and the retention of the idempotency key in `operation`, if it has one. Only a forwarding node may name
 /// another caller than itself.
-pub(super) fn scope_idempotency(operation: &mut request::Operation, caller: &Caller) {
+pub(super) fn scope_idempotency<M: StateMachine>(
+    operation: &mut request::Operation,
+    caller: &Caller,
+    handle: &Handle<M>,
+) {
     if let request::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) = operation
         && let Some(mutation::Operation::Write(write)) = &mut mutation.operation
         && let Some(idempotency) = &mut write.idempotency
@@ -25,7 +29,7 @@ pub(super) fn scope_idempotency(operation: &mut request::Operation, caller: &Cal
         if !caller.forwards() {
             caller.idempotency_scope().clone_into(&mut idempotency.caller);
         }
-        (idempotency.keep_ms, idempotency.keep_entries) = (IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_KEPT_ENTRIES);
+        (idempotency.keep_ms, idempotency.keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::kept_entries(handle));
     }
 }
 
@@ -50,7 +54,7 @@ pub(super) fn invalid(write: &pb::Write) -> Option<Refusal> {
     Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
 }
 
-fn mutation_of(command: &command::Operation) -> Option<&mutation::Operation> {
+pub(super) fn mutation_of(command: &command::Operation) -> Option<&mutation::Operation> {
     let command::Operation::Execute(execute) = command else { return None };
     execute.mutation.as_ref()?.operation.as_ref()
 }

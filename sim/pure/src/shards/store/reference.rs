@@ -100,7 +100,7 @@ impl Reference {
             command::Operation::OpenSession(open) => open.client,
             command::Operation::CloseSession(close) => close.client,
             command::Operation::Execute(execute) => execute.client,
-            command::Operation::Report(_) => None,
+            command::Operation::Report(_) | command::Operation::Expire(_) => None,
         };
         let client = client.filter(|_| (1..=WINDOW_MAX).contains(&limits.session_window))?;
         let client = (client.high, client.low);

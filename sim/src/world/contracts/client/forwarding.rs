@@ -42,7 +42,7 @@ impl Host for Node {
         lock(&self.requests).push(request.request);
         let reply: BoxFuture<_> = match lock(&self.act).clone()? {
             Act::Hold => Box::pin(std::future::pending()),
-            act => Box::pin(std::future::ready(pb::Reply { id: 0, outcome: act.outcome() })),
+            act => Box::pin(std::future::ready(pb::Reply { id: 0, outcome: act.outcome(), cluster: 0 })),
         };
         Some(reply)
     }

@@ -142,7 +142,7 @@ impl State {
             Act::BadFrame => vec![Bytes::from_static(&[0xff])],
             // The first field of a reply is a number.
             Act::BadReply => splitter.split(&Frame { payload: "not a number".into() }),
-            act => splitter.split(&pb::Reply { id, outcome: act.outcome() }),
+            act => splitter.split(&pb::Reply { id, outcome: act.outcome(), cluster: 0 }),
         };
         frames.into_iter().for_each(|payload| drop(sender.send(Ok(Frame { payload }))));
     }

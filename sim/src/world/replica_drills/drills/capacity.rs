@@ -37,13 +37,13 @@ async fn check_full(node: &Node, expected: Option<Full>) -> Verdict {
     Ok(())
 }
 
-/// Gives the state exactly `bytes` bytes between two heartbeats, and waits until the leader has looked at it.
+/// Gives the keys and values exactly `bytes` bytes between two heartbeats, and waits until the leader has looked at it.
 async fn resize(node: &Node, bytes: u64) -> Verdict {
     node.next_heartbeat().await?;
     node.handle.propose(node.command(put("a", 0)), node.deadline()).await;
-    let missing = bytes.saturating_sub(node.status().await?.bytes);
+    let missing = bytes.saturating_sub(node.status().await?.user_bytes);
     node.handle.propose(node.command(put("a", missing as usize)), node.deadline()).await;
-    same("the size of the state", node.status().await?.bytes, bytes)?;
+    same("the size of the state", node.status().await?.user_bytes, bytes)?;
     node.next_heartbeat().await
 }
 

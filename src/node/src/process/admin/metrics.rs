@@ -92,7 +92,12 @@ const OF_STATUS: &[OfStatus] = &[
         yes(s.full.is_empty())
     }),
     ("store_has_room", "1 if the free disk space exceeds the reserve", |s| yes(s.no_room.is_empty())),
-    ("store_quota_bytes", "Limit on eraft_store_state_bytes; 0 without a quota", |s| s.quota_bytes as f64),
+    (
+        "store_user_bytes",
+        "Size of the clients' keys and values, without sessions and idempotency records",
+        |s| s.user_bytes as f64,
+    ),
+    ("store_quota_bytes", "Limit on eraft_store_user_bytes; 0 without a quota", |s| s.quota_bytes as f64),
     ("store_healthy", "0 if a failure has stopped the node from acknowledging writes", |s| {
         yes(s.unhealthy.is_empty())
     }),

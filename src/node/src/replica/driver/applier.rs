@@ -73,9 +73,9 @@ impl<M: StateMachine> Applier<M> {
         self.state.now().content.hash
     }
 
-    /// Counts the state machine's internal keys, which the status excludes. Must be called for each newly opened state.
+    /// Counts the state machine's internal keys, which the status and the quota exclude. Must be called for each newly opened state.
     pub fn count_internal_keys(&mut self) -> Result<(), ViewError> {
-        self.state.set_apart(M::own_prefixes())
+        self.state.set_apart::<M>()
     }
 
     pub fn query(&self, query: &M::Query) -> Result<M::Answer, ViewError> {

@@ -1,5 +1,5 @@
-//! Decides whether the group accepts writes that grow its state. It rejects them once the state has reached the quota,
-//! and while disks that it needs for a quorum are low on space. Deletes, session commands and membership changes are
+//! Decides whether the group accepts writes that grow its state. It rejects them once the clients' keys and values have
+//! reached the quota, and while disks that it needs for a quorum are low on space. Deletes, session commands and membership changes are
 //! still accepted.
 //!
 //! The leader makes this decision before proposing a request, outside the log, so it never causes replicas to apply an
@@ -43,10 +43,10 @@ impl Capacity {
         Self { condition }
     }
 
-    /// On a leader, decides again whether the group accepts writes that grow its state of `state_bytes`.
+    /// On a leader, decides again whether the group accepts writes that grow its state, of which clients have `user_bytes`.
     pub fn update(
         &self,
-        state_bytes: u64,
+        user_bytes: u64,
         raft: &Raft,
         peers: &PeerConditions,
         liveness: &Liveness,
@@ -59,7 +59,7 @@ impl Capacity {
         // Disk space takes precedence, because it also blocks incoming shard migrations and the quota does not.
         let full = self
             .check_disks(raft, peers, liveness, context)
-            .or_else(|| check_quota(state_bytes, context.options.quota_bytes, before.as_ref()));
+            .or_else(|| check_quota(user_bytes, context.options.quota_bytes, before.as_ref()));
         let after = mutate!(context.mutants, full, RoomStaysShort => full.or_else(|| before.clone()));
         match (&before, &after) {
             (None, Some(full)) => tracing::warn!(target: "eraft::node", node = %context.id, "{}", full.why),

@@ -78,6 +78,7 @@ impl<M: StateMachine> Driver<M> {
             Event::Status { reply } => drop(reply.send(self.status())),
             Event::Tuning { tuning, reply } => drop(reply.send(self.tune(tuning))),
             Event::CopyState { reply } => drop(reply.send(self.applier.state().copy())),
+            Event::Inspect(inspect) => inspect(self.applier.state()),
             Event::Unreadable(error) => self.applier.report_unreadable(error),
             Event::SummedUp { index, recorded, read } => {
                 if self.consistency.checksum_computed(index, recorded, read, &self.context) {
@@ -303,9 +304,8 @@ impl<M: StateMachine> Driver<M> {
     }
 
     fn update_capacity(&self) {
-        let bytes = self.applier.state().now().content.bytes;
         self.capacity.update(
-            bytes,
+            self.applier.state().user_bytes(),
             &self.raft,
             self.peers.conditions(),
             self.members.liveness(),

@@ -14,7 +14,7 @@ use eraft_base::types::{Index, NodeId, StoreId, Term};
 use eraft_env::spawn;
 use eraft_env::timers::Moment;
 use eraft_env::trace::Stages;
-use eraft_machine::view::ViewError;
+use eraft_machine::view::{View, ViewError};
 use eraft_machine::{Content, StateMachine};
 use eraft_proto::admin::Status;
 use eraft_proto::raft::{Condition, Identities};
@@ -150,6 +150,8 @@ impl From<Refusal> for TransferError {
     }
 }
 
+type Inspect = Box<dyn FnOnce(&dyn View) + Send>;
+
 /// An event in the driver's inbox.
 pub(in crate::replica) enum Event<M: StateMachine> {
     /// A peer opened its stream to this node.
@@ -206,6 +208,8 @@ pub(in crate::replica) enum Event<M: StateMachine> {
     CopyState {
         reply: oneshot::Sender<Result<StateCopy, StorageError>>,
     },
+    /// Runs a short function on the applied state.
+    Inspect(Inspect),
     /// A copy of the applied state could not be read.
     Unreadable(ViewError),
     Transfer {
@@ -250,6 +254,7 @@ impl<M: StateMachine> Event<M> {
             Event::SnapshotOffered { decision, .. } => drop(decision.send(Err(reason.to_owned()))),
             Event::SnapshotReceived { installed, .. } => drop(installed.send(Err(reason.to_owned()))),
             Event::CopyState { .. }
+            | Event::Inspect(_)
             | Event::Unreadable(_)
             | Event::PeerOpened { .. }
             | Event::LeaderStreamClosed { .. }

@@ -23,6 +23,7 @@ impl<M: StateMachine> Driver<M> {
             log_last: raft.log().last().index.0,
             keys: state.user_keys(),
             bytes: state.now().content.bytes,
+            user_bytes: state.user_bytes(),
             replica_hash: self.applier.replica_hash(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             log_bytes: raft.log().bytes() as u64,

@@ -28,7 +28,15 @@ impl<M: Served> Host for Node<M> {
     }
 
     fn cluster(&self) -> u64 {
-        self.service.upgrade().map_or(0, |service| service.handle.identities().of_cluster().id)
+        self.service.upgrade().map_or(0, |service| service.cluster_id())
+    }
+
+    fn members(&self) -> Vec<String> {
+        let Some(service) = self.service.upgrade() else { return Vec::new() };
+        match &service.ctrlers_client {
+            Some(ctrlers) => ctrlers.followed_members().addresses,
+            None => service.handle.addresses(),
+        }
     }
 
     fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>> {

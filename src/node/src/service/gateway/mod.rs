@@ -16,13 +16,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use super::RateLimiter;
 use eraft_base::errors::ErrorCode;
 use eraft_client::store::{CallOptions, Written};
 use eraft_client::{Client, Store};
 use eraft_env::caller::{Caller, Role};
+use eraft_env::timers::Moment;
 pub use eraft_machine::kv::ETag;
 use eraft_machine::kv::KvLimits;
 use meter::{Meter, Observed};
@@ -37,6 +38,15 @@ pub const SCAN_LIMIT_MAX: usize = 4096;
 
 /// The longest time for which one request may wait for a change.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// The time that the leader has to confirm that a key is unchanged, or that it can be reached. It covers a failover.
+const CONFIRM_MAX: Duration = Duration::from_secs(3);
+
+/// The time for which the result of [`Gateway::reaches_cluster`] is reused.
+const PROBE_KEPT: Duration = Duration::from_millis(250);
+
+/// The maximum number of scans that read pages concurrently; further ones wait. Each may hold a page of 16 shards.
+const SCANS_MAX: usize = 16;
 
 /// The settings of a gateway.
 #[derive(Clone, Debug)]
@@ -81,6 +91,9 @@ struct Inner {
     requests: Arc<Semaphore>,
     write_bytes: Arc<Semaphore>,
     watches: Arc<Semaphore>,
+    scans: Semaphore,
+    /// The end and the result of the last probe of the cluster. It is locked during a probe.
+    probed: Mutex<Option<(Moment, Result<(), Problem>)>>,
     observed: Option<Observed>,
 }
 
@@ -115,7 +128,7 @@ pub struct ScanPage {
 pub enum Waited {
     /// The key's value, or `None` if it is missing, is not one that the caller knows.
     Changed(Option<Bytes>),
-    /// No change was seen before the wait ended. Holds the tag of the key's value.
+    /// The leader has confirmed at the end of the wait that the caller knows the value. Holds the tag of the key's value.
     Unchanged(Option<ETag>),
 }
 
@@ -141,6 +154,8 @@ impl Gateway {
             requests,
             write_bytes,
             watches,
+            scans: Semaphore::new(SCANS_MAX),
+            probed: Mutex::default(),
             observed,
         }))
     }
@@ -152,6 +167,22 @@ impl Gateway {
     /// The maximum size of a gRPC request, which leaves space for the fields besides the key and the value.
     pub fn message_bytes_max(&self) -> usize {
         self.options().value_bytes_max + self.options().key_bytes_max + (4 << 10)
+    }
+
+    /// Succeeds if a leader confirms a read. Concurrent and closely following callers share one probe.
+    pub async fn reaches_cluster(&self) -> Result<(), Problem> {
+        let (store, mut probed) = (&self.0.store, self.0.probed.lock().await);
+        if let Some((_, result)) =
+            probed.as_ref().filter(|(at, _)| store.clock().now().since(*at) < PROBE_KEPT)
+        {
+            return result.clone();
+        }
+        let result =
+            store.probe(CallOptions { timeout: Some(CONFIRM_MAX), parent: None }).await.map_err(|error| {
+                let detail = format!("this server cannot reach its cluster: {}", error.message());
+                Problem::new(Class::Unavailable, ErrorCode::Unavailable, detail)
+            });
+        probed.insert((store.clock().now(), result)).1.clone()
     }
 
     /// Checks the caller's role and the load. `operation` names the request in error messages. Call this before reading the
@@ -284,13 +315,23 @@ impl Admitted {
                 "the limit is {limit}; it must be between 1 and {SCAN_LIMIT_MAX}"
             )));
         }
-        let page = Box::pin(self.store().page(prefix, after, limit, self.options)).await?;
+        let (clock, deadline) = (self.store().clock(), self.store().deadline(self.options));
+        let turn = std::pin::pin!(self.gateway.0.scans.acquire());
+        let _turn = clock.within(deadline.since(clock.now()), turn).await.ok_or_else(|| {
+            Problem::new(
+                Class::Unavailable,
+                ErrorCode::Unavailable,
+                "timed out behind other scans; retry later",
+            )
+        })?;
+        let options = CallOptions { timeout: Some(deadline.since(clock.now())), ..self.options };
+        let page = Box::pin(self.store().page(prefix, after, limit, options)).await?;
         let next = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
         Ok(ScanPage { items: page.pairs, next })
     }
 
     /// Waits up to `wait` until the value of `key` is not in `known`. With `known` set to `None`, waits until the key exists.
-    /// Failures that may be temporary are retried until the wait is over.
+    /// Failures that may be temporary are retried for a while.
     pub async fn wait(mut self, key: Bytes, known: Option<Tags>, wait: Duration) -> Result<Waited, Problem> {
         self.meter.begin();
         let result = self.wait_for_change(key, known, wait).await;
@@ -308,9 +349,9 @@ impl Admitted {
         }
         self.begin_watch(&key)?;
         let (clock, mut watcher) = (self.store().clock(), self.store().watcher(key));
-        let until = clock.now().after(wait);
+        let (until, mut options) = (clock.now().after(wait), self.options);
         loop {
-            let unchanged = match watcher.read(self.options).await {
+            let unchanged = match watcher.read(options).await {
                 Ok(value) => {
                     let tag = value.as_deref().map(ETag::of);
                     if !known.as_ref().map_or(tag.is_none(), |known| known.contains(tag)) {
@@ -318,12 +359,16 @@ impl Admitted {
                     }
                     Ok(Waited::Unchanged(tag))
                 }
-                Err(error) if error.is_retryable() => Err(error.into()),
+                Err(error) if watcher.may_retry(&error) => Err(error.into()),
                 Err(error) => return Err(error.into()),
             };
             let left = until.since(clock.now());
-            if left.is_zero() || clock.within(left, std::pin::pin!(watcher.changed())).await.is_none() {
+            if left.is_zero() {
                 return unchanged;
+            }
+            // Silence may mean that this server is partitioned, so the key is read once more when the time is up.
+            if clock.within(left, std::pin::pin!(watcher.changed())).await.is_none() {
+                options.timeout = Some(options.timeout.map_or(CONFIRM_MAX, |own| own.min(CONFIRM_MAX)));
             }
         }
     }

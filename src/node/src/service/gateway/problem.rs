@@ -61,6 +61,11 @@ impl Problem {
         Self::new(Class::Overloaded, ErrorCode::TooManyConnections, detail)
     }
 
+    /// The problem of a read whose result does not fit into the memory for unsent responses.
+    pub fn no_room_for_response() -> Self {
+        Self::new(Class::Overloaded, ErrorCode::Overloaded, crate::service::unsent::NO_ROOM)
+    }
+
     /// The problem that ends a watch when the server shuts down.
     pub fn shutting_down() -> Self {
         let detail = "this server is shutting down; repeat the request at another one";

@@ -1,4 +1,4 @@
-//! The standard gRPC health service, `grpc.health.v1`, for supervisors and load balancers. It reports the same results
+//! The standard gRPC health service, `grpc.health.v1`, for supervisors and load balancers. On a node it reports the same results
 //! as `/readyz` and `/livez` on the admin port.
 
 use std::pin::Pin;
@@ -14,107 +14,121 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::{ANSWER_MAX, Question, Said, checks};
 use crate::replica::Handle;
+use crate::service::gateway::Gateway;
 use crate::service::gateway::http::Readiness;
+use eraft_env::BoxFuture;
 use eraft_env::timers::Clock;
 use eraft_machine::StateMachine;
 
-/// How often a `Watch` call polls the node's status.
+/// How often a `Watch` call repeats its check.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The service names that report readiness. The empty name refers to the whole node.
-const READY: [&str; 5] = ["", "readyz", "eraft.api.v1.KeyValue", "eraft.kv.v1.Kv", "eraft.admin.v1.Admin"];
+/// The service names that report a node's readiness. The empty name refers to the whole node.
+const READY: &[&str] = &["", "readyz", "eraft.api.v1.KeyValue", "eraft.kv.v1.Kv", "eraft.admin.v1.Admin"];
 const LIVES: &str = "livez";
+/// The service name that reports readiness only if the server also reaches its cluster.
+const CLUSTER: &str = "cluster";
 
-/// The health service of one node.
-pub(crate) struct HealthService<M: StateMachine> {
-    pub handle: Handle<M>,
+/// The result of a server's own checks.
+pub(crate) struct Checked {
+    pub result: Result<(), String>,
+    /// Ends `Watch` calls, which would keep their connections open.
+    pub has_stopped: bool,
+}
+
+/// The health service of a node or a standalone gateway.
+#[derive(Clone)]
+pub(crate) struct HealthService {
+    /// The service names that report readiness.
+    pub ready: &'static [&'static str],
+    pub check: Arc<dyn Fn(Question) -> BoxFuture<Checked> + Send + Sync>,
+    pub gateway: Gateway,
     pub clock: Clock,
-    /// Set while the node is drained or shutting down.
-    pub is_draining: Arc<AtomicBool>,
 }
 
-impl<M: StateMachine> Clone for HealthService<M> {
-    fn clone(&self) -> Self {
-        let (handle, clock, is_draining) =
-            (self.handle.clone(), self.clock.clone(), self.is_draining.clone());
-        Self { handle, clock, is_draining }
+impl HealthService {
+    /// Creates the service of a node. `is_draining` is set while the node is drained or shutting down.
+    pub fn of_node<M: StateMachine>(
+        handle: Handle<M>,
+        is_draining: Arc<AtomicBool>,
+        gateway: Gateway,
+        clock: Clock,
+    ) -> Self {
+        let timer = clock.clone();
+        let check = move |question| -> BoxFuture<Checked> {
+            let (handle, timer, is_draining) = (handle.clone(), timer.clone(), is_draining.clone());
+            Box::pin(async move {
+                let said = match timer.timeout(ANSWER_MAX, handle.status()).await {
+                    Some(Some(status)) => Said::Status(Box::new(status)),
+                    Some(None) => Said::Stopped,
+                    None => Said::Nothing,
+                };
+                let checks = checks(question, &said, is_draining.load(Ordering::Relaxed));
+                let result = checks.into_iter().try_for_each(|(_, result)| result);
+                Checked { result, has_stopped: said == Said::Stopped }
+            })
+        };
+        Self { ready: READY, check: Arc::new(check), gateway, clock }
     }
-}
 
-fn question(service: &str) -> Option<Question> {
-    match service {
-        LIVES => Some(Question::Lives),
-        _ => READY.contains(&service).then_some(Question::Ready),
-    }
-}
-
-impl<M: StateMachine> HealthService<M> {
     /// The readiness check for the HTTP API's health route.
     pub fn readiness(&self) -> Readiness {
-        let node = self.clone();
+        let check = self.check.clone();
         Arc::new(move || {
-            let node = node.clone();
-            Box::pin(async move {
-                let said = node.ask().await;
-                let checks = checks(Question::Ready, &said, node.is_draining.load(Ordering::Relaxed));
-                checks.into_iter().try_for_each(|(_, result)| result)
-            })
+            let checked = check(Question::Ready);
+            Box::pin(async move { checked.await.result })
         })
     }
 
-    async fn ask(&self) -> Said {
-        match self.clock.timeout(ANSWER_MAX, self.handle.status()).await {
-            Some(Some(status)) => Said::Status(Box::new(status)),
-            Some(None) => Said::Stopped,
-            None => Said::Nothing,
-        }
-    }
-
-    fn answer(&self, question: Question, said: &Said) -> ServingStatus {
-        let checks = checks(question, said, self.is_draining.load(Ordering::Relaxed));
-        match checks.iter().all(|(_, result)| result.is_ok()) {
-            true => ServingStatus::Serving,
-            false => ServingStatus::NotServing,
-        }
+    /// Returns the status of `service`, and whether the server has stopped.
+    async fn status(&self, service: &str) -> (ServingStatus, bool) {
+        let question = if service == LIVES { Question::Lives } else { Question::Ready };
+        let Checked { result, has_stopped } = (self.check)(question).await;
+        let status = if ![LIVES, CLUSTER].contains(&service) && !self.ready.contains(&service) {
+            ServingStatus::ServiceUnknown
+        } else if result.is_ok() && (service != CLUSTER || self.gateway.reaches_cluster().await.is_ok()) {
+            ServingStatus::Serving
+        } else {
+            ServingStatus::NotServing
+        };
+        (status, has_stopped)
     }
 }
 
 #[tonic::async_trait]
-impl<M: StateMachine> Health for HealthService<M> {
+impl Health for HealthService {
     async fn check(
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
-        let service = request.into_inner().service;
-        let question = question(&service).ok_or_else(|| {
-            Status::not_found(format!("unknown service {service:?}; use one of {READY:?} or {LIVES:?}"))
-        })?;
-        Ok(Response::new(HealthCheckResponse { status: self.answer(question, &self.ask().await).into() }))
+        let (service, ready) = (request.into_inner().service, self.ready);
+        match self.status(&service).await.0 {
+            ServingStatus::ServiceUnknown => Err(Status::not_found(format!(
+                "unknown service {service:?}; use one of {ready:?}, {CLUSTER:?} or {LIVES:?}"
+            ))),
+            status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
+        }
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
+    /// The protocol requires the call to stay open also for an unknown service.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (node, question) = (self.clone(), question(&request.into_inner().service));
+        let (server, service) = (self.clone(), request.into_inner().service);
         Ok(Response::new(Box::pin(async_stream::stream! {
             let mut last = None;
             loop {
-                let said = node.ask().await;
-                let now = match question {
-                    Some(question) => node.answer(question, &said),
-                    None => ServingStatus::ServiceUnknown, // the protocol requires the call to stay open
-                };
-                if last != Some(now) {
-                    last = Some(now);
-                    yield Ok(HealthCheckResponse { status: now.into() });
+                let (status, has_stopped) = server.status(&service).await;
+                if last.replace(status) != Some(status) {
+                    yield Ok(HealthCheckResponse { status: status.into() });
                 }
-                if said == Said::Stopped {
+                if has_stopped {
                     return;
                 }
-                node.clock.sleep(LOOK_EVERY).await;
+                server.clock.sleep(LOOK_EVERY).await;
             }
         })))
     }

@@ -35,7 +35,9 @@ pub(super) async fn plain(
     match streams {
         Some(streams) if shutdown.or(pin!(connection.is_direct())).await?.ok()? => {
             Some(Box::pin(async move {
-                shutdown.or(pin!(direct::serve(connection, streams, server.clock.clone()))).await;
+                shutdown
+                    .or(pin!(direct::serve(connection, streams, server.clock.clone(), server.unsent.clone())))
+                    .await;
             }))
         }
         _ => http(connection, server).await,
@@ -100,6 +102,10 @@ async fn http2(
             .keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .max_concurrent_streams(None)
+            // Cancelled and expired calls reset their streams, and h2 answers late frames of such a stream with another
+            // reset. Either limit would close the connection under its other calls, and open streams cost more anyway.
+            .max_pending_accept_reset_streams(usize::MAX)
+            .max_local_error_reset_streams(None)
             .max_header_list_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
     );

@@ -18,6 +18,7 @@ use super::limit::{Connection, ConnectionState, admit_peer};
 use super::traffic::{RECEIVED_BYTES, SENT_BYTES};
 use crate::service::access;
 use crate::service::streams::Replies;
+use crate::service::unsent::Unsent;
 use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::direct::{MESSAGES, Reader, Writer, expect_preface, keep_alive};
@@ -60,6 +61,7 @@ pub(super) async fn serve(
     mut connection: Connection,
     streams: Arc<dyn Streams>,
     clock: Clock,
+    unsent: Arc<Unsent>,
 ) -> io::Result<()> {
     let preface = expect_preface(&mut connection).await?;
     let (stream, state, mut handshake) = connection.into_parts();
@@ -79,10 +81,12 @@ pub(super) async fn serve(
     });
     let served = admitted.and_then(|()| streams.serve(requests.boxed(), caller));
     writer.push_answer(served.as_ref().err());
-    let Ok(mut replies) = served else {
+    let Ok(replies) = served else {
         poll_fn(|context| writer.poll_flush(context)).await?;
         return Ok(());
     };
+    let close = state.close.clone();
+    let mut replies = replies.map(move |frame| Ok(unsent.count(frame?, &close))).boxed();
     let mut idle = IdleTimer::new(clock, IDLE_MAX);
     let serving = poll_fn(|context| match poll_send_counted(&mut replies, &mut writer, context) {
         Poll::Ready(ended) => Poll::Ready(ended),

@@ -70,9 +70,14 @@ fn until(mut shutdown: Signal, body: Body) -> Body {
             let Some(frame) = frame else { return };
             yield frame;
         }
-        let mut trailers = HeaderMap::new();
-        yield Status::from(Problem::shutting_down()).add_header(&mut trailers).map(|()| Frame::trailers(trailers));
+        yield trailers(&Problem::shutting_down().into());
     }))
+}
+
+/// Returns the trailers that end a call with `status`.
+pub(super) fn trailers(status: &Status) -> Result<Frame<bytes::Bytes>, Status> {
+    let mut trailers = HeaderMap::new();
+    status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
 }
 
 /// Parses a `grpc-timeout` header: at most eight digits and a unit.

@@ -94,6 +94,8 @@ async fn run(
         .header_read_timeout(IDLE_MAX)
         .max_header_size(HEAD_BYTES_MAX as usize)
         .half_close(true)
+        // Otherwise hyper copies a body into its own buffer, where it no longer counts as unsent.
+        .writev(true)
         .serve_connection(TokioIo::new(stream), service_fn(|request| shared.call(request)));
     let mut is_closing = false;
     let ended = poll_fn(|context| {

@@ -18,7 +18,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::authenticator::Known;
 use super::handshake::Handshake;
@@ -110,7 +110,13 @@ impl ConnectionLimit {
         pending.last += 1;
         let (number, (close, closed)) = (pending.last, oneshot::channel());
         pending.connections.insert((Kind::New, number), close);
-        let state = ConnectionState { limit: self.clone(), number, known, permit: OnceLock::new() };
+        let state = ConnectionState {
+            limit: self.clone(),
+            number,
+            known,
+            permit: OnceLock::new(),
+            close: Arc::default(),
+        };
         Connection {
             stream,
             closed: Some(closed),
@@ -150,6 +156,8 @@ pub(super) struct ConnectionState {
     known: Known,
     /// A client's permit, which it holds until it disconnects.
     permit: OnceLock<OwnedSemaphorePermit>,
+    /// Notified to close the connection, because its client has stopped reading.
+    pub close: Arc<Notify>,
 }
 
 impl ConnectionState {

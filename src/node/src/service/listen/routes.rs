@@ -16,12 +16,14 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::NamedService;
 
+use super::counted::Counter;
 use super::grpc::{self, Calling};
 use super::guard::{Admission, Guarded, admit, unknown_method};
 use super::limit::ConnectionState;
 use super::shutdown::Shutdown;
 use crate::service::gateway::Problem;
 use crate::service::gateway::http::{HttpApi, is_wait};
+use crate::service::unsent::Unsent;
 use eraft_env::timers::Clock;
 
 /// The maximum size of a request's URL and headers. A scan's URL may hold two percent-encoded keys.
@@ -33,6 +35,8 @@ pub struct Routes {
     http: HttpApi,
     /// The interval and the timeout of HTTP/2 pings.
     pub(super) keepalive: (Duration, Duration),
+    /// The unsent responses, if a service checks their limit itself.
+    pub(super) unsent: Option<Arc<Unsent>>,
 }
 
 struct GrpcRoute {
@@ -43,7 +47,7 @@ struct GrpcRoute {
 
 impl Routes {
     pub(super) fn new(keepalive: (Duration, Duration)) -> Self {
-        Self { grpc: Vec::new(), http: HttpApi::default(), keepalive }
+        Self { grpc: Vec::new(), http: HttpApi::default(), keepalive, unsent: None }
     }
 
     /// Adds a server that tonic has generated. Such a server is always ready, and cheap to clone.
@@ -61,11 +65,17 @@ impl Routes {
     pub fn with_http(self, http: HttpApi) -> Self {
         Self { http, ..self }
     }
+
+    /// Counts the responses of all routes in `unsent`.
+    pub fn with_unsent(self, unsent: Arc<Unsent>) -> Self {
+        Self { unsent: Some(unsent), ..self }
+    }
 }
 
 /// The state that all connections of a server share.
 pub(super) struct Server {
     pub routes: Routes,
+    pub unsent: Arc<Unsent>,
     pub clock: Clock,
     pub shutdown: Arc<Shutdown>,
 }
@@ -106,6 +116,10 @@ impl Server {
         }
     }
 
+    fn counter(&self, connection: &ConnectionState) -> Counter {
+        Counter { unsent: self.unsent.clone(), close: connection.close.clone() }
+    }
+
     fn call_grpc(
         &self,
         mut request: Request<Incoming>,
@@ -118,7 +132,12 @@ impl Server {
             Ok(route)
         });
         match admitted {
-            Ok(route) => Either::Left(grpc::call(&route.call, request, &self.clock, &self.shutdown)),
+            Ok(route) => {
+                let (counter, is_typed) =
+                    (self.counter(connection), request.uri().path().starts_with(grpc::TYPED));
+                let response = grpc::call(&route.call, request, &self.clock, &self.shutdown);
+                Either::Left(response.map(move |response| counter.grpc(response, is_typed)))
+            }
             Err(status) => Either::Right(std::future::ready(status.into_http())),
         }
     }
@@ -132,6 +151,8 @@ impl Server {
     ) -> impl Future<Output = axum::response::Response> + Send + use<> {
         let shutdown = is_wait(&request).then(|| self.shutdown.signal());
         let response = self.routes.http.call(request, connection.caller(), &|| connection.admit());
+        let counter = self.counter(connection);
+        let response = response.map(move |response| counter.http(response));
         let Some(shutdown) = shutdown else { return Either::Left(response) };
         Either::Right(futures_util::future::select(Box::pin(response), shutdown).map(|ended| match ended {
             Either::Left((response, _)) => response,

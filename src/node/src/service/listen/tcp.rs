@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tonic::transport::server::TcpIncoming;
 
 use super::KEEPALIVE_INTERVAL;
@@ -22,6 +22,7 @@ use super::limit::{Connection, ConnectionLimit, admit_client, admit_operator, ad
 use super::routes::{Routes, Server};
 use super::shutdown::Trigger;
 use crate::service::node::NodeError;
+use crate::service::unsent::Unsent;
 use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::hello::HANDSHAKE_MAX;
@@ -94,18 +95,26 @@ pub async fn serve_router(
         .with_keepalive_interval(Some(TCP_KEEPALIVE_INTERVAL))
         .with_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
     let limit = ConnectionLimit::new(node, files_max);
-    let server = Arc::new(Server { routes, clock: clock.clone(), shutdown: Arc::default() });
+    let unsent = routes.unsent.clone().unwrap_or_else(|| Unsent::new(clock.clone()));
+    let server = Arc::new(Server { routes, unsent, clock: clock.clone(), shutdown: Arc::default() });
     let trigger = Trigger(server.shutdown.clone());
     let detections = match authenticator {
         None => {
             let accepted = accepted.map(|stream| stream.and_then(trusted));
-            let detect = move |accepted| connection::plain(accepted, streams.clone(), server.clone()).boxed();
+            let detect = move |accepted: Connection| {
+                (
+                    accepted.state().close.clone(),
+                    connection::plain(accepted, streams.clone(), server.clone()).boxed(),
+                )
+            };
             connections(accepted, limit, handshake_max, node, clock).map(detect).left_stream()
         }
         Some(authenticator) => {
             let accepted =
                 accepted.map(move |stream| stream.and_then(|stream| authenticated(&*authenticator, stream)));
-            let detect = move |accepted| connection::http(accepted, server.clone()).boxed();
+            let detect = move |accepted: Connection<_>| {
+                (accepted.state().close.clone(), connection::http(accepted, server.clone()).boxed())
+            };
             connections(accepted, limit, handshake_max, node, clock).map(detect).right_stream()
         }
     };
@@ -116,18 +125,18 @@ pub async fn serve_router(
 }
 
 /// Runs each connection in its own task, which holds a clone of `open`. A connection first detects its protocol, which
-/// yields the future that serves it.
+/// yields the future that serves it until it ends or is closed.
 async fn spawn_each(
-    detections: impl Stream<Item = BoxFuture<Option<BoxFuture<()>>>>,
+    detections: impl Stream<Item = (Arc<Notify>, BoxFuture<Option<BoxFuture<()>>>)>,
     open: mpsc::Sender<()>,
 ) {
     let mut detections = pin!(detections);
-    while let Some(detection) = detections.next().await {
+    while let Some((close, detection)) = detections.next().await {
         let open = open.clone();
         tokio::spawn(async move {
             let serving = detection.await;
             if let Some(serving) = serving {
-                serving.await;
+                futures_util::future::select(serving, pin!(close.notified())).await;
             }
             drop(open);
         });

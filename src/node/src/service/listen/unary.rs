@@ -1,15 +1,17 @@
-//! Decodes and encodes the typed API's single-key calls.
+//! Decodes and encodes the typed API's single-key calls and watches.
 //!
 //! tonic treats a unary call as two streams, each with an 8 KiB buffer and several header maps. For a small key that costs more
-//! than executing the call. All other calls, and all calls that use compression, are left to tonic.
+//! than executing the call. A watch would keep a buffer of the size of its last value. Scans, and all calls that use compression,
+//! are left to tonic.
 
 use std::convert::Infallible;
 use std::future::ready;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
+use futures_util::StreamExt as _;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
 use prost::Message;
@@ -19,7 +21,7 @@ use tonic::codegen::Service;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::server::NamedService;
 
-use super::grpc::{Calling, TYPED};
+use super::grpc::{Calling, TYPED, trailers};
 use crate::service::gateway::Gateway;
 use crate::service::gateway::grpc::KeyValueService;
 use eraft_env::BoxFuture;
@@ -36,7 +38,7 @@ pub struct TypedServer {
     message_bytes_max: usize,
 }
 
-/// A unary method of [`KeyValue`].
+/// A method of [`KeyValue`].
 type Method<Q, A> = for<'a> fn(
     &'a KeyValueService,
     tonic::Request<Q>,
@@ -55,6 +57,19 @@ impl TypedServer {
         Q: Message + Default + 'static,
         A: Message + 'static,
     {
+        self.serve(request, method, |answer| respond(&answer))
+    }
+
+    fn serve<Q, A>(
+        &self,
+        request: Request<Incoming>,
+        method: Method<Q, A>,
+        encode: fn(A) -> Response<Body>,
+    ) -> Calling
+    where
+        Q: Message + Default + 'static,
+        A: 'static,
+    {
         let (service, bytes_max) = (self.service.clone(), self.message_bytes_max);
         Box::pin(async move {
             let (head, body) = request.into_parts();
@@ -64,7 +79,7 @@ impl TypedServer {
                 }
                 Err(status) => Err(status),
             };
-            Ok(answer.map_or_else(Status::into_http, |answer| respond(answer.get_ref())))
+            Ok(answer.map_or_else(Status::into_http, |answer| encode(answer.into_inner())))
         })
     }
 }
@@ -89,6 +104,9 @@ impl Service<Request<Incoming>> for TypedServer {
             Some("Put") => self.unary(request, |service, request| service.put(request)),
             Some("Append") => self.unary(request, |service, request| service.append(request)),
             Some("Delete") => self.unary(request, |service, request| service.delete(request)),
+            Some("Watch") => {
+                self.serve(request, |service, request| service.watch(request), respond_with_stream)
+            }
             _ => self.generated.call(request),
         }
     }
@@ -125,24 +143,36 @@ where
 
 /// Returns the response of a successful call.
 fn respond(message: &impl Message) -> Response<Body> {
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+    response(Body::new(Full::new(frame(message)).with_trailers(ready(Some(Ok(trailers))))))
+}
+
+/// Returns the response of a watch, which ends only with an error.
+fn respond_with_stream(messages: <KeyValueService as KeyValue>::WatchStream) -> Response<Body> {
+    response(Body::new(StreamBody::new(messages.map(|message| match message {
+        Ok(message) => Ok(Frame::data(frame(&message))),
+        Err(status) => trailers(&status),
+    }))))
+}
+
+fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut output = Vec::with_capacity(PREFIX_BYTES + length);
     output.put_u8(0);
     output.put_u32(u32::try_from(length).expect("the size of a value is limited"));
     message.encode(&mut output).expect("a vector grows as needed");
+    output.into()
+}
 
-    let mut trailers = HeaderMap::with_capacity(1);
-    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-    let body = Full::new(Bytes::from(output)).with_trailers(ready(Some(Ok(trailers))));
-    let mut response = Response::new(Body::new(body));
+fn response(body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     response
 }
 
 #[cfg(test)]
 mod tests {
-    use http_body_util::StreamBody;
-    use hyper::body::Frame;
     use tonic::Code;
 
     use super::*;

@@ -14,6 +14,7 @@ use prost::Message as _;
 use crate::service::{Action, Refusal, Served, of_reply};
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_machine::kv::KvMachine;
+use eraft_machine::session::ExpiryQueue;
 use eraft_machine::shardkv::{
     BEHIND_ALL, CHUNK_LIMIT, Held, LIVE_START, NotServed, Pulled, SIZE_ONLY, ShardAnswer, ShardMachine,
     ShardQuery, ShardReply, TenureId,
@@ -155,6 +156,10 @@ impl Served for ShardMachine {
 
     fn user_prefix(&self, view: &dyn View, shard: Option<ShardId>) -> Result<Option<Vec<u8>>, ViewError> {
         shard.map_or(Ok(None), |shard| self.users_of(view, shard))
+    }
+
+    fn expiry_queues(&self, view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
+        ShardMachine::expiry_queues(self, view)
     }
 
     fn status_query() -> ShardQuery {

@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::oneshot;
 
 use super::worker::{MigrationOptions, Worker, ctrlers_client};
 use crate::replica::{Handle, Identity, Service};
 use crate::service::node::{Asked, Ctrlers, Node, NodeError, NodeOptions, serve_with};
 use eraft_base::types::{GroupId, NodeId};
+use eraft_client::Client;
 use eraft_env::Surroundings;
 use eraft_env::names::written;
 use eraft_env::observe::Observer;
+use eraft_env::timers::Clock;
 use eraft_machine::kv::KvLimits;
 use eraft_machine::shardkv::ShardMachine;
 use eraft_storage::{BoxFuture, Volume};
@@ -89,8 +93,20 @@ pub async fn serve_at(
     let ctrlers = Some(Ctrlers { addresses, client: client.clone() });
     let (data_lost, live) = (asked.data_lost, asked.live_migration.clone());
     let node = Node { machine, options: node, asked, volume, surroundings, observer, ctrlers, ready };
-    let work = |handle| -> BoxFuture<()> {
-        Box::pin(Worker::new(group, &identity, client, migration, around, handle, data_lost).with(live).run())
+    let work = |handle: Handle<ShardMachine>| -> BoxFuture<()> {
+        let following = follow_ctrlers(client.clone(), handle.clone(), around.clock.clone());
+        let worker = Worker::new(group, &identity, client, migration, around, handle, data_lost).with(live);
+        Box::pin(futures_util::future::join(following, worker.run()).map(drop))
     };
     serve_with(node, |handle| Some(work(handle)), shutdown).await
+}
+
+/// Follows the controllers' members, once the group has registered with them. Followers need their addresses too: they forward
+/// requests, and may become the leader.
+async fn follow_ctrlers(ctrlers: Arc<Client>, handle: Handle<ShardMachine>, clock: Clock) {
+    while handle.identities().of_cluster().id == 0 {
+        clock.sleep(Duration::from_millis(200)).await;
+    }
+    ctrlers.assign_cluster(handle.identities().of_cluster().id);
+    ctrlers.follow().await;
 }

@@ -19,7 +19,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -45,6 +45,7 @@ use rejection::Rejection;
 const OPENAPI: &str = include_str!("openapi.json");
 
 const HEALTH_PATH: &str = "/v1/health";
+const READY_PATH: &str = "/v1/ready";
 
 /// Returns the reason why the server should receive no traffic, if there is one.
 pub(crate) type Readiness = Arc<dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync>;
@@ -66,6 +67,7 @@ impl HttpApi {
     /// Creates the API of a server that others reach under the host name `advertised`, if it has one.
     pub fn new(gateway: Gateway, clock: Clock, advertised: Option<&str>, readiness: Readiness) -> Self {
         let hosts = Hosts::new(gateway.options().allowed_hosts.iter().map(String::as_str).chain(advertised));
+        let is_healthy = readiness.clone();
         let key = get(keys::get).put(keys::put).delete(keys::delete);
         // A wildcard does not match the empty key.
         let router = Router::new()
@@ -74,7 +76,8 @@ impl HttpApi {
             .route("/v1/kv/{*key}", key)
             .route("/v1/append/", post(keys::append))
             .route("/v1/append/{*key}", post(keys::append))
-            .route(HEALTH_PATH, get(move || health(readiness())))
+            .route(HEALTH_PATH, get(move || health(is_healthy())))
+            .route(READY_PATH, get(move |api| ready_for_requests(api, readiness())))
             .route("/v1/openapi.json", get(async || json(OPENAPI)))
             .method_not_allowed_fallback(async |method: Method| Rejection::wrong_method(&method))
             .fallback(async || Rejection::unknown_route())
@@ -108,7 +111,7 @@ impl HttpApi {
         if !caller.has_tls() {
             self.hosts.check(request)?;
         }
-        let is_probe = request.uri().path() == HEALTH_PATH;
+        let is_probe = matches!(request.uri().path(), HEALTH_PATH | READY_PATH);
         let roles: &[Role] = if is_probe {
             &[Role::Client, Role::Operator, Role::Peer]
         } else {
@@ -166,4 +169,13 @@ fn json(body: impl Into<axum::body::Body>) -> Response {
 async fn health(readiness: BoxFuture<Result<(), String>>) -> Result<Response, Problem> {
     readiness.await.map_err(|reason| Problem::new(Class::Unavailable, ErrorCode::NodeUnavailable, reason))?;
     Ok(json("{\"status\":\"ok\"}\n"))
+}
+
+/// Like [`health`], if the server also reaches its cluster.
+async fn ready_for_requests(
+    State(api): State<Arc<Api>>,
+    readiness: BoxFuture<Result<(), String>>,
+) -> Result<Response, Problem> {
+    let healthy = health(readiness).await?;
+    api.gateway.reaches_cluster().await.map(|()| healthy)
 }

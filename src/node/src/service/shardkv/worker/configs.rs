@@ -12,6 +12,7 @@ use super::Worker;
 use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
 use super::registration::Checked;
 use crate::replica::Decision;
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::ConfigNum;
 use eraft_client::{Found, Which};
 use eraft_env::buggify::Point;
@@ -79,7 +80,14 @@ impl Worker {
 
     /// Tells operators why the group does not follow the configs.
     fn tell_of_configs(&self, reason: &str) {
-        let words = format!("group {} cannot apply the controllers' next config: {reason}", self.group);
+        let cause = match ErrorCode::from_message(reason) {
+            Some(ErrorCode::WrongCluster) => {
+                "--ctrlers names another cluster, or the controllers have lost their data: "
+            }
+            _ => "",
+        };
+        let words =
+            format!("group {} cannot apply the controllers' next config: {cause}{reason}", self.group);
         self.tell(|topic| *topic == Topic::Configs, [(Topic::Configs, words)].into());
     }
 

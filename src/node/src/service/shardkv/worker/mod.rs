@@ -158,7 +158,9 @@ pub(super) fn ctrlers_client(
     surroundings: Surroundings,
 ) -> Client {
     let options = ClientOptions { nodes, deadline_ms: CTRLERS_DEADLINE_MS, ..client_options(identity) };
-    Client::new(options, surroundings, None)
+    let client = Client::new(options, surroundings, None);
+    client.assign_cluster(0);
+    client
 }
 
 impl Worker {

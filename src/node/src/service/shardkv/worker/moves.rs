@@ -214,7 +214,8 @@ impl Worker {
         source: Option<(GroupId, Addresses)>,
         turn: &mut Option<Turn>,
     ) -> Result<(), Failed> {
-        let from = source.map(|(group, addresses)| self.sources.of(group, addresses));
+        let cluster = self.handle.identities().of_cluster().id;
+        let from = source.map(|(group, addresses)| self.sources.of(cluster, group, addresses));
         let unknown = || "the source group's addresses are unknown".to_owned();
         match &task {
             Task::Pull { by, source, after } => {
@@ -248,8 +249,9 @@ impl Worker {
                 let clock = &self.surroundings.clock;
                 let (began, served) = (clock.now(), self.live.requests());
                 self.complete(&task, shard, None).await?;
-                if self.live.is_paced() && self.live.requests() != served {
-                    clock.sleep(self.live.pause_after(clock.now().since(began))).await;
+                let pause = self.live.pause_after(clock.now().since(began));
+                if !pause.is_zero() && self.live.requests() != served {
+                    clock.sleep(pause).await;
                 }
                 Ok(())
             }

@@ -87,6 +87,8 @@ pub(super) enum Turn {
 pub(super) struct Source {
     /// The options of a client for data that comes soon enough.
     options: ClientOptions,
+    /// The ID of this node's cluster.
+    cluster: u64,
     surroundings: Surroundings,
     client: Arc<Client>,
     state: Mutex<State>,
@@ -107,10 +109,17 @@ struct State {
 
 /// Connects to a source, with `attempt_ms` for an attempt and time for one at each node: any of them may be the only one that
 /// is left.
-fn connect(options: &ClientOptions, surroundings: &Surroundings, attempt_ms: u64) -> Arc<Client> {
+fn connect(
+    options: &ClientOptions,
+    cluster: u64,
+    surroundings: &Surroundings,
+    attempt_ms: u64,
+) -> Arc<Client> {
     let options =
         ClientOptions { deadline_ms: deadline_ms(options, attempt_ms), attempt_ms, ..options.clone() };
-    Arc::new(Client::new(options, surroundings.clone(), None))
+    let client = Client::new(options, surroundings.clone(), None);
+    client.assign_cluster(cluster);
+    Arc::new(client)
 }
 
 fn deadline_ms(options: &ClientOptions, attempt_ms: u64) -> u64 {
@@ -119,12 +128,12 @@ fn deadline_ms(options: &ClientOptions, attempt_ms: u64) -> u64 {
 }
 
 impl Source {
-    fn new(options: ClientOptions, surroundings: Surroundings) -> Self {
-        let client = connect(&options, &surroundings, options.attempt_ms);
+    fn new(options: ClientOptions, cluster: u64, surroundings: Surroundings) -> Self {
+        let client = connect(&options, cluster, &surroundings, options.attempt_ms);
         let limits = PullLimits { pairs_max: PullLimits::PAIRS_MAX, attempt_ms: options.attempt_ms };
         let state =
             Mutex::new(State { limits, silent_since: None, patient: None, small: None, client_requests: 0 });
-        Self { options, surroundings, client, state, turn: Arc::default() }
+        Self { options, cluster, surroundings, client, state, turn: Arc::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -143,7 +152,7 @@ impl Source {
 
     /// The client for small requests, which must not queue behind delayed data.
     pub fn for_small(&self) -> Arc<Client> {
-        let new = || connect(&self.options, &self.surroundings, self.options.attempt_ms);
+        let new = || connect(&self.options, self.cluster, &self.surroundings, self.options.attempt_ms);
         self.state().small.get_or_insert_with(new).clone()
     }
 
@@ -154,7 +163,7 @@ impl Source {
         if limits.attempt_ms == self.options.attempt_ms {
             return (self.client.clone(), limits);
         }
-        let new = || connect(&self.options, &self.surroundings, limits.attempt_ms);
+        let new = || connect(&self.options, self.cluster, &self.surroundings, limits.attempt_ms);
         (state.patient.get_or_insert_with(new).clone(), limits)
     }
 
@@ -226,16 +235,16 @@ impl Sources {
         Self { options, surroundings, known: Mutex::default() }
     }
 
-    /// The source `group`, which is at `addresses`.
-    pub fn of(&self, group: GroupId, addresses: Addresses) -> Arc<Source> {
+    /// The source `group` of the cluster with the ID `cluster`, which is at `addresses`.
+    pub fn of(&self, cluster: u64, group: GroupId, addresses: Addresses) -> Arc<Source> {
         if let Some((known, source)) = self.known.lock().expect("nothing panics here").get(&group)
-            && *known == addresses
+            && (known, source.cluster) == (&addresses, cluster)
         {
             return source.clone();
         }
         let nodes = named_members(&addresses, &self.surroundings.link);
         let options = ClientOptions { nodes, number: group.0, ..self.options.clone() };
-        let source = Arc::new(Source::new(options, self.surroundings.clone()));
+        let source = Arc::new(Source::new(options, cluster, self.surroundings.clone()));
         self.known.lock().expect("nothing panics here").insert(group, (addresses, source.clone()));
         source
     }

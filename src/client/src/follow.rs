@@ -1,0 +1,116 @@
+//! Keeps a long-lived client's addresses current while the client is idle.
+//!
+//! The client holds a long poll for the members of the only group, or for the controllers, which know the addresses of all other
+//! groups. The leader answers as soon as a member is added, so the client learns of a replacement before the old member stops.
+//! If no known address leads to the leader, the client asks its seed endpoints again.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::task::JoinHandle;
+
+use crate::cluster::Members;
+use crate::discover::{Expected, ask_all};
+use crate::group::{Context, Group, Request, Router as _};
+use crate::{Client, ClientOptions, Endpoints, Outcome, Topology};
+use eraft_env::BoxFuture;
+use eraft_proto::kv::{self as pb, done, request};
+
+/// The duration of a long poll. It also bounds the backoff after failed polls.
+const POLL: Duration = Duration::from_secs(5);
+
+/// The time that a poll has for finding the leader, and a seed for answering.
+const SEARCH: Duration = Duration::from_secs(2);
+
+/// The backoff between the attempts of one poll. Nobody waits for them, and every idle client makes them during an outage.
+const BACKOFF_MS: (u64, u64) = (250, 2_000);
+
+/// The pause after the first failed poll.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+/// The task that follows a client's cluster. Dropping this value stops it.
+pub(crate) struct Follower(JoinHandle<()>);
+
+impl Follower {
+    pub fn spawn(client: &Client, seeds: Endpoints) -> Self {
+        Self(eraft_env::spawn(follow(group_of(client), Some(seeds))))
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The methods for the clients that a node uses for its own work.
+#[doc(hidden)]
+impl Client {
+    /// Sets the ID of the node's cluster, which is 0 until its group has registered. The client no longer pins the first cluster
+    /// that answers, because a node that has once reached a wrong address could never recover from that.
+    pub fn assign_cluster(&self, cluster: u64) {
+        self.context.cluster.assign(cluster);
+    }
+
+    /// Returns a future that follows the members and never completes.
+    pub fn follow(&self) -> BoxFuture<()> {
+        Box::pin(follow(group_of(self), None))
+    }
+
+    /// The members that [`Self::follow`] has last heard of.
+    pub fn followed_members(&self) -> Members {
+        self.context.cluster.members().clone()
+    }
+}
+
+/// Returns the group to follow, with its own connections, because a long poll delays the detection of a dead connection.
+fn group_of(client: &Client) -> Group {
+    let own = client.one_group().0.context();
+    let options = ClientOptions { backoff_ms: BACKOFF_MS, ..own.options.clone() };
+    Group::configured(Context::of_cluster(
+        options,
+        own.surroundings.clone(),
+        own.cluster.clone(),
+        own.forwards,
+    ))
+}
+
+async fn follow(group: Group, seeds: Option<Endpoints>) {
+    let (context, mut known, mut pause) = (group.context(), Vec::new(), PAUSE_MIN);
+    loop {
+        // After a failure nothing is known, so the next leader answers immediately.
+        let poll = pb::Members { known: std::mem::take(&mut known), wait_ms: POLL.as_millis() as u64 };
+        let request = Request::new(request::Operation::Members(poll));
+        if let Outcome::Ok(pb::Done { result: Some(done::Result::Members(members)), .. }) =
+            group.send(&request, context.clock().now().after(POLL + SEARCH)).await
+        {
+            (known, pause) = (members.addresses, PAUSE_MIN);
+            *context.cluster.members() = Members { addresses: known.clone(), has_moved: group.has_moved() };
+            continue;
+        }
+        if let Some(seeds) = &seeds {
+            ask_seeds(&group, seeds).await;
+        }
+        context.clock().sleep(pause).await;
+        pause = POLL.min(2 * pause);
+    }
+}
+
+/// Learns the members that each seed reports. One answer is not enough, because a removed member reports old addresses.
+async fn ask_seeds(group: &Group, seeds: &Endpoints) {
+    let context = group.context();
+    let expected = Expected { name: &context.options.cluster_id, id: context.cluster.id() };
+    let seeds = seeds.dialable();
+    let asked: Vec<_> =
+        seeds.chunks(1).map(|seed| ask_all(seed, &context.surroundings, SEARCH, expected)).collect();
+    let mut addresses = Vec::new();
+    for found in join_all(asked).await.into_iter().flatten() {
+        let (Topology::Single(members) | Topology::Sharded(members)) = found.topology;
+        addresses.extend_from_slice(members.as_slice());
+    }
+    addresses.sort_unstable();
+    addresses.dedup();
+    if !addresses.is_empty() {
+        context.cluster.members().addresses = addresses;
+    }
+}
