@@ -1,7 +1,7 @@
-//! Moves one large shard under load, once frozen for its whole copy and once live, and prints both side by side.
+//! Moves one large shard, idle and under load, with a baseline and with this build, and prints both side by side.
 //!
-//! `SHARD_MB=1000 SECONDS_EACH=5 scripts/bench-shards live` runs it. The cluster has two groups of three nodes. Clients
-//! read and write the moving shard, and one other shard of each group.
+//! `BASELINE=/path/to/eraft SHARD_MB=200 scripts/bench-shards live` runs it. Without `BASELINE`, the baseline is this build
+//! with `--no-live-migration`. The cluster has two groups of three nodes.
 
 #[cfg(all(not(madsim), target_os = "linux"))]
 #[path = "../tests/common/mod.rs"]
@@ -36,11 +36,31 @@ mod bench {
     /// The group of each shard at the start. Shard 0 moves.
     const OWNERS: [u64; 3] = [100, 100, 101];
     const REPLICAS: u16 = 3;
-    const CLIENTS_PER_SHARD: usize = 4;
-    const KEYS_PER_CLIENT: usize = 250;
     const LOADED_VALUE_BYTES: usize = 10_000;
-    /// No operation and no migration takes this long unless something is broken.
-    const PATIENCE: Duration = Duration::from_secs(3600);
+    /// No operation takes this long unless something is broken. A move that does is reported with this duration.
+    const PATIENCE: Duration = Duration::from_secs(120);
+
+    /// The clients of the moving shard. Each overwrites and reads its own keys.
+    struct Load {
+        name: &'static str,
+        clients: usize,
+        keys: usize,
+        value_bytes: usize,
+        /// The time between two operations.
+        pause: Duration,
+    }
+
+    const LOADS: [Load; 3] = [
+        Load { name: "idle", clients: 1, keys: 1, value_bytes: 100, pause: Duration::from_millis(50) },
+        Load { name: "4 clients", clients: 4, keys: 250, value_bytes: 100, pause: Duration::ZERO },
+        Load {
+            name: "16 clients, 64 KiB",
+            clients: 16,
+            keys: 32,
+            value_bytes: 64 << 10,
+            pause: Duration::ZERO,
+        },
+    ];
 
     /// A cluster that `eraft up` runs.
     struct Cluster {
@@ -49,9 +69,12 @@ mod bench {
     }
 
     impl Cluster {
-        fn start(home: &Path, port: u16, is_live: bool) -> Self {
-            let given = std::env::var_os("ERAFT").map(|path| without_settings(Command::new(path)));
-            let mut command = given.unwrap_or_else(eraft);
+        fn start(home: &Path, is_baseline: bool) -> Self {
+            let (port, baseline) =
+                (free_ports(3 * REPLICAS), std::env::var_os("BASELINE").filter(|_| is_baseline));
+            let is_live = !is_baseline || baseline.is_some();
+            let given = baseline.or_else(|| std::env::var_os("ERAFT"));
+            let mut command = given.map_or_else(eraft, |path| without_settings(Command::new(path)));
             command.args(["up", "-o", "json", "--groups", "2", "--shards", &OWNERS.len().to_string()]);
             command.args(["--port-base", &port.to_string(), "--data"]).arg(home);
             command.env("ERAFT_NO_LIVE_MIGRATION", (!is_live).to_string());
@@ -77,7 +100,6 @@ mod bench {
 
         /// Waits until `is_reached` holds for the state of `shard` at a node of `group`, which is empty without a copy.
         async fn await_state(&self, group: u64, shard: u64, is_reached: fn(&str) -> bool) {
-            let begun = Instant::now();
             loop {
                 for address in self.addresses((group - 99) as u16) {
                     let Some(status) = status_at(address).await else { continue };
@@ -87,7 +109,6 @@ mod bench {
                         return;
                     }
                 }
-                assert!(begun.elapsed() < PATIENCE, "shard {shard} is stuck at group {group}");
                 sleep(Duration::from_millis(100)).await;
             }
         }
@@ -127,67 +148,27 @@ mod bench {
         }
     }
 
-    async fn work(client: Client, keys: Vec<Bytes>, meter: Arc<Meter>) {
+    async fn work(client: Client, number: usize, load: &Load, meter: Arc<Meter>) {
+        let keys: Vec<_> = keys(0, format!("client{number}")).take(load.keys).collect();
+        let value = Bytes::from(vec![7; load.value_bytes]);
         for (key, writes) in keys.iter().cycle().flat_map(|key| [(key, true), (key, false)]) {
             let begun = Instant::now();
             match writes {
-                true => client.put(key.clone(), vec![7; 100].into()).await.into_result().expect("a put"),
+                true => client.put(key.clone(), value.clone()).await.into_result().expect("a put"),
                 false => drop(client.get(key.clone()).await.into_result().expect("a get")),
             }
             meter.longest_us.fetch_max(begun.elapsed().as_micros() as u64, Relaxed);
             meter.operations.fetch_add(1, Relaxed);
+            if !load.pause.is_zero() {
+                sleep(load.pause).await;
+            }
         }
     }
 
-    /// Moves shard 0 under load, and returns the rows of the table.
-    async fn measure(
-        cluster: &Cluster,
-        (from, to): (u64, u64),
-        period: Duration,
-    ) -> Vec<(&'static str, f64)> {
-        let [moving, others] = [(); 2].map(|()| Arc::new(Meter::default()));
-        let mut clients = JoinSet::new();
-        for number in 0..OWNERS.len() * CLIENTS_PER_SHARD {
-            let shard = number % OWNERS.len();
-            let keys = keys(shard, format!("client{number}")).take(KEYS_PER_CLIENT).collect();
-            clients.spawn(work(cluster.client(), keys, if shard == 0 { &moving } else { &others }.clone()));
-        }
-        // The first period is for connections, sessions and the compaction of what was loaded.
-        let mut before = Default::default();
-        for _ in 0..2 {
-            sleep(period).await;
-            before = (moving.take(period), others.take(period));
-        }
-        let begun = Instant::now();
-        cluster.assign(0, to).await;
-        let took = begun.elapsed();
-        let (during, others_during) = (moving.take(took), others.take(took));
-        // Operations that have waited for the shard may end only now.
-        sleep(Duration::from_secs(1)).await;
-        let longest = during.1.max(moving.take(took).1);
-        assert!(clients.try_join_next().is_none(), "an operation failed");
-        drop(clients);
-        cluster.await_state(from, 0, str::is_empty).await;
-        vec![
-            ("duration, s", took.as_secs_f64()),
-            ("moving shard: longest operation before, ms", before.0.1),
-            ("moving shard: longest operation during, ms", longest),
-            ("moving shard: operations/s before", before.0.0),
-            ("moving shard: operations/s during", during.0),
-            ("other shards: longest operation during, ms", others_during.1),
-            ("other shards: operations/s before", before.1.0),
-            ("other shards: operations/s during", others_during.0),
-            ("other shards: during / before", others_during.0 / before.1.0),
-        ]
-    }
-
-    pub async fn run() {
-        let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
-        let (megabytes, seconds): (usize, usize) = (setting("SHARD_MB", 100), setting("SECONDS_EACH", 5));
-        let period = Duration::from_secs(seconds as u64);
-        let (home, port) = (tempfile::tempdir().expect("a temporary directory"), free_ports(3 * REPLICAS));
-
-        let cluster = Cluster::start(home.path(), port, false);
+    /// Fills shard 0 of a new cluster, moves it under `load`, and returns the rows of the table.
+    async fn measure(is_baseline: bool, load: &'static Load, megabytes: usize) -> [(&'static str, f64); 5] {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let cluster = Cluster::start(home.path(), is_baseline);
         for (shard, group) in (0..).zip(OWNERS) {
             cluster.assign(shard, group).await;
         }
@@ -196,13 +177,50 @@ mod bench {
         let puts = loaded.map(|key| client.put(key, vec![7; LOADED_VALUE_BYTES].into()));
         let puts = futures_util::stream::iter(puts).buffer_unordered(32);
         puts.for_each(async |put| put.into_result().expect("a put")).await;
-        let frozen = measure(&cluster, (100, 101), period).await;
-        drop(cluster);
-        let live = measure(&Cluster::start(home.path(), port, true), (101, 100), period).await;
 
-        println!("{:44} {:>10} {:>10}", format!("a shard of {megabytes} MB moves"), "frozen", "live");
-        for ((name, frozen), (_, live)) in frozen.into_iter().zip(live) {
-            println!("{name:44} {frozen:10.2} {live:10.2}");
+        let (meter, mut clients) = (Arc::new(Meter::default()), JoinSet::new());
+        for number in 0..load.clients {
+            clients.spawn(work(cluster.client(), number, load, meter.clone()));
+        }
+        // The first period is for connections, sessions and the compaction of what was loaded.
+        let (period, mut before) = (Duration::from_secs(2), Default::default());
+        for _ in 0..2 {
+            sleep(period).await;
+            before = meter.take(period);
+        }
+        let (begun, mut served) = (Instant::now(), PATIENCE);
+        let _ = tokio::time::timeout(PATIENCE, async {
+            cluster.assign(0, 101).await;
+            served = begun.elapsed();
+            cluster.await_state(100, 0, str::is_empty).await;
+        })
+        .await;
+        let deleted = begun.elapsed();
+        let during = meter.take(deleted);
+        // Operations that have waited for the shard may end only now.
+        sleep(Duration::from_secs(1)).await;
+        assert!(clients.try_join_next().is_none(), "an operation failed");
+        [
+            ("until served, s", served.as_secs_f64()),
+            ("until deleted, s", deleted.as_secs_f64()),
+            ("longest operation before, ms", before.1),
+            ("longest operation during, ms", during.1.max(meter.take(period).1)),
+            ("throughput, during / before", during.0 / before.0),
+        ]
+    }
+
+    pub async fn run() {
+        let megabytes =
+            std::env::var("SHARD_MB").map_or(200, |text| text.parse().expect("SHARD_MB is a number"));
+        let title = format!("a shard of {megabytes} MB moves");
+        println!("{title:50} {:>10} {:>10} {:>10}", "baseline", "this build", "ratio");
+        for load in &LOADS {
+            let (baseline, this) =
+                (measure(true, load, megabytes).await, measure(false, load, megabytes).await);
+            for ((name, baseline), (_, this)) in baseline.into_iter().zip(this) {
+                let name = format!("{}: {name}", load.name);
+                println!("{name:50} {baseline:10.2} {this:10.2} {:10.2}", this / baseline);
+            }
         }
     }
 }

@@ -114,8 +114,8 @@ pub(super) struct ServeShard {
     /// Rate limit for incoming shard migrations, in bytes per second across all shards [default: 64MiB].
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     pull_bytes_per_second_max: Option<usize>,
-    /// Share of the time, from 1 to 100, in which a shard migration copies or deletes data while clients are being served
-    /// [default: 25].
+    /// Share of the time, from 1 to 100, in which a shard migration copies or deletes data while clients are being served.
+    /// By default, a migration pauses only after steps that took more than 50 ms.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
     migration_duty_percent: Option<u32>,
     /// Disable live migration. A shard that this group sends or receives is then unavailable for its whole copy, and the
@@ -254,8 +254,11 @@ impl ServeShard {
         migration.look_ms = self.shard_poll.unwrap_or(migration.look_ms);
         migration.check().map_err(Failure::usage)?;
         let data_lost = self.data_lost;
-        let duty_percent = self.migration_duty_percent.unwrap_or(LiveMigration::DUTY_PERCENT);
-        let live_migration = LiveMigration::new(!self.no_live_migration, duty_percent).into();
+        let live_migration = match (self.no_live_migration, self.migration_duty_percent) {
+            (false, None) => LiveMigration::default(),
+            (is_disabled, duty_percent) => LiveMigration::new(!is_disabled, duty_percent.unwrap_or(100)),
+        };
+        let live_migration = live_migration.into();
         let serve_group = move |parts: NodeParts<ShardMachine>| {
             let NodeParts { options: node, asked, volume, surroundings, observer, ready, shutdown } = parts;
             let options = GroupOptions { node, limits, ctrlers, migration };

@@ -26,12 +26,16 @@ const LOG_VERSION_LIVE: u32 = 4;
 /// The longest pause between two steps of a paced migration. A step that took long was waiting, not working.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Without a duty cycle, a step that takes longer than this shows that the cluster has no idle capacity.
+const STEP_SLOW: Duration = Duration::from_millis(50);
+
 /// A node's settings and local state for live migration.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct LiveMigration {
     is_enabled: bool,
-    duty_percent: u32,
+    /// `None` paces a migration only while its steps are slow.
+    duty_percent: Option<u32>,
     /// The number of client requests that this node has served.
     requests: AtomicU64,
     /// Whether there is any throttle. It spares ordinary writes the lock.
@@ -51,24 +55,25 @@ struct Throttle {
 
 impl Default for LiveMigration {
     fn default() -> Self {
-        Self::new(true, Self::DUTY_PERCENT)
-    }
-}
-
-impl LiveMigration {
-    /// The default share of the time in which a migration works while clients are being served.
-    pub const DUTY_PERCENT: u32 = 25;
-
-    /// Creates the state of a node. Unless `is_enabled`, shards are frozen for their whole copy and nothing is paced.
-    pub fn new(is_enabled: bool, duty_percent: u32) -> Self {
         Self {
-            is_enabled,
-            duty_percent: if is_enabled { duty_percent.clamp(1, 100) } else { 100 },
+            is_enabled: true,
+            duty_percent: None,
             requests: AtomicU64::new(0),
             is_throttling: AtomicBool::new(false),
             throttles: Mutex::default(),
             released: Notify::new(),
         }
+    }
+}
+
+impl LiveMigration {
+    /// A duty cycle that leaves clients about four fifths of their throughput.
+    pub const DUTY_PERCENT: u32 = 25;
+
+    /// Creates the state of a node. Unless `is_enabled`, shards are frozen for their whole copy and nothing is paced.
+    pub fn new(is_enabled: bool, duty_percent: u32) -> Self {
+        let duty_percent = Some(if is_enabled { duty_percent.clamp(1, 100) } else { 100 });
+        Self { is_enabled, duty_percent, ..Self::default() }
     }
 
     /// Whether this node's group may start a live migration now.
@@ -83,12 +88,11 @@ impl LiveMigration {
 
     /// The pause after a migration step that `took` this long, while clients are being served.
     pub(super) fn pause_after(&self, took: Duration) -> Duration {
-        (took.saturating_mul(100 - self.duty_percent) / self.duty_percent).min(PAUSE_MAX)
-    }
-
-    /// Whether migrations are paced at all.
-    pub(super) fn is_paced(&self) -> bool {
-        self.duty_percent < 100
+        let pause = match self.duty_percent {
+            Some(duty) => took.saturating_mul(100 - duty) / duty,
+            None => took.saturating_sub(STEP_SLOW),
+        };
+        pause.min(PAUSE_MAX)
     }
 
     fn throttles(&self) -> MutexGuard<'_, BTreeMap<ShardId, Throttle>> {
@@ -204,5 +208,14 @@ mod tests {
         assert_eq!(LiveMigration::new(true, 25).pause_after(ms(5000)), PAUSE_MAX);
         assert_eq!(LiveMigration::new(true, 100).pause_after(ms(10)), ms(0));
         assert_eq!(LiveMigration::new(false, 25).pause_after(ms(10)), ms(0));
+    }
+
+    #[test]
+    fn default_pause_follows_only_slow_steps() {
+        let ms = Duration::from_millis;
+        assert_eq!(
+            [10, 50, 80].map(|took| LiveMigration::default().pause_after(ms(took))),
+            [0, 0, 30].map(ms)
+        );
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A copy converges if it takes changes out of the journal at least twice as fast as they are added. While it does not,
 //! the *pressure* rises by one level per window. The first level ends the pacing, and each further level halves the rate
-//! of writes that the source admits.
+//! of writes that the source admits. Levels that admit writes faster than half the measured rate of the copy are skipped.
+//! The journal counts a key once per round, so a copy would otherwise need a whole round for each of them.
 
 use std::time::Duration;
 
@@ -15,6 +16,10 @@ const WINDOW: Duration = Duration::from_millis(250);
 
 /// The interval between two writes at the first level that throttles them.
 const FIRST_INTERVAL_US: u32 = 250;
+
+/// The highest level that is reached by skipping others, at which the source admits one write in 16 ms. A copy that
+/// seems to need more may only have been interrupted.
+const LEVEL_SKIPPED_MAX: u32 = 8;
 
 /// At this level the source admits one write in eight seconds.
 const LEVEL_MAX: u32 = 17;
@@ -56,6 +61,13 @@ impl Convergence {
             now.since(since) >= WINDOW && live.sequence.saturating_sub(sequence) > self.copied / 2;
         if is_behind && !is_on_schedule {
             self.level = LEVEL_MAX.min(self.level + 1);
+            let needed_us = 2 * now.since(since).as_micros() / u128::from(self.copied.max(1));
+            // The first window includes pauses, so it does not measure the rate of the copy.
+            while (2..LEVEL_SKIPPED_MAX).contains(&self.level)
+                && u128::from(self.write_interval_us()) < needed_us
+            {
+                self.level += 1;
+            }
         }
         if is_behind || is_on_schedule {
             (self.since, self.copied) = ((now, live.sequence), 0);
@@ -97,12 +109,13 @@ mod tests {
     #[test]
     fn pressure_rises_only_while_changes_outpace_the_copy() {
         assert_eq!(levels(CopyPhase::Changes, 0, 50), [0; 5]);
-        assert_eq!(levels(CopyPhase::Changes, 0, 51), [1, 2, 3, 4, 5]);
+        // The copy takes 2.5 ms per key, and level 7 is the first that admits less than one write in 5 ms.
+        assert_eq!(levels(CopyPhase::Changes, 0, 51), [1, 7, 8, 9, 10]);
     }
 
     #[test]
     fn bulk_copy_is_under_pressure_only_after_twice_the_shard_or_repeated_overflows() {
-        assert_eq!(levels(CopyPhase::Bulk, 1, 1_000), [0, 0, 0, 1, 2]);
+        assert_eq!(levels(CopyPhase::Bulk, 1, 1_000), [0, 0, 0, 1, 7]);
         assert_eq!(levels(CopyPhase::Bulk, 3, 0), [4; 5]);
     }
 }

@@ -47,7 +47,8 @@ impl Worker {
             let is_cutover = next.phase() == CopyPhase::Cutover;
             let is_urgent = is_cutover || (live.is_frozen && next.phase() != CopyPhase::Bulk);
             let is_busy = std::mem::replace(&mut served, requests(&pull)) != served;
-            let is_paced = is_busy && self.live.is_paced() && convergence.may_pause() && !live.is_frozen;
+            let has_pause = !self.live.pause_after(clock.now().since(began)).is_zero();
+            let is_paced = is_busy && has_pause && convergence.may_pause() && !live.is_frozen;
             let lease = 4 * clock.now().since(began) + LEASE_SLACK;
             let wanted = Wanted {
                 after: encode_cursor(&next),
