@@ -1,8 +1,9 @@
 //! Tests of gateways whose cluster moves, is replaced or stops answering, and of clients that stall or cancel calls.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Stdio;
 
 use eraft::proto::api::WatchRequest;
 use eraft::proto::api::key_value_client::KeyValueClient;
@@ -18,10 +19,11 @@ use crate::support::{
 /// Replaces n1 of the one-member group on `port` by a new node on `new_port`, and returns that node.
 fn replace(service: &str, port: u16, new_port: u16, db: &Path) -> Server {
     let (old, new) = (addresses(port, 1), addresses(new_port, 1));
-    let mut node = eraft();
-    let (node, _) = Server::start(
-        node.args(["serve", service, "--join", &old, "--listen", &new, "--db"]).arg(db.join("new")),
-    );
+    let mut join = eraft();
+    join.args(["serve", service, "--join", &old, "--listen", &new, "--db"]).arg(db.join("new"));
+    // The node reports that it is ready only once it is a member.
+    let mut child = join.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let node = Server { out: BufReader::new(child.stdout.take().unwrap()), child };
     let replaced = run(eraft().args(["member", "replace", "1", &new, "--cluster", &old, "--timeout", "60s"]));
     assert_eq!(replaced.code, Some(0), "{replaced:?}");
     node
