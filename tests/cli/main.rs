@@ -20,6 +20,7 @@ mod deploy;
 mod endpoints;
 mod endurance;
 mod fencing;
+mod formats;
 mod gateway;
 mod gateway_faults;
 mod growing;
