@@ -26,7 +26,7 @@ fn says(node: &Value, words: &str) -> bool {
     node["notice"].as_str().is_some_and(|notice| notice.contains(words))
 }
 
-/// Once the group gave its own shards away, as the other cluster's configs said of theirs.
+/// The other cluster's configs must not make the group give its shards away.
 #[test]
 fn a_group_that_is_started_with_the_controllers_of_another_cluster_keeps_its_shards() {
     let directory = tempfile::tempdir().unwrap();
@@ -59,7 +59,7 @@ fn a_group_that_is_started_with_the_controllers_of_another_cluster_keeps_its_sha
     say(&group, &["get", "a"]).printed("kept");
 }
 
-/// Once clients could do nothing but wait, whatever the operator did next.
+/// The operator must be able to undo the join, so that clients are served again.
 #[test]
 fn a_group_that_joins_at_a_wrong_address_takes_nothing_away() {
     let directory = tempfile::tempdir().unwrap();
@@ -139,7 +139,7 @@ fn if_all_groups_leave_that_is_told_with_the_way_back() {
     say(&ctrler, &["get", "a", "--timeout", "30s"]).printed("kept");
 }
 
-/// Once the group served all of its shards as if nothing had ever been written.
+/// The group must not serve its shards as empty.
 #[test]
 fn a_group_without_its_disks_waits_for_them_or_for_its_operator() {
     let directory = tempfile::tempdir().unwrap();

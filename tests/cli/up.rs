@@ -287,7 +287,7 @@ fn each_node_gets_an_admin_port_if_that_is_wanted() {
     }
 }
 
-/// Once the group began anew and served its shards as if nothing had ever been written.
+/// The group must not bootstrap again and serve its shards as empty.
 #[test]
 fn a_group_whose_directory_is_gone_is_missed() {
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));

@@ -33,7 +33,7 @@ fn a_member_is_found_where_it_says_that_it_is() {
     wait_until(|| if applied(3) >= last { Ok(()) } else { Err((applied(3), last)) });
 }
 
-/// The two new nodes of the list once made a majority without the one that had the data.
+/// The two new nodes of the list must not form a majority without the one that has the data.
 #[test]
 fn a_group_of_one_with_a_list_of_three_stays_one_and_keeps_its_data() {
     let mut group = Group::new(3, Options::default());

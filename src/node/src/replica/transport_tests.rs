@@ -14,8 +14,8 @@ use eraft_env::timers::Clock;
 use eraft_raft::{Config, MemberRecord, Membership};
 use eraft_storage::memory::MemoryVolume;
 
-/// A node of an earlier version hangs up on a stream that it does not know. The next attempt once went to the address in the
-/// group's record, where no node answered, and the one after it was the first again: none was ever over gRPC.
+/// A node of an earlier version hangs up on a stream that it does not know. The next attempt must use gRPC at the same
+/// address, and not the address in the group's record.
 #[tokio::test]
 async fn a_member_of_an_earlier_version_is_reached_over_grpc() {
     let member = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

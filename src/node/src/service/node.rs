@@ -380,8 +380,7 @@ mod tests {
     use eraft_env::timers::Clock;
     use eraft_storage::memory::MemoryVolume;
 
-    /// Once a member whose stores had been removed took its place again as if it still held all that it had
-    /// acknowledged, and acknowledged writes were lost.
+    /// With its old ID, the member would count as holding the writes that it has acknowledged, and they could be lost.
     #[tokio::test]
     async fn a_directory_without_its_stores_gets_another_id() {
         let (id, volume) = (NodeId(1), MemoryVolume::default());
@@ -401,8 +400,7 @@ mod tests {
         assert!(second != first && start(4).await == second);
     }
 
-    /// Once such a member took its place again as if it still held all that it had acknowledged: its state had not reached
-    /// the disk yet, so its directory looked like that of a node that had never had a group.
+    /// Before its state reaches the disk, such a member's directory looks like that of a node that has never had a group.
     #[tokio::test]
     async fn a_directory_without_its_log_is_refused_even_if_its_state_is_empty() {
         let (id, volume) = (NodeId(1), MemoryVolume::default());

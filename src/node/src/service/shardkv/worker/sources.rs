@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(limits.pairs_max(), 0);
     }
 
-    /// Once it ended before the third node was asked, which may be the only one that has the data.
+    /// The last node that is asked may be the only one that has the data.
     #[test]
     fn there_is_time_for_an_attempt_at_each_node() {
         let nodes = (1..=5).map(|id| (NodeId(id), ([127, 0, 0, 1], 1).into())).collect();
