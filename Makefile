@@ -1,15 +1,16 @@
 # `make help` lists what there is.
 .DEFAULT_GOAL := help
 SIM_FLAGS := --config "build.rustflags=['--cfg','madsim']" --target-dir target/sim
-# Seeds of the bounded fuzz that is part of `make test`.
+# Seeds of the bounded fuzz that is part of `make test-all`.
 FUZZ_SEEDS ?= 0..200
-# The simulator's command. `make test` has built it with its tests.
+# The simulator's command in `make fuzz` and in `make test`. `make test-all` uses the one that it has built with its tests.
 SIM ?= cargo sim-release
+QUICK_SIM ?= cargo sim
 # The command that simulates the production build, and the seeds of each of its scenarios in `make fuzz`.
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
-.PHONY: help setup demo test fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
+.PHONY: help setup demo test test-all drills fuzz lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
 .PHONY: bench-failover bench-testbed adapters fuzz-production
 .PHONY: coverage mutations
 
@@ -19,12 +20,20 @@ help: ## show this list
 setup: ## install the build dependencies, or list the missing ones
 	@scripts/setup
 
-demo: setup ## catch a mutant in the simulator, then fail over a real cluster
+demo: setup ## find bugs in simulation, then fail over a real cluster
 	@scripts/demo
 
-test: setup ## run the production and simulation tests, and a short fuzz campaign with a determinism check
-	@AHEAD=sim scripts/timed "tests, real" scripts/cargo-tests real
+test: setup ## run the tests of every crate, a real cluster and a short simulation campaign
+	@scripts/timed "tests, quick" scripts/cargo-tests quick
+	@scripts/timed "short campaign" $(QUICK_SIM) fuzz scenarios/swarm/kv.toml scenarios/swarm/shardkv.toml --seeds 0..10 --check-determinism 10
+
+drills: setup ## run the directed simulation tests, or those whose names contain ONLY
+	@scripts/cargo-tests drills drills::$(ONLY)
+
+test-all: setup ## run `make test`, the long tests, the campaigns, the mutants, and the installation and deployment checks
+	@AHEAD=sim scripts/timed "tests, long" scripts/cargo-tests long
 	@scripts/timed "tests, simulated" scripts/cargo-tests sim
+	@$(MAKE) --no-print-directory test QUICK_SIM=target/sim/release/eraft-sim
 	@scripts/timed "fuzz, determinism" $(MAKE) --no-print-directory fuzz SIM=target/sim/release/eraft-sim PRODUCTION=target/debug/eraft-sim-production
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@scripts/timed "install, quick" scripts/install-check quick
@@ -45,12 +54,8 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios and the production b
 	$(SIM) fuzz scenarios/swarm/shard_members.toml --seeds 0..30 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/fencing.toml --seeds 0..400 --check-determinism 5
 	$(SIM) fuzz scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
-	$(SIM) fuzz scenarios/swarm/admission_drills.toml scenarios/swarm/member_drills.toml scenarios/swarm/identity_drills.toml --seeds 0..60 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..200 --check-determinism 4
 	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..40 --check-determinism 1
-	$(SIM) fuzz scenarios/swarm/runbooks.toml --seeds 0..144 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/replica_requests.toml scenarios/swarm/replica_status.toml scenarios/swarm/replica_storage.toml --seeds 0..60 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/replica_snapshots.toml scenarios/swarm/replica_throttle.toml scenarios/swarm/replica_protocol.toml --seeds 0..60 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..24
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6
@@ -61,8 +66,6 @@ fuzz: ## run a bounded fuzz campaign on the swarm scenarios and the production b
 	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/client_contract.toml --seeds 0..80 --check-determinism 2
-	$(SIM) fuzz scenarios/swarm/machine_contract.toml --seeds 0..200 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/departed.toml --seeds 0..20 --check-determinism 1
 	$(SIM) core --seconds 20
 	$(SIM) core --machine shard --seconds 20

@@ -179,6 +179,7 @@ impl Arguments {
         let shard = self.shard.unwrap_or(Shard { part: 1, parts: 1 });
         let sources: Vec<Source> =
             self.scenarios.iter().map(|path| read_scenario(path)).collect::<Result<_, _>>()?;
+        let sources = super::drills::without_drills(sources)?;
         check_names(&sources)?;
         let mut campaign = Campaign {
             sources,

@@ -6,6 +6,7 @@ mod ci;
 mod core;
 mod corpus;
 mod diff;
+mod drills;
 mod explain;
 mod finding;
 mod forever;

@@ -634,8 +634,8 @@ mod tests {
             include_str!("../observer/calls/writes.rs"),
             "writes_reject_outcomes_that_contradict_the_log",
         ),
-        (CLIENT_CONTRACT, include_str!("../../tests/scenarios.rs"), "contract_drills_catch_mutants"),
-        (MACHINE_CONTRACT, include_str!("../../tests/scenarios.rs"), "contract_drills_catch_mutants"),
+        (CLIENT_CONTRACT, include_str!("../../tests/simulator/drills.rs"), "contract_drills_catch_mutants"),
+        (MACHINE_CONTRACT, include_str!("../../tests/simulator/drills.rs"), "contract_drills_catch_mutants"),
         (API_READ, include_str!("../observer/calls/versions.rs"), "check_scan_rejects_wrong_pages"),
         (API_REFUSAL, include_str!("../world/api/refusals.rs"), "failed_call_rejects_errors_without_a_cause"),
         (
@@ -643,9 +643,13 @@ mod tests {
             include_str!("../observer/calls/mod.rs"),
             "check_status_rejects_sizes_that_the_log_does_not_add_up_to",
         ),
-        (SCRIPT, include_str!("../../tests/script.rs"), "every_claim_can_fail"),
+        (SCRIPT, include_str!("../../tests/simulator/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.
-        ("sim.panic", include_str!("../../tests/determinism.rs"), "a_thread_is_refused_and_located"),
+        (
+            "sim.panic",
+            include_str!("../../tests/simulator/determinism.rs"),
+            "a_thread_is_refused_and_located",
+        ),
     ];
 
     /// A simulated cluster is checked only by the oracles in `ORACLES`.

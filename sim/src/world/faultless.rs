@@ -8,6 +8,7 @@ use eraft::env::link::{Channel, Frames, Hook, Link, Route};
 use eraft::types::NodeId;
 
 /// Returns a link that connects everybody.
+#[cfg(any(test, feature = "drills"))]
 pub(super) fn link() -> Link {
     Link(Arc::new(Faultless { connects_peers: true }))
 }

@@ -157,6 +157,21 @@ pub(super) fn of(action: &Action) -> Injection {
             // A running node reads its clock constantly, so the jump always has an effect.
             !running.is_empty()
         }),
+        // The fault is not delivered, so the run is not reported as having checked it.
+        #[cfg(not(any(test, feature = "drills")))]
+        Action::ReplicaRequests
+        | Action::ReplicaStatus
+        | Action::ReplicaStorage
+        | Action::ReplicaSnapshots
+        | Action::ReplicaThrottle
+        | Action::ReplicaProtocol
+        | Action::ClientContract
+        | Action::ClientCommands
+        | Action::OpsAdmissionDrills
+        | Action::OpsMemberDrills
+        | Action::OpsIdentityDrills
+        | Action::OpsRunbook => Injection::new(),
+        #[cfg(any(test, feature = "drills"))]
         Action::ReplicaRequests
         | Action::ReplicaStatus
         | Action::ReplicaStorage
@@ -175,6 +190,7 @@ pub(super) fn of(action: &Action) -> Injection {
         Action::ClientApi { .. } | Action::ClientApplication => Injection::new()
             .operator(|world, fault, hit| Box::pin(async move { world.switch_to_api(fault.kind(), &hit) })),
         // The drills run at the end, so they need no time during the faults.
+        #[cfg(any(test, feature = "drills"))]
         Action::ClientContract | Action::ClientCommands => Injection::once(|_, _| true),
         Action::OpsTransfer => Injection::new()
             .operator(|world, _, hit| Box::pin(async move { world.transfer_leadership(&hit).await })),
@@ -182,6 +198,7 @@ pub(super) fn of(action: &Action) -> Injection {
             .operator(|world, fault, _| Box::pin(async move { world.change_members(&fault).await })),
         Action::OpsRecover => Injection::new()
             .operator(|world, fault, hit| Box::pin(async move { world.recover(&fault, &hit) })),
+        #[cfg(any(test, feature = "drills"))]
         Action::OpsAdmissionDrills | Action::OpsMemberDrills | Action::OpsIdentityDrills => Injection::new()
             .follow_up(|world, fault, _| {
                 Box::pin(async move { world.start_membership_drills(fault.kind()) })
@@ -204,11 +221,9 @@ pub(super) fn of(action: &Action) -> Injection {
         | Action::OpsCompare
         | Action::OpsOldDisk
         | Action::OpsBadStart
-        | Action::OpsRunbook
-        | Action::OpsReplace => Injection::new().operator(|world, fault, hit| {
-            world.administer(&fault, &hit);
-            Box::pin(std::future::ready(()))
-        }),
+        | Action::OpsReplace => Injection::administered(),
+        #[cfg(any(test, feature = "drills"))]
+        Action::OpsRunbook => Injection::administered(),
         Action::OpsDataLost => Injection::once(|world, fired| world.lose_group(&fired.fault.id, &fired.hit))
             .undo(|world, fired| world.declare_data_lost(&fired.fault.id)),
         // `World::fault` sends the command that the catalogue entry chooses.
@@ -308,6 +323,14 @@ impl Injection {
         degrade: impl Fn(&mut LinkConfig) + Send + 'static,
     ) -> Self {
         Self::counted_by(Counter::Net(counter)).condition(Condition::Link(Box::new(degrade)))
+    }
+
+    /// An administrative operation; see `admin`.
+    fn administered() -> Self {
+        Self::new().operator(|world, fault, hit| {
+            world.administer(&fault, &hit);
+            Box::pin(std::future::ready(()))
+        })
     }
 
     /// Creates an injection that restarts the targets with an operator error.

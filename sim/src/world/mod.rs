@@ -6,6 +6,7 @@
 mod admin;
 mod api;
 mod clients;
+#[cfg(any(test, feature = "drills"))]
 mod contracts;
 mod decisions;
 mod disk_usage;
@@ -17,6 +18,7 @@ mod idle;
 mod injection;
 mod judge;
 mod members;
+#[cfg(any(test, feature = "drills"))]
 mod membership;
 mod mistakes;
 mod nodes;
@@ -26,6 +28,7 @@ mod other_cluster;
 mod outsiders;
 mod phases;
 mod recovery;
+#[cfg(any(test, feature = "drills"))]
 mod replica_drills;
 mod script;
 mod settle;
@@ -116,7 +119,9 @@ pub struct World {
     steward: Mutex<Option<ops::Steward>>,
     admin: admin::Admin,
     recovery: Mutex<Option<recovery::Recovery>>,
+    #[cfg(any(test, feature = "drills"))]
     membership_drills: membership::MembershipDrills,
+    #[cfg(any(test, feature = "drills"))]
     replica_drills: replica_drills::ReplicaDrills,
     gateways: gateway::Gateways,
 }
@@ -247,7 +252,9 @@ impl World {
             steward: Mutex::default(),
             admin: admin::Admin::new(&request.plan, backups),
             recovery: Mutex::default(),
+            #[cfg(any(test, feature = "drills"))]
             membership_drills: membership::MembershipDrills::default(),
+            #[cfg(any(test, feature = "drills"))]
             replica_drills: Default::default(),
             gateways: gateway::Gateways::default(),
             plan: request.plan.clone(),

@@ -113,12 +113,15 @@ async fn phases(world: Arc<World>) -> Option<Duration> {
     world.run_drills(&healthy.concat()).await;
     steward.abort();
     world.check_old_members().await;
+    #[cfg(any(test, feature = "drills"))]
     world.await_membership_drills().await;
     no_leak(&world, &healthy.concat()).await;
     world.check_idle(&healthy.concat()).await;
     world.check_stored_states();
+    #[cfg(any(test, feature = "drills"))]
     world.finish_replica_drills().await;
     world.check_disk_usage();
+    #[cfg(any(test, feature = "drills"))]
     world.run_contract_drills().await;
     world.watcher.note("world", "phase", "over");
     leader_after

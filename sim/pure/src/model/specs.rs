@@ -1,4 +1,4 @@
-//! The list of models, cheapest first, with bounds small enough for `make test`.
+//! The list of models, cheapest first, with bounds small enough for `make test-all`.
 
 use eraft_base::mutants::Mutants;
 

@@ -5,6 +5,7 @@
 //! covers the other replicas.
 
 pub(crate) mod application;
+#[cfg(any(test, feature = "drills"))]
 pub(crate) mod ctrlers;
 mod machine;
 

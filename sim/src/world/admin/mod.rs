@@ -18,6 +18,7 @@ mod isolated;
 mod journal;
 mod process;
 mod restore;
+#[cfg(any(test, feature = "drills"))]
 mod runbooks;
 mod settings;
 mod shutdown;
@@ -122,6 +123,7 @@ impl World {
                 FaultKind::OpsInspect => Box::pin(self.clone().inspect_cluster(order)),
                 FaultKind::OpsOldDisk => Box::pin(self.clone().restore_old_disk(order)),
                 FaultKind::OpsReplace => Box::pin(self.clone().replace_member_disk(order)),
+                #[cfg(any(test, feature = "drills"))]
                 FaultKind::OpsRunbook => Box::pin(self.clone().follow_runbook(order)),
                 FaultKind::OpsSettings => Box::pin(self.clone().change_settings(order)),
                 FaultKind::OpsShutdown => Box::pin(self.clone().shut_down_for_a_while(order)),

@@ -1,8 +1,7 @@
 //! `replay`, `shrink` and `explain` with the artifacts of the pure schedulers and the model checker.
 #![cfg(madsim)]
 
-#[path = "../../checker/tests/common/browser.rs"]
-mod browser;
+use crate::browser;
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,4 @@
 //! Tests of the configuration service from end to end: three controllers in one process on loopback, in memory.
-#![cfg(not(madsim))]
-
-mod common;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use common::{free_addresses, surroundings};
+use crate::common::{free_addresses, surroundings};
 use eraft::client::{Client, ClientOptions, ConfigCache, Found, Outcome, Which};
 use eraft::machine::ctrler::{Config, CtrlerMachine};
 use eraft::process::serve_in_memory;

@@ -1,4 +1,4 @@
-//! The committed table of the exam (`sim/mutants.toml`) says of each planted bug what the catalogue does.
+//! The committed results of mutation testing (`sim/mutants.toml`) agree with the catalogue of mutants.
 
 use std::path::Path;
 

@@ -1,6 +1,5 @@
 //! Checks the message of the simulator's binary if it was built without the simulator. Its main file has no other
 //! dependencies then, so it is compiled alone.
-#![cfg(not(madsim))]
 
 use std::path::Path;
 use std::process::Command;

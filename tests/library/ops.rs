@@ -1,5 +1,4 @@
 //! Runs cluster operations through the library, without the `eraft` command.
-#![cfg(not(madsim))]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Rules that the compiler does not check: the layering of modules within a crate, and constructs that break replay.
 //!
 //! Each rule states its reason. The rules ignore comments and test modules.
-#![cfg(not(madsim))]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -147,7 +146,7 @@ const CHECKER_LAYERS: Layers = &[
 /// The position of a module in `layers`.
 fn place_of(layers: Layers, name: &str) -> usize {
     let place = layers.concat().iter().position(|listed| *listed == name);
-    place.unwrap_or_else(|| panic!("`{name}` has no layer; give it a place in tests/tidy.rs"))
+    place.unwrap_or_else(|| panic!("`{name}` has no layer; give it a place in tests/library/tidy.rs"))
 }
 
 /// The path of the module in a file below a `src/`.
@@ -212,7 +211,7 @@ fn no_layer_knows_those_that_rest_on_it() {
     }
     assert!(
         found.is_empty(),
-        "code uses a module that is listed after its own in tests/tidy.rs\n{}",
+        "code uses a module that is listed after its own in tests/library/tidy.rs\n{}",
         found.join("\n")
     );
 }
@@ -408,15 +407,20 @@ fn pages_name_and_link_to_files_that_exist() {
 /// A campaign or a test file that no list names is never run.
 #[test]
 fn every_swarm_and_every_test_of_a_command_is_run() {
+    let read = |file: &str| fs::read_to_string(root().join(file)).expect("a file");
+    let drills = read("sim/tests/simulator/drills.rs");
     for (folder, list, before, after) in [
         ("scenarios/swarm", "Makefile", "scenarios/swarm/", ".toml"),
         ("tests/cli", "tests/cli/main.rs", "mod ", ";"),
+        ("tests/library", "tests/library/main.rs", "mod ", ";"),
+        ("sim/tests/simulator", "sim/tests/simulator/main.rs", "mod ", ";"),
     ] {
-        let text = fs::read_to_string(root().join(list)).expect("a file");
+        let text = read(list);
         for entry in fs::read_dir(root().join(folder)).expect("the folder is there") {
             let path = entry.expect("an entry").path();
             let name = path.file_stem().expect("a name").to_string_lossy();
-            let is_named = text.contains(&format!("{before}{name}{after}"));
+            let is_named = text.contains(&format!("{before}{name}{after}"))
+                || drills.contains(&format!("\"{name}{after}\""));
             assert!(is_named || name == "main", "{list} does not name {}", path.display());
         }
     }

@@ -91,7 +91,9 @@ fn a_fault_without_an_effect_is_not_delivered_by_another_one_of_its_kind() {
 
 #[test]
 fn a_swarm_passes_and_repeats() {
-    for source in sources("swarm") {
+    let is_drill =
+        |source: &Source| crate::drills::SCENARIOS.iter().any(|drill| source.file.ends_with(drill));
+    for source in sources("swarm").into_iter().filter(|source| !is_drill(source)) {
         for seed in 0..2 {
             let request = source.request(seed, None);
             let once =
@@ -131,21 +133,4 @@ fn a_lost_wakeup_is_noticed_although_time_goes_on() {
     let violation = outcome.violation.expect("somebody waits for ever");
     assert_eq!(violation.oracle, "sim.no_lost_wakeup");
     assert!(violation.message.contains("after its deadline"), "{}", violation.message);
-}
-
-#[test]
-fn contract_drills_catch_mutants() {
-    let cases = [
-        ("client_contract.toml", "members.client_keeps_list", "contract.client"),
-        ("machine_contract.toml", "kv.no_dedup", "contract.machines"),
-    ];
-    for (file, mutant, oracle) in cases {
-        let source =
-            sources("swarm").into_iter().find(|source| source.file.ends_with(file)).expect("it is there");
-        let outcome = run(eraft_sim::world::run, &source.request(0, Some(mutant)), &RunOptions::default());
-        assert_eq!(
-            outcome.expect("no internal error").violation.expect("the mutant is caught").oracle,
-            oracle
-        );
-    }
 }

@@ -4,8 +4,7 @@
 //! `browser.rs` says what happens where there is no browser.
 #![cfg(madsim)]
 
-#[path = "../../checker/tests/common/browser.rs"]
-mod browser;
+use crate::browser;
 
 use std::fs::File;
 use std::io::BufReader;

@@ -3,7 +3,6 @@
 //! Two methods need no privileges. A limit on the size of files makes a write stop halfway. A link to `/dev/full`, in
 //! the place of LevelDB's next log, makes that log fail. The limit applies to the whole process, so these tests run one
 //! at a time.
-#![cfg(not(madsim))]
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! Tests of a process that is killed while it writes, and of a second process on the same directory. Real builds only.
 //!
 //! The killed process is this test binary itself, which runs [`child`] alone when [`DIRECTORY`] is set.
-#![cfg(not(madsim))]
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -53,7 +52,7 @@ async fn child() {
 
 fn start_child(directory: &Path, first: u64) -> Child {
     Command::new(std::env::current_exe().expect("this binary"))
-        .args(["--exact", "child", "--nocapture", "--test-threads", "1"])
+        .args(["--exact", "storage_process::child", "--nocapture", "--test-threads", "1"])
         .env(DIRECTORY, directory)
         .env(FIRST, first.to_string())
         .stdout(Stdio::piped())

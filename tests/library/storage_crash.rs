@@ -1,6 +1,5 @@
 //! Tests every crash point and every damage that can be simulated on a store's files. A store that opens afterwards
 //! holds every completed write. Otherwise the error says which file is damaged and where. Real builds only.
-#![cfg(not(madsim))]
 
 use std::fs;
 use std::ops::Range;

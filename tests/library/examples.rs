@@ -1,11 +1,10 @@
 //! Runs the examples. Each checks by itself what it shows.
-#![cfg(not(madsim))]
 
-#[path = "../examples/client.rs"]
+#[path = "../../examples/client.rs"]
 mod client;
-#[path = "../checker/examples/http.rs"]
+#[path = "../../checker/examples/http.rs"]
 mod http;
-#[path = "../examples/own_machine.rs"]
+#[path = "../../examples/own_machine.rs"]
 mod own_machine;
 
 #[test]

@@ -1,0 +1,21 @@
+//! Tests of the simulator. They share a binary, because each one costs a link of the whole simulator.
+
+#[cfg(madsim)]
+#[path = "../../../checker/tests/common/browser.rs"]
+mod browser;
+mod cli;
+mod core_mutants;
+mod determinism;
+mod disk;
+mod drills;
+mod explain;
+mod findings;
+mod health;
+mod model;
+mod mutation_results;
+mod net;
+mod ops;
+mod scenarios;
+mod script;
+mod shards;
+mod shrink;
