@@ -49,7 +49,7 @@ fn gateway_never_uses_a_same_named_cluster_at_its_members_address() {
     call(port + 1, "GET /v1/health", &[], "").is(200, "{\"status\":\"ok\"}\n");
     assert_eq!([read.reply().status, write.reply().status], [503; 2]);
     other.run(&["get", "a"]).printed("other");
-    run(gateway(port + 2, port).args(["--cluster-id", &id])).failed(3, &["cluster mismatch"]);
+    run(gateway(port + 2, port).args(["--cluster-id", &id])).failed(1, &["cluster mismatch"]);
     drop(other);
 
     let _own = Single::start_at(&db.path().join("own"), port);
