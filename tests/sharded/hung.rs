@@ -19,9 +19,10 @@ const STRANGER: u64 = 9;
 const SOON: Duration = Duration::from_secs(10);
 /// The time for which the controllers are down.
 const DOWN: Duration = Duration::from_secs(5);
-/// The most connections that one worker makes meanwhile. It pauses between attempts, from 5 to 250 ms within a call and
-/// from 50 ms to 2 s between calls, and an attempt may connect twice.
-const CONNECTIONS_MAX: u64 = 150;
+/// The most connections that a group makes meanwhile. Its worker pauses between attempts, from 5 to 250 ms within a call and
+/// from 50 ms to 2 s between calls, and an attempt may connect twice. Each of its three nodes also polls for the
+/// controllers' members, with pauses from 250 ms to 2 s.
+const CONNECTIONS_MAX: u64 = 150 + 3 * 30;
 
 /// Accepts connections and counts them. Never answers on them if `keeps`, and otherwise closes each at once.
 fn listen(at: SocketAddr, keeps: bool) -> (SocketAddr, Arc<AtomicU64>) {
