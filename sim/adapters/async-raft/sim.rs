@@ -1,4 +1,5 @@
-//! Registers that are replicated with async-raft, over TCP and with a log on disk.
+//! Registers that are replicated with async-raft, over TCP and with a log on disk. The test `members` also
+//! compacts the log, and adds and removes voters.
 
 #[path = "../common/journal.rs"]
 mod journal;
@@ -15,9 +16,9 @@ use async_raft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, ClientWriteRequest, InstallSnapshotRequest,
     InstallSnapshotResponse, VoteRequest, VoteResponse,
 };
-use async_raft::{AppData, AppDataResponse, Config, RaftNetwork};
+use async_raft::{AppData, AppDataResponse, Config, RaftNetwork, SnapshotPolicy};
 use eraft_testbed::workloads::{RegisterOp, RegisterRet, Registers};
-use eraft_testbed::{Client, Error, Node, NodeId, RequestId, Sim, Tokio};
+use eraft_testbed::{Client, Error, Node, NodeId, RequestId, Sim, Tokio, oracles};
 use rpc::{PORT, Pool, json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,7 @@ impl AppDataResponse for Written {}
 enum Request {
     AppendEntries(AppendEntriesRequest<Write>),
     Vote(VoteRequest),
+    InstallSnapshot(InstallSnapshotRequest),
     Client(RequestId, RegisterOp),
 }
 
@@ -67,10 +69,10 @@ impl RaftNetwork<Write> for Network {
 
     async fn install_snapshot(
         &self,
-        _: NodeId,
-        _: InstallSnapshotRequest,
+        target: NodeId,
+        rpc: InstallSnapshotRequest,
     ) -> anyhow::Result<InstallSnapshotResponse> {
-        anyhow::bail!("the log is too short for snapshots")
+        self.call(target, Request::InstallSnapshot(rpc)).await
     }
 }
 
@@ -78,6 +80,7 @@ async fn handle(raft: Raft, store: Arc<Store>, request: Request) -> serde_json::
     match request {
         Request::AppendEntries(rpc) => json(raft.append_entries(rpc).await.ok()),
         Request::Vote(rpc) => json(raft.vote(rpc).await.ok()),
+        Request::InstallSnapshot(rpc) => json(raft.install_snapshot(rpc).await.ok()),
         Request::Client(_, op @ RegisterOp::Read { .. }) => {
             json(raft.client_read().await.ok().map(|()| store.read(&op)))
         }
@@ -87,15 +90,32 @@ async fn handle(raft: Raft, store: Arc<Store>, request: Request) -> serde_json::
     }
 }
 
+/// Performs the actions `add` and `remove`. A change fails, harmlessly, unless the node leads and no other is in progress.
+async fn change_members(node: Node, raft: Raft) {
+    loop {
+        let (name, subject) = node.next_action().await;
+        let mut voters = raft.metrics().borrow().membership_config.members.clone();
+        if if name == "add" { voters.insert(subject) } else { voters.len() > 3 && voters.remove(&subject) } {
+            let _ = raft.change_membership(voters).await;
+        }
+    }
+}
+
 async fn server(node: Node) -> Result<(), Error> {
+    let snapshot_every =
+        if node.spares().is_empty() { 5_000 } else { node.setting("snapshot_every", [5_000, 8]) };
     let config = Config::build("test".to_owned())
+        .snapshot_policy(SnapshotPolicy::LogsSinceLast(snapshot_every))
         .heartbeat_interval(100)
         .election_timeout_min(300)
         .election_timeout_max(600);
     let (store, network) = (Arc::new(Store::open(&node)?), Network(node.clone(), Pool::default()));
     let raft = Raft::new(node.id(), config.validate()?.into(), network.into(), store.clone());
-    // This fails, harmlessly, on a node that is already initialized.
-    let _ = raft.initialize(node.members().iter().copied().collect()).await;
+    if node.members().contains(&node.id()) {
+        // This fails, harmlessly, on a node that is already initialized.
+        let _ = raft.initialize(node.members().iter().copied().collect()).await;
+    }
+    tokio::spawn(change_members(node.clone(), raft.clone()));
     let mut metrics = raft.metrics();
     tokio::spawn(rpc::serve(move |request| handle(raft.clone(), store.clone(), request)));
     loop {
@@ -124,6 +144,9 @@ fn sim(name: &str) -> Sim<Tokio> {
 }
 
 fn main() -> ExitCode {
+    // A restarted node waits 30 s before it starts an election.
+    let members = sim("members").spares(1).actions(["add", "remove"]);
+    let members = members.check(oracles::recovers_with_minority_down(Duration::from_secs(35)));
     // The crate has no later release, so the control is the same test without faults.
-    eraft_testbed::main([sim("async-raft").into(), sim("control").faults([]).into()])
+    eraft_testbed::main([sim("async-raft").into(), sim("control").faults([]).into(), members.into()])
 }

@@ -1,10 +1,10 @@
-//! async-raft's storage. The vote, the log and the state machine are in a journal.
+//! async-raft's storage. The vote, the log, the state machine and its snapshot are in a journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::sync::{Mutex, MutexGuard};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use async_raft::RaftStorage;
 use async_raft::async_trait::async_trait;
 use async_raft::raft::{Entry, EntryPayload, MembershipConfig};
@@ -22,19 +22,54 @@ enum Record {
     Append(Vec<Entry<Write>>),
     Delete(u64, Option<u64>),
     Apply(Vec<(u64, Write)>),
+    /// A snapshot, and the last entry that it replaces. `None` stands for the whole log.
+    Snapshot(Snapshot, Option<u64>),
 }
 
-struct State {
-    journal: Journal,
-    hard_state: HardState,
-    log: BTreeMap<u64, Entry<Write>>,
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Machine {
     applied: u64,
     registers: Registers,
     /// The writes that have been applied, so that a retry has no effect.
     written: BTreeSet<RequestId>,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
+struct Snapshot {
+    machine: Machine,
+    term: u64,
+    membership: MembershipConfig,
+}
+
+impl Snapshot {
+    fn data(&self) -> CurrentSnapshotData<Cursor<Vec<u8>>> {
+        let snapshot = Box::new(Cursor::new(serde_json::to_vec(self).expect("JSON")));
+        CurrentSnapshotData {
+            term: self.term,
+            index: self.machine.applied,
+            membership: self.membership.clone(),
+            snapshot,
+        }
+    }
+}
+
+struct State {
+    journal: Journal,
+    hard_state: HardState,
+    log: BTreeMap<u64, Entry<Write>>,
+    machine: Machine,
+    snapshot: Option<Snapshot>,
+}
+
 impl State {
+    fn membership_at(&self, index: u64) -> Option<MembershipConfig> {
+        self.log.range(..=index).rev().find_map(|(_, entry)| match &entry.payload {
+            EntryPayload::ConfigChange(change) => Some(change.membership.clone()),
+            EntryPayload::SnapshotPointer(pointer) => Some(pointer.membership.clone()),
+            _ => None,
+        })
+    }
+
     fn replay(&mut self, record: Record) {
         match record {
             Record::HardState(state) => self.hard_state = state,
@@ -44,11 +79,21 @@ impl State {
             }
             Record::Apply(writes) => {
                 for (index, Write(id, op)) in writes {
-                    self.applied = index;
-                    if self.written.insert(id) {
-                        self.registers.apply(&op);
+                    self.machine.applied = index;
+                    if self.machine.written.insert(id) {
+                        self.machine.registers.apply(&op);
                     }
                 }
+            }
+            Record::Snapshot(snapshot, through) => {
+                let (index, membership) = (snapshot.machine.applied, snapshot.membership.clone());
+                self.log.retain(|index, _| through.is_some_and(|through| *index > through));
+                self.log.insert(
+                    index,
+                    Entry::new_snapshot_pointer(index, snapshot.term, String::new(), membership),
+                );
+                self.machine = snapshot.machine.clone();
+                self.snapshot = Some(snapshot);
             }
         }
     }
@@ -59,9 +104,9 @@ pub struct Store(Mutex<State>, Node);
 impl Store {
     pub fn open(node: &Node) -> std::io::Result<Self> {
         let (journal, records) = Journal::open(&node.data_dir())?;
-        let (hard_state, (log, applied, registers, written)) =
+        let (hard_state, (log, machine, snapshot)) =
             (InitialState::new_initial(node.id()).hard_state, Default::default());
-        let mut state = State { journal, hard_state, log, applied, registers, written };
+        let mut state = State { journal, hard_state, log, machine, snapshot };
         records.into_iter().for_each(|record| state.replay(record));
         Ok(Self(Mutex::new(state), node.clone()))
     }
@@ -78,7 +123,7 @@ impl Store {
     }
 
     pub fn read(&self, op: &RegisterOp) -> RegisterRet {
-        self.state().registers.apply(op)
+        self.state().machine.registers.apply(op)
     }
 }
 
@@ -88,10 +133,7 @@ impl RaftStorage<Write, Written> for Store {
     type ShutdownError = std::io::Error;
 
     async fn get_membership_config(&self) -> Result<MembershipConfig> {
-        let membership = self.state().log.values().rev().find_map(|entry| match &entry.payload {
-            EntryPayload::ConfigChange(change) => Some(change.membership.clone()),
-            _ => None,
-        });
+        let membership = self.state().membership_at(u64::MAX);
         Ok(membership.unwrap_or_else(|| MembershipConfig::new_initial(self.1.id())))
     }
 
@@ -100,7 +142,7 @@ impl RaftStorage<Write, Written> for Store {
         let state = self.state();
         let (last_log_index, last_log_term) =
             state.log.values().next_back().map_or((0, 0), |entry| (entry.index, entry.term));
-        let (last_applied_log, hard_state) = (state.applied, state.hard_state.clone());
+        let (last_applied_log, hard_state) = (state.machine.applied, state.hard_state.clone());
         Ok(InitialState { last_log_index, last_log_term, last_applied_log, hard_state, membership })
     }
 
@@ -134,25 +176,32 @@ impl RaftStorage<Write, Written> for Store {
     }
 
     async fn do_log_compaction(&self) -> Result<CurrentSnapshotData<Self::Snapshot>> {
-        bail!("the log is too short for snapshots")
+        let snapshot = {
+            let state = self.state();
+            let (machine, index) = (state.machine.clone(), state.machine.applied);
+            let term = state.log.get(&index).context("the applied entry is missing")?.term;
+            Snapshot { machine, term, membership: state.membership_at(index).context("no membership")? }
+        };
+        let (data, through) = (snapshot.data(), snapshot.machine.applied);
+        self.write(Record::Snapshot(snapshot, Some(through))).map(|()| data)
     }
 
     async fn create_snapshot(&self) -> Result<(String, Box<Self::Snapshot>)> {
-        bail!("the log is too short for snapshots")
+        Ok(Default::default())
     }
 
     async fn finalize_snapshot_installation(
         &self,
         _: u64,
         _: u64,
-        _: Option<u64>,
+        through: Option<u64>,
         _: String,
-        _: Box<Self::Snapshot>,
+        data: Box<Self::Snapshot>,
     ) -> Result<()> {
-        bail!("the log is too short for snapshots")
+        self.write(Record::Snapshot(serde_json::from_slice(data.get_ref())?, through))
     }
 
     async fn get_current_snapshot(&self) -> Result<Option<CurrentSnapshotData<Self::Snapshot>>> {
-        Ok(None)
+        Ok(self.state().snapshot.as_ref().map(Snapshot::data))
     }
 }

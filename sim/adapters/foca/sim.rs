@@ -1,12 +1,13 @@
-//! Cluster membership with foca (SWIM). A node that is declared down renews its identity and joins again.
+//! Cluster membership with foca (SWIM). A node that is declared down renews its identity and joins again. The test
+//! `foca` checks convergence, and the test `invariants` checks what foca's documentation rules out.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use eraft_testbed::workloads::NoOperations;
-use eraft_testbed::{Network, NodeId, Out, Protocol, RequestId, Sim, Start, oracles};
-use foca::{Codec, Config, Foca, Identity, Notification, PostcardCodec, Runtime, Timer};
+use eraft_testbed::{Network, NodeId, Out, Protocol, RequestId, SansIo, Sim, Start, oracles};
+use foca::{Codec, Config, Error, Foca, Identity, Notification, PostcardCodec, Runtime, Timer};
 use rand::rngs::ThreadRng;
 use serde::{Deserialize, Serialize};
 
@@ -53,11 +54,20 @@ struct Member {
     effects: Effects,
     peers: Vec<NodeId>,
     next_announce: Instant,
+    has_incomplete_probe: bool,
+    has_own_packet: bool,
 }
 
 impl Member {
+    fn members(&self) -> impl Iterator<Item = &Id> {
+        let members = self.foca.iter_members();
+        #[cfg(feature = "new-api")]
+        let members = members.map(foca::Member::id);
+        members
+    }
+
     fn visible(&self) -> BTreeSet<NodeId> {
-        self.foca.iter_members().map(|member| member.id().node).chain([self.foca.identity().node]).collect()
+        self.members().map(|id| id.node).chain([self.foca.identity().node]).collect()
     }
 }
 
@@ -71,14 +81,22 @@ impl Protocol for Member {
         let id = Id { node: node.id, generation: node.restarts * 1_000 };
         let foca =
             Foca::new(id, Config::new_lan(size.expect("a cluster size")), rand::thread_rng(), PostcardCodec);
-        Self { foca, effects: Effects::default(), peers: node.peers(), next_announce: Instant::now() }
+        Self {
+            foca,
+            effects: Effects::default(),
+            peers: node.peers(),
+            next_announce: Instant::now(),
+            has_incomplete_probe: false,
+            has_own_packet: false,
+        }
     }
 
     fn tick(&mut self) {
         let now = Instant::now();
         while self.effects.timers.first().is_some_and(|(due, _)| *due <= now) {
             let (_, timer) = self.effects.timers.remove(0);
-            let _ = self.foca.handle_timer(timer, &mut self.effects);
+            self.has_incomplete_probe |=
+                self.foca.handle_timer(timer, &mut self.effects) == Err(Error::IncompleteProbeCycle);
         }
         if self.next_announce <= now {
             self.next_announce = now + ANNOUNCE_EVERY;
@@ -89,7 +107,8 @@ impl Protocol for Member {
         }
     }
 
-    fn receive(&mut self, _from: NodeId, packet: Vec<u8>) {
+    fn receive(&mut self, from: NodeId, packet: Vec<u8>) {
+        self.has_own_packet |= from == self.foca.identity().node;
         let _ = self.foca.handle_data(&packet, &mut self.effects);
     }
 
@@ -110,13 +129,33 @@ impl Protocol for Member {
     }
 }
 
+fn sim(name: &str) -> Sim<SansIo<Member>> {
+    let sim = Sim::protocol(name).nodes([2, 3, 5]).network(Network::Datagrams);
+    sim.tick(Duration::from_millis(50)).fault_phase(Duration::from_secs(30))
+}
+
+/// An invariant that fails with `text` if a node `is_broken`.
+fn never(
+    text: &'static str,
+    is_broken: fn(&Member) -> bool,
+) -> impl Fn(&[(NodeId, &Member)]) -> Result<(), String> {
+    move |nodes| {
+        nodes.iter().find(|(_, node)| is_broken(node)).map_or(Ok(()), |(id, _)| Err(format!("n{id} {text}")))
+    }
+}
+
 fn main() -> ExitCode {
-    Sim::protocol::<Member>("foca")
-        .nodes([2, 3, 5])
-        .network(Network::Datagrams)
-        .tick(Duration::from_millis(50))
-        .fault_phase(Duration::from_secs(30))
-        .check(oracles::converges_within(Duration::from_secs(30)))
-        .check(oracles::messages_per_second_at_most(500))
-        .main()
+    let lists_itself = |node: &Member| node.members().any(|id| id.node == node.foca.identity().node);
+    let converging = sim("foca").check(oracles::converges_within(Duration::from_secs(30)));
+    let invariants = sim("invariants")
+        .invariant(
+            "probe_cycle",
+            never("reports an incomplete probe cycle", |node| node.has_incomplete_probe),
+        )
+        .invariant("own_identity", never("lists an earlier identity of itself as a member", lists_itself))
+        .invariant("own_packet", never("has sent a packet to itself", |node| node.has_own_packet));
+    eraft_testbed::main([
+        converging.check(oracles::messages_per_second_at_most(500)).into(),
+        invariants.into(),
+    ])
 }

@@ -119,6 +119,12 @@ impl Store {
         Ok(())
     }
 
+    /// The ID of the last membership entry that has been applied, unless the state machine is not at `applied`.
+    pub fn membership_at(&self, applied: Option<LogId<NodeId>>) -> Option<Option<LogId<NodeId>>> {
+        let machine = &self.state().machine;
+        (machine.applied == applied).then(|| *machine.membership.log_id())
+    }
+
     pub fn read(&self, op: &RegisterOp) -> RegisterRet {
         self.state().machine.registers.apply(op)
     }

@@ -24,6 +24,10 @@ struct Replica<const CHANGES_MEMBERS: bool> {
     machine: Machine,
     applied: u64,
     snapshot_every: u64,
+    /// Whether a write is synced only if the crate asks for that.
+    obeys_must_sync: bool,
+    /// The first index whose state on disk has not been reported.
+    first_unsynced: Option<u64>,
     has_reported_log: bool,
     /// The pending reads, with their read index once it is known.
     reads: BTreeMap<RequestId, (RegisterOp, Option<u64>)>,
@@ -79,6 +83,8 @@ impl<const CHANGES_MEMBERS: bool> Protocol for Replica<CHANGES_MEMBERS> {
             machine,
             applied,
             snapshot_every,
+            obeys_must_sync: node.setting("obeys_must_sync", [false, true]),
+            first_unsynced: None,
             has_reported_log,
             reads,
             rejected,
@@ -175,6 +181,7 @@ impl<const CHANGES_MEMBERS: bool> Replica<CHANGES_MEMBERS> {
         snapshot: &Snapshot,
         entries: &[Entry],
         hard_state: Option<HardState>,
+        must_sync: bool,
         out: &mut Out<'_, Self>,
     ) {
         let snapshot = Some(snapshot.clone()).filter(|it| it.get_metadata().get_index() > 0);
@@ -185,14 +192,21 @@ impl<const CHANGES_MEMBERS: bool> Replica<CHANGES_MEMBERS> {
             self.machine.2.iter().for_each(|id| out.answer(*id, RegisterRet::Done));
         }
         let first = snapshot.as_ref().map(|_| 0).or(entries.first().map(Entry::get_index));
-        if first.is_some() || hard_state.is_some() {
-            self.store.write(Record {
-                snapshot,
-                is_from_leader: true,
-                entries: entries.to_vec(),
-                hard_state,
-            });
-            first.into_iter().for_each(|first| self.report_log(first, out));
+        if first.is_none() && hard_state.is_none() {
+            return;
+        }
+        let syncs = must_sync || snapshot.is_some() || !self.obeys_must_sync;
+        self.store.write(Record { snapshot, is_from_leader: true, entries: entries.to_vec(), hard_state });
+        self.first_unsynced = self.first_unsynced.into_iter().chain(first).min();
+        if syncs {
+            self.sync(out);
+        }
+    }
+
+    fn sync(&mut self, out: &mut Out<'_, Self>) {
+        self.store.sync();
+        if let Some(first) = self.first_unsynced.take() {
+            self.report_log(first, out);
         }
     }
 
@@ -202,6 +216,7 @@ impl<const CHANGES_MEMBERS: bool> Replica<CHANGES_MEMBERS> {
             snapshot: Some(snapshot(&self.machine, self.applied, term)),
             ..Record::default()
         });
+        self.sync(out);
         out.stored_snapshot(self.applied);
     }
 
@@ -256,7 +271,7 @@ impl<const CHANGES_MEMBERS: bool> Replica<CHANGES_MEMBERS> {
     #[cfg(not(feature = "new-api"))]
     fn handle_ready(&mut self, out: &mut Out<'_, Self>) {
         let mut ready = self.raft.ready();
-        self.persist(&ready.snapshot, &ready.entries, ready.hs.clone(), out);
+        self.persist(&ready.snapshot, &ready.entries, ready.hs.clone(), ready.must_sync, out);
         self.send(std::mem::take(&mut ready.messages), out);
         self.apply(ready.committed_entries.take().unwrap_or_default(), ready.read_states.clone(), out);
         self.raft.advance(ready);
@@ -266,13 +281,13 @@ impl<const CHANGES_MEMBERS: bool> Replica<CHANGES_MEMBERS> {
     fn handle_ready(&mut self, out: &mut Out<'_, Self>) {
         let mut ready = self.raft.ready();
         self.send(ready.take_messages(), out);
-        self.persist(ready.snapshot(), ready.entries(), ready.hs().cloned(), out);
+        self.persist(ready.snapshot(), ready.entries(), ready.hs().cloned(), ready.must_sync(), out);
         self.send(ready.take_persisted_messages(), out);
         self.apply(ready.take_committed_entries(), ready.take_read_states(), out);
         let mut light = self.raft.advance(ready);
         if let Some(commit) = light.commit_index() {
             let hard_state = HardState { commit, ..self.store.state.borrow().hard_state.clone() };
-            self.persist(&Snapshot::default(), &[], Some(hard_state), out);
+            self.persist(&Snapshot::default(), &[], Some(hard_state), false, out);
         }
         self.send(light.take_messages(), out);
         self.apply(light.take_committed_entries(), Vec::new(), out);

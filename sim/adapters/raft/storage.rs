@@ -54,13 +54,18 @@ impl Store {
     pub fn open(disk: Disk<Record>, initial: Snapshot) -> Self {
         let mut state = State { snapshot: initial, ..State::default() };
         disk.records().into_iter().for_each(|record| state.apply(record));
+        // The previous process may have been killed before its last sync.
+        disk.sync();
         Self { disk, state: Rc::new(RefCell::new(state)) }
     }
 
     pub fn write(&self, record: Record) {
         self.disk.append(record.clone());
-        self.disk.sync();
         self.state.borrow_mut().apply(record);
+    }
+
+    pub fn sync(&self) {
+        self.disk.sync();
     }
 
     fn slice(&self, low: u64, high: u64, max_size: Option<u64>) -> Result<Vec<Entry>> {

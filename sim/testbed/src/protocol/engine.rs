@@ -351,6 +351,7 @@ impl<P: Protocol> Engine<'_, P> {
             id: node.id,
             members: &self.plan.members,
             restarts: node.starts,
+            config: self.config,
             plan: self.plan,
             device: &node.device,
             observer: RefCell::new(&mut self.observer),

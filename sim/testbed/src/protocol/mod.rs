@@ -72,6 +72,7 @@ pub struct Start<'a> {
     pub members: &'a [NodeId],
     /// The number of times that the node has been started before.
     pub restarts: u64,
+    config: &'a Config,
     plan: &'a Plan,
     device: &'a Rc<disk::Device>,
     observer: RefCell<&'a mut Observer>,
@@ -81,6 +82,11 @@ impl Start<'_> {
     /// The initial members other than this node.
     pub fn peers(&self) -> Vec<NodeId> {
         self.members.iter().copied().filter(|member| *member != self.id).collect()
+    }
+
+    /// The name of the test, with which one protocol can run in several variants.
+    pub fn test_name(&self) -> &str {
+        &self.config.name
     }
 
     /// The node's [role](Sim::role), if it has one.
