@@ -36,6 +36,8 @@ pub(crate) struct Coverage {
     positions: BTreeMap<u64, usize>,
     /// The last input of each node.
     inputs: BTreeMap<NodeId, u64>,
+    /// The position of each field, by the hash of its name.
+    fields: BTreeMap<u64, usize>,
     rng: Rng,
 }
 
@@ -45,8 +47,8 @@ pub(crate) fn hash(text: &str, seed: u64) -> u64 {
 
 impl Coverage {
     pub fn new(seed: u64) -> Self {
-        let (reached, positions, inputs) = Default::default();
-        Self { reached, positions, inputs, rng: Rng::new(seed, "coverage") }
+        let (reached, positions, inputs, fields) = Default::default();
+        Self { reached, positions, inputs, fields, rng: Rng::new(seed, "coverage") }
     }
 
     pub fn state(&mut self, at_ms: u64, state: u64) {
@@ -79,6 +81,12 @@ impl Coverage {
         } else if let Some(sample) = samples.get_mut(self.rng.below(*count) as usize) {
             *sample = (at_ms, node);
         }
+    }
+
+    /// Returns the position of a field that nodes show.
+    pub fn field(&mut self, name: &str) -> usize {
+        let count = self.fields.len();
+        *self.fields.entry(hash(name, 0)).or_insert(count)
     }
 
     pub fn finish(self) -> Reached {

@@ -12,9 +12,11 @@ use crate::plan::Plan;
 use crate::system::Test;
 
 /// The share of the runs that use the plan of their seed.
-const RANDOM_PERCENT: u64 = 30;
+const RANDOM_PERCENT: u64 = 20;
+/// The share of the other runs that use a dense plan.
+const DENSE_PERCENT: u64 = 50;
 /// The rarest of this many random states is continued.
-const CANDIDATES: u64 = 12;
+const CANDIDATES: u64 = 32;
 /// Further states are ignored, which limits the memory for plans.
 const STATES_MAX: usize = 10_000;
 
@@ -64,6 +66,9 @@ impl Guide {
         let candidates = (0..CANDIDATES).map(|_| rng.below(self.states.len() as u64) as usize);
         let rarest = candidates.min_by_key(|it| self.states[*it].runs + self.states[*it].continuations)?;
         let state = &mut self.states[rarest];
+        if rng.percent(DENSE_PERCENT) {
+            return Some(mutation::dense(&test.config, test.generate, &state.parent, seed, rng));
+        }
         state.continuations += 1;
         Some(mutation::continuation(&test.config, test.generate, &state.parent, state.at_ms, rng))
     }

@@ -1,4 +1,4 @@
-//! Derives a plan that repeats an earlier run up to some moment, and continues differently.
+//! Derives plans from an earlier run: one that repeats it up to some moment, or a new one that uses its events.
 
 use eraft_testbed_core::Case;
 
@@ -9,8 +9,10 @@ use crate::plan::{Action, Fault, FaultKind, Messages, Operation, Plan, Trigger};
 use crate::swarm::{self, Generate};
 use crate::{NodeId, Rng};
 
-const FAULTS_MAX: usize = 24;
-const ACTIONS_MAX: usize = 12;
+const FAULTS_MAX: usize = 96;
+const ACTIONS_MAX: usize = 48;
+/// The maximum number of holds and triggered faults in a dense plan.
+const TIED_MAX: u64 = 8;
 /// The maximum number of changes in one continuation.
 const CHANGES_MAX: u64 = 4;
 /// The faults that have an immediate effect, so that their exact moment matters.
@@ -52,20 +54,47 @@ pub(crate) fn continuation(
     mut rng: Rng,
 ) -> Case<Plan> {
     let (mut plan, phase_ms) = (parent.case.plan.clone(), config.fault_phase.as_millis() as u64);
-    plan.fault_phase_ms = plan.fault_phase_ms.max(phase_ms.min(at_ms + phase_ms / 2));
+    // A short suffix keeps the changes close to the rare state, and makes the run cheap.
+    let end_ms = phase_ms.min(at_ms + 1 + phase_ms / 4);
+    plan.fault_phase_ms = end_ms;
+    plan.faults.retain(|fault| fault.at_ms < end_ms);
+    plan.actions.retain(|action| action.at_ms < end_ms);
+    plan.operations.retain(|operation| operation.is_final || operation.at_us / 1_000 < end_ms);
     if rng.percent(50) || plan.faults.len() >= FAULTS_MAX {
         plan.faults.retain(|fault| fault.at_ms < at_ms || fault.is_lasting);
     }
-    let (kinds, targets) = (config.fault_kinds(), swarm::targets(config, &plan));
-    let mut mutation =
-        Mutation { config, generate, events: &parent.events, kinds, targets, plan, at_ms, rng };
+    let mut mutation = Mutation::new(config, generate, parent, plan, at_ms, rng);
     for _ in 0..=mutation.rng.below(CHANGES_MAX) {
         mutation.change();
     }
     Case { seed: parent.case.seed, plan: mutation.plan }
 }
 
+/// Returns the dense plan of `seed`, with a few more faults that are tied to the events of `parent`.
+pub(crate) fn dense(config: &Config, generate: Generate, parent: &Parent, seed: u64, rng: Rng) -> Case<Plan> {
+    let mut mutation =
+        Mutation::new(config, generate, parent, swarm::dense_plan(config, generate, seed), 0, rng);
+    for _ in 0..mutation.rng.below(TIED_MAX + 1) {
+        mutation.at_ms = mutation.rng.below(mutation.plan.fault_phase_ms);
+        let fault = if mutation.rng.percent(50) { mutation.hold() } else { mutation.triggered_fault() };
+        mutation.plan.faults.extend(fault);
+    }
+    Case { seed, plan: mutation.plan }
+}
+
 impl<'a> Mutation<'a> {
+    fn new(
+        config: &'a Config,
+        generate: Generate,
+        parent: &'a Parent,
+        plan: Plan,
+        at_ms: u64,
+        rng: Rng,
+    ) -> Self {
+        let (kinds, targets) = (config.fault_kinds(), swarm::targets(config, &plan));
+        Self { config, generate, events: &parent.events, kinds, targets, plan, at_ms, rng }
+    }
+
     fn change(&mut self) {
         let fault = match self.rng.below(100) {
             0..35 => self.triggered_fault(),
@@ -110,7 +139,7 @@ impl<'a> Mutation<'a> {
     fn visit(&mut self, occurrences: &Occurrences) -> NodeId {
         let (at_ms, node) = self.rng.pick(&occurrences.samples);
         if self.rng.percent(50) {
-            self.at_ms = self.at_ms.max(at_ms);
+            self.at_ms = at_ms.clamp(self.at_ms, self.plan.fault_phase_ms - 1);
         }
         node
     }
@@ -134,7 +163,7 @@ impl<'a> Mutation<'a> {
         let occurrences = self.event(|class| matches!(class, Class::Send | Class::Receive))?;
         let node = self.visit(occurrences);
         let mut fault = self.fault(FaultKind::is_hold)?;
-        if fault.nodes.len() == 1 && !fault.hits_leader {
+        if fault.nodes.len() == 1 && !fault.hits_leader && self.targets.contains(&node) {
             fault.nodes = vec![node];
         }
         let peer = self.rng.percent(40).then(|| self.rng.pick(&self.plan.nodes()));
@@ -191,7 +220,7 @@ mod tests {
         config.actions = vec!["add".to_owned()];
         config.fault_patterns = Some(vec!["net.hold".to_owned(), "node.kill".to_owned()]);
         let generate: Generate = |_, id| Some(id.into());
-        let events = vec![Occurrences { event: Event::send("Vote"), count: 1, samples: vec![(900, 1)] }];
+        let events = vec![Occurrences { event: Event::send("Vote"), count: 1, samples: vec![(900, 5)] }];
         let mut parent = Parent { case: Case { seed: 1, plan: swarm::plan(&config, generate, 1) }, events };
         let (mut holds, mut triggers) = (0, 0);
         for seed in 0..500 {
@@ -204,6 +233,10 @@ mod tests {
             assert_eq!((case.plan.validate(), prefix(&case.plan)), (Ok(()), prefix(&parent.case.plan)));
             assert!(case.plan.faults.iter().all(|it| matches!(it.kind, FaultKind::Hold | FaultKind::Kill)));
             assert!(case.plan.faults.len() <= FAULTS_MAX);
+            assert_eq!(
+                dense(&config, generate, &parent, seed, Rng::new(seed, "test")).plan.validate(),
+                Ok(())
+            );
             holds += case.plan.faults.iter().filter(|fault| fault.messages.is_some()).count();
             triggers += case.plan.faults.iter().filter(|fault| fault.trigger.is_some()).count();
             parent.case = case;

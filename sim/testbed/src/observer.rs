@@ -37,6 +37,8 @@ struct Node {
     decided: Option<u64>,
     /// The number of generators that it has asked for.
     generators: u64,
+    /// For the coverage, a hash of the value of each field that it shows.
+    fields: Vec<u64>,
 }
 
 pub(crate) struct Observer {
@@ -144,7 +146,15 @@ impl Observer {
         };
         let at_ms = (self.now - self.fault_phase.start) / MS;
         let last = self.log.last_key_value().map(|(index, _)| *index);
-        let abstraction = |node: &Node| coverage::hash(&node.label, u64::from(node.decided < last));
+        let leaders = self.nodes.values().filter(|node| node.label == self.leader_label);
+        let leader = leaders.max_by_key(|node| node.labelled_at).map_or(&[][..], |node| &node.fields);
+        // One bit for each field that differs from the leader's, and one for lagging behind.
+        let abstraction = |node: &Node| {
+            let differences = leader.iter().zip(&node.fields).map(|(theirs, own)| theirs != own);
+            let bits =
+                differences.chain([node.decided < last]).fold(0, |bits, bit| bits << 1 | u64::from(bit));
+            coverage::hash(&node.label, bits)
+        };
         coverage.event(at_ms, id, abstraction(node) ^ u64::from(node.starts > 1), class, name);
         if matches!(class, Class::Label | Class::Node | Class::Action | Class::Assertion) {
             // A sum does not depend on the order of the nodes.
@@ -258,7 +268,18 @@ impl Observer {
         self.notice(id, Class::Label, label);
     }
 
+    /// Whether [`Self::show`] has an effect.
+    #[inline]
+    pub fn wants_fields(&self) -> bool {
+        self.drawing.is_some() || self.coverage.is_some()
+    }
+
     pub fn show(&mut self, node: NodeId, field: &str, value: &str) {
+        if let (Some(coverage), Some(node)) = (&mut self.coverage, self.nodes.get_mut(&node)) {
+            let position = coverage.field(field);
+            node.fields.resize(node.fields.len().max(position + 1), 0);
+            node.fields[position] = coverage::hash(value, 0);
+        }
         if let Some(drawing) = &mut self.drawing {
             drawing.show(self.now, node, field, value);
         }
@@ -441,4 +462,26 @@ pub(crate) fn describe(record: &Record) -> String {
 fn without_registry(location: &str) -> &str {
     let below = location.split_once("/registry/src/").and_then(|(_, rest)| rest.split_once('/'));
     below.map_or(location, |(_, path)| path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abstract_state_depends_on_whether_a_field_equals_the_leaders() {
+        let config = Config::new("test", |_, _| true);
+        let case = Case { seed: 0, plan: crate::swarm::plan(&config, |_, _| None, 0) };
+        let states = |terms: [&str; 2]| {
+            let mut observer = Observer::new(&config, &case, None, None);
+            observer.collect_coverage(0);
+            observer.begin_plan(&case.plan);
+            observer.label(1, "leader");
+            (1..).zip(terms).for_each(|(node, term)| observer.show(node, "term", term));
+            observer.notice(2, Class::Send, "Vote");
+            observer.finish().reached.states
+        };
+        assert_eq!(states(["1", "1"]), states(["2", "2"]));
+        assert_ne!(states(["1", "1"]), states(["1", "2"]));
+    }
 }

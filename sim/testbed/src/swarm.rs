@@ -8,6 +8,9 @@ use crate::{NodeId, Rng};
 
 const FAULTS_MAX: u64 = 16;
 const ACTIONS_MAX: u64 = 8;
+/// The ranges of a dense plan.
+const DENSE_FAULTS: (u64, u64) = (16, 48);
+const DENSE_ACTIONS_MAX: u64 = 32;
 /// The number of final operations for each member.
 const FINAL_OPERATIONS: u64 = 3;
 
@@ -39,8 +42,34 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
     assign_roles(config, &mut plan, &mut Rng::new(seed, "roles"));
     plan.faults = faults(config, &plan, &mut Rng::new(seed, "faults"));
     plan.faults.extend(lasting_fault(config, &plan, &mut Rng::new(seed, "minority")));
-    plan.operations = operations(config, &plan, generate, &mut Rng::new(seed, "operations"));
-    plan.actions = actions(config, &plan, &mut Rng::new(seed, "actions"));
+    let fewest = config.operations_max / 8;
+    plan.operations = operations(config, &plan, generate, fewest, &mut Rng::new(seed, "operations"));
+    plan.actions = actions(config, &plan, ACTIONS_MAX, &mut Rng::new(seed, "actions"));
+    plan
+}
+
+/// Like [`plan`], but more events coincide: it has many short faults, many actions, all operations and a high latency. Half of
+/// these plans have the smallest cluster, in which the fewest faults are needed.
+pub(crate) fn dense_plan(config: &Config, generate: Generate, seed: u64) -> Plan {
+    let (mut config, mut rng) = (config.clone(), Rng::new(seed, "dense"));
+    if rng.percent(50) {
+        config.sizes.truncate(1);
+    }
+    let (mut plan, latency_us) = (plan(&config, generate, seed), config.latency_max.as_micros() as u64);
+    plan.latency_us = rng.spread(latency_us / 2, latency_us);
+    plan.faults.retain(|fault| fault.is_lasting);
+    let (all, nodes, phase_ms) = (blind_kinds(&config), targets(&config, &plan), plan.fault_phase_ms);
+    if !all.is_empty() && !nodes.is_empty() {
+        let count = rng.spread(all.len().min(3) as u64, all.len() as u64);
+        let kinds = rng.subset(&all, count as usize);
+        for _ in 0..rng.spread(DENSE_FAULTS.0, DENSE_FAULTS.1) {
+            let fault = fault(rng.pick(&kinds), &plan, &nodes, &mut rng);
+            plan.faults.push(Fault { duration_ms: rng.spread(phase_ms / 64, phase_ms / 4), ..fault });
+        }
+        plan.faults.sort_by_key(|fault| fault.at_ms);
+    }
+    plan.operations = operations(&config, &plan, generate, config.operations_max, &mut rng);
+    plan.actions = actions(&config, &plan, DENSE_ACTIONS_MAX, &mut rng);
     plan
 }
 
@@ -117,14 +146,20 @@ pub(crate) fn fault(kind: FaultKind, plan: &Plan, nodes: &[NodeId], rng: &mut Rn
     Fault { hits_leader: rng.percent(40), amount, ..fault }
 }
 
-fn operations(config: &Config, plan: &Plan, generate: Generate, rng: &mut Rng) -> Vec<Operation> {
+fn operations(
+    config: &Config,
+    plan: &Plan,
+    generate: Generate,
+    fewest: u64,
+    rng: &mut Rng,
+) -> Vec<Operation> {
     if config.operations_max == 0 {
         return Vec::new();
     }
     let (phase_us, burst_percent) = (plan.fault_phase_ms * 1_000, rng.pick(&[0, 30, 70]));
     let mut at_us = 0;
     let mut starts: Vec<(bool, u64)> = Vec::new();
-    for _ in 0..rng.spread(config.operations_max / 8, config.operations_max) {
+    for _ in 0..rng.spread(fewest, config.operations_max) {
         at_us =
             if rng.percent(burst_percent) { at_us + rng.below(plan.latency_us) } else { rng.below(phase_us) };
         starts.push((false, at_us.min(phase_us - 1)));
@@ -140,8 +175,8 @@ fn operations(config: &Config, plan: &Plan, generate: Generate, rng: &mut Rng) -
     (1..).zip(starts).filter_map(operation).collect()
 }
 
-fn actions(config: &Config, plan: &Plan, rng: &mut Rng) -> Vec<Action> {
-    let count = if config.actions.is_empty() { 0 } else { rng.below(ACTIONS_MAX + 1) };
+fn actions(config: &Config, plan: &Plan, most: u64, rng: &mut Rng) -> Vec<Action> {
+    let count = if config.actions.is_empty() { 0 } else { rng.below(most + 1) };
     let action = |_| Action {
         name: rng.pick(&config.actions),
         at_ms: rng.below(plan.fault_phase_ms),
@@ -170,6 +205,9 @@ mod tests {
             config.fault_phase = Duration::from_millis(if seed % 5 == 0 { 1 } else { 5_000 });
             let plan = plan(&config, |_, id| Some(id.into()), seed);
             assert_eq!(plan.validate(), Ok(()), "seed {seed}");
+            let dense = dense_plan(&config, |_, id| Some(id.into()), seed);
+            assert_eq!(dense.validate(), Ok(()), "seed {seed}");
+            assert!(dense.faults.len() >= 16 && dense.operations.len() > 100, "seed {seed}");
             kinds.extend(plan.faults.iter().map(|fault| fault.kind.id()));
         }
         assert_eq!(kinds.len(), blind_kinds(&config).len());

@@ -29,7 +29,7 @@ const SECONDS_DEFAULT: u64 = 60;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Strategy {
-    /// After the first 64 seeds, most runs continue an earlier run from a rare state.
+    /// After the first 64 seeds, most runs have denser faults, or continue an earlier run from a rare state.
     Guided,
     /// Every run uses the plan of its seed.
     #[default]

@@ -185,10 +185,10 @@ impl<P: Protocol> Out<'_, P> {
         self.observer.label(self.node, label);
     }
 
-    /// Shows a field of the node's state in the timeline. The first field is also written on the node's band. The value is
-    /// formatted only when a timeline is rendered.
+    /// Shows a field of the node's state in the timeline. The first field is also written on the node's band. A guided
+    /// search notes whether the value differs from the leader's. Other runs do not format it.
     pub fn show(&mut self, field: &str, value: impl Debug) {
-        if self.observer.drawing.is_some() {
+        if self.observer.wants_fields() {
             self.observer.show(self.node, field, &format!("{value:?}"));
         }
     }

@@ -117,7 +117,8 @@ pub(super) fn run<W: Workload>(
         plan.operations.iter().map(|operation| operation.client).chain(scripted).max().unwrap_or(0) as usize;
     let shared = Arc::new(Shared {
         clients: count,
-        is_drawing: observer.drawing.is_some(),
+        wants_fields: observer.wants_fields(),
+        kinds: Mutex::default(),
         observer: Mutex::new(Some(observer)),
         nodes: plan.nodes(),
         plan: plan.clone(),

@@ -113,7 +113,7 @@ impl Node {
 
     /// As [`Out::show`](crate::Out::show).
     pub fn show(&self, field: &str, value: impl Debug) {
-        if self.shared.is_drawing {
+        if self.shared.wants_fields {
             let value = format!("{value:?}");
             self.shared.observe(|observer| observer.show(self.id(), field, &value));
         }

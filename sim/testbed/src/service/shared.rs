@@ -43,7 +43,8 @@ pub(super) struct Shared {
     /// The node of each host.
     pub nodes: Vec<NodeId>,
     pub clients: usize,
-    pub is_drawing: bool,
+    pub wants_fields: bool,
+    pub kinds: Mutex<wire::Kinds>,
     /// One bit for each node whose process has seen an injected disk error.
     pub has_disk_error: AtomicU64,
     /// One bit for each node whose process has received `SIGTERM` and is still running.
@@ -104,17 +105,19 @@ impl Shared {
                 if host >= hosts => {}
             Event::Sent(host, data) => {
                 observer.record_as(self.node(host), "send", data, || wire::describe(data));
-                if observer.wants_events {
-                    observer.notice(self.node(host), Class::Send, wire::kind(data));
+                if observer.wants_events || observer.drawing.is_some() {
+                    observer.notice(self.node(host), Class::Send, lock(&self.kinds).note_sent(data));
                 }
                 observer.count_message(self.node(host), || wire::describe(data));
             }
             Event::Packet { from, to, age, is_delivered, data } => {
-                if let Some(data) = data.filter(|_| is_delivered && observer.wants_events) {
-                    observer.notice(self.node(to), Class::Receive, wire::kind(data));
+                if let Some(data) = data.filter(|_| is_delivered && observer.wants_events)
+                    && let Some(kind) = lock(&self.kinds).of_segment(data)
+                {
+                    observer.notice(self.node(to), Class::Receive, kind);
                 }
                 if let Some(drawing) = observer.drawing.as_mut().filter(|_| from != to) {
-                    let text = data.map_or_else(|| "RST".to_owned(), wire::describe);
+                    let text = data.map_or_else(|| "RST".to_owned(), |data| lock(&self.kinds).describe(data));
                     let fate = if is_delivered { "delivered" } else { "lost" };
                     drawing.message(
                         (now.saturating_sub(age), now),

@@ -1,5 +1,7 @@
 //! Describes the bytes of a packet for the timeline.
 
+use std::collections::BTreeSet;
+
 /// Only this much of a packet is shown.
 const SHOWN_BYTES_MAX: usize = 600;
 /// The types of HTTP/2 frames.
@@ -38,6 +40,31 @@ pub(super) fn describe(data: &[u8]) -> String {
     if head.len() < data.len() { text + " …" } else { text }
 }
 
+/// The kinds of the messages that have been sent. TCP splits a message anywhere, so a segment may begin inside a word.
+#[derive(Default)]
+pub(super) struct Kinds(BTreeSet<String>);
+
+impl Kinds {
+    /// Returns the kind of a message that is being sent.
+    pub fn note_sent<'a>(&mut self, data: &'a [u8]) -> &'a str {
+        let kind = kind(data);
+        if !self.0.contains(kind) {
+            self.0.insert(kind.to_owned());
+        }
+        kind
+    }
+
+    /// The kind of the message that a segment begins, if it begins one.
+    pub fn of_segment<'a>(&self, data: &'a [u8]) -> Option<&'a str> {
+        Some(kind(data)).filter(|kind| self.0.contains(*kind))
+    }
+
+    pub fn describe(&self, segment: &[u8]) -> String {
+        let prefix = if self.of_segment(segment).is_some() { "" } else { "fragment: " };
+        prefix.to_owned() + &describe(segment)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,5 +75,14 @@ mod tests {
         assert!(describe(&[23, 3, 3, 0, 1, 9]).starts_with("TLS, 6 bytes"));
         assert!(describe(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).starts_with("SETTINGS"));
         assert!(describe(&[0xff; 5_000]).starts_with("binary, 5000 bytes"));
+    }
+
+    #[test]
+    fn kinds_ignore_a_segment_that_begins_inside_a_message() {
+        let (mut kinds, message) = (Kinds::default(), br#"{"Vote":{"leader_id":2}}"#);
+        assert_eq!(kinds.note_sent(message), "Vote");
+        let (head, tail) = message.split_at(12);
+        assert_eq!([head, tail].map(|segment| kinds.of_segment(segment)), [Some("Vote"), None]);
+        assert_eq!(kinds.describe(tail), r#"fragment: ader_id":2}}"#);
     }
 }
