@@ -89,10 +89,20 @@ impl Clients {
         let limit = Duration::from_millis(self.world.plan.configuration.phases.acknowledge_ms);
         self.check_watchers(limit.max(WATCH_LIMIT_MIN)).await;
         for node in healthy {
-            if self.world.watcher.voters(Place::of(*node)).is_none_or(|voters| voters.contains(node)) {
+            let place = Place::of(*node);
+            if self.world.watcher.voters(place).is_none_or(|voters| voters.contains(node))
+                && !self.may_follow_other_cluster(place)
+            {
                 self.check_forwarding(*node, limit).await;
             }
         }
+    }
+
+    /// A group has no cluster ID until it joins, so its gateways trust the first controller that answers.
+    fn may_follow_other_cluster(&self, place: Place) -> bool {
+        let mut joined = (0..self.world.plan.configuration.cluster.joined).map(places::group);
+        self.world.plans(FaultKind::OpsOtherCluster)
+            && matches!(place, Place::Group(group) if !joined.any(|it| it == group))
     }
 
     async fn check_watchers(&self, limit: Duration) {
