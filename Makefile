@@ -35,6 +35,7 @@ test-all: test ## run `make test`, the long tests, short campaigns, the mutants,
 	@scripts/timed "campaigns, mutants" $(MAKE) --no-print-directory fuzz-short SIM=target/sim/sim/eraft-sim PRODUCTION=target/debug/eraft-sim-production
 	@scripts/timed "no mutants" scripts/no-mutants
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
+	@SEEDS=30 scripts/timed "redb, power losses" scripts/compatibility redb
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
 

@@ -1,22 +1,21 @@
-//! The storage engines, behind one interface.
+//! The storage engines that take long to build.
 
 use std::path::Path;
 
 use eraft_testbed::Error;
 use heed::types::Bytes;
-use redb::ReadableDatabase;
 use rusqlite::OptionalExtension;
 
-pub trait Engine {
-    fn get(&self, key: u64) -> Result<Option<Vec<u8>>, Error>;
-    /// Applies the writes in one transaction.
-    fn commit(&mut self, writes: &[(u64, Vec<u8>)]) -> Result<(), Error>;
-}
+use crate::engine::{Engine, Open};
 
-/// Opens or creates a database in a directory. The second argument tells whether commits are synced.
-pub type Open = fn(&Path, bool) -> Result<Box<dyn Engine>, Error>;
+pub const DURABLE: [(&str, Open); 4] = [
+    ("sqlite-journal", |path, syncs| sqlite(path, "delete", if syncs { "extra" } else { "off" })),
+    ("sqlite-wal", |path, syncs| sqlite(path, "wal", if syncs { "full" } else { "off" })),
+    ("lmdb", lmdb),
+    ("fjall", fjall),
+];
 
-pub fn sqlite(directory: &Path, journal_mode: &str, synchronous: &str) -> Result<Box<dyn Engine>, Error> {
+fn sqlite(directory: &Path, journal_mode: &str, synchronous: &str) -> Result<Box<dyn Engine>, Error> {
     let connection = rusqlite::Connection::open(directory.join("db"))?;
     connection.execute_batch(&format!(
         "pragma synchronous = {synchronous}; pragma journal_mode = {journal_mode}; pragma wal_autocheckpoint = 20;
@@ -39,7 +38,7 @@ impl Engine for rusqlite::Connection {
     }
 }
 
-pub fn lmdb(directory: &Path, syncs: bool) -> Result<Box<dyn Engine>, Error> {
+fn lmdb(directory: &Path, syncs: bool) -> Result<Box<dyn Engine>, Error> {
     let flags = if syncs { heed::EnvFlags::empty() } else { heed::EnvFlags::NO_SYNC };
     // SAFETY: Only LMDB changes the files. Without syncs they can be corrupt, which that test is meant to show.
     let environment = unsafe { heed::EnvOpenOptions::new().map_size(16 << 20).flags(flags).open(directory)? };
@@ -64,32 +63,7 @@ impl Engine for heed::Env {
     }
 }
 
-const TABLE: redb::TableDefinition<'_, u64, &[u8]> = redb::TableDefinition::new("pairs");
-
-pub fn redb(directory: &Path, syncs: bool) -> Result<Box<dyn Engine>, Error> {
-    let durability = if syncs { redb::Durability::Immediate } else { redb::Durability::None };
-    Ok(Box::new((redb::Database::create(directory.join("db"))?, durability)))
-}
-
-impl Engine for (redb::Database, redb::Durability) {
-    fn get(&self, key: u64) -> Result<Option<Vec<u8>>, Error> {
-        match self.0.begin_read()?.open_table(TABLE) {
-            Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
-            table => Ok(table?.get(key)?.map(|value| value.value().to_vec())),
-        }
-    }
-
-    fn commit(&mut self, writes: &[(u64, Vec<u8>)]) -> Result<(), Error> {
-        let mut transaction = self.0.begin_write()?;
-        transaction.set_durability(self.1)?;
-        for (key, value) in writes {
-            transaction.open_table(TABLE)?.insert(key, value.as_slice())?;
-        }
-        Ok(transaction.commit()?)
-    }
-}
-
-pub fn fjall(directory: &Path, syncs: bool) -> Result<Box<dyn Engine>, Error> {
+fn fjall(directory: &Path, syncs: bool) -> Result<Box<dyn Engine>, Error> {
     let database = fjall::Database::builder(directory.join("db")).open()?;
     let keyspace =
         database.keyspace("pairs", || fjall::KeyspaceCreateOptions::default().max_memtable_size(32 << 10))?;

@@ -1,11 +1,21 @@
 //! Published storage engines and network stacks on the simulated kernel. `scripts/compatibility` runs these tests.
 
+#[cfg(feature = "all")]
 mod echo;
+mod engine;
+#[cfg(feature = "all")]
 mod engines;
 mod storage;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    eraft_testbed::main(storage::tests().into_iter().chain(echo::tests()))
+    let tests = storage::crash_tests(("redb", engine::redb)).into_iter();
+    #[cfg(feature = "all")]
+    let tests = tests
+        .chain(engines::DURABLE.into_iter().flat_map(storage::crash_tests))
+        // sled keeps its thread pool in a static, so it cannot be restarted.
+        .chain([storage::test("sled", engines::sled, true, &["node.pause", "disk.slow", "clock.*"])])
+        .chain(echo::tests());
+    eraft_testbed::main(tests)
 }

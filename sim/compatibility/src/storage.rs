@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use eraft_testbed::{Error, Node, Sim, Test, always, oracles};
 
-use crate::engines::{self, Open};
+use crate::engine::Open;
 
 const TRANSACTIONS: u64 = 30;
 const KEYS: u64 = 8;
@@ -73,28 +73,16 @@ fn serve(node: &Node, open: Open, syncs: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Each engine is the test `NAME` with its durable settings, and `NAME-unsynced` without them.
-pub fn tests() -> Vec<Test> {
-    let test = |name: &str, open: Open, syncs: bool, faults: &[&str]| {
-        let sim = Sim::tokio(name).nodes(1, move |node| async move { serve(&node, open, syncs) });
-        let sim = sim.faults(faults.iter().copied()).fault_phase(Duration::from_millis(1_500));
-        Test::from(sim.check(oracles::converges_within(Duration::from_secs(3))))
-    };
-    let durable: [(&str, Open); 5] = [
-        ("sqlite-journal", |path, syncs| {
-            engines::sqlite(path, "delete", if syncs { "extra" } else { "off" })
-        }),
-        ("sqlite-wal", |path, syncs| engines::sqlite(path, "wal", if syncs { "full" } else { "off" })),
-        ("lmdb", engines::lmdb),
-        ("redb", engines::redb),
-        ("fjall", engines::fjall),
-    ];
-    let crashes = ["node.crash", "node.crash_at_sync", "node.kill"];
-    // sled keeps its thread pool in a static, so it cannot be restarted.
-    let mut tests = vec![test("sled", engines::sled, true, &["node.pause", "disk.slow", "clock.*"])];
-    for (name, open) in durable {
-        tests.push(test(name, open, true, &crashes));
-        tests.push(test(&format!("{name}-unsynced"), open, false, &["node.crash"]));
-    }
-    tests
+pub fn test(name: &str, open: Open, syncs: bool, faults: &[&str]) -> Test {
+    let sim = Sim::tokio(name).nodes(1, move |node| async move { serve(&node, open, syncs) });
+    let sim = sim.faults(faults.iter().copied()).fault_phase(Duration::from_millis(1_500));
+    sim.check(oracles::converges_within(Duration::from_secs(3))).into()
+}
+
+/// The test `NAME` has the engine's durable settings, and `NAME-unsynced` does not.
+pub fn crash_tests((name, open): (&str, Open)) -> [Test; 2] {
+    [
+        test(name, open, true, &["node.crash", "node.crash_at_sync", "node.kill"]),
+        test(&format!("{name}-unsynced"), open, false, &["node.crash"]),
+    ]
 }
