@@ -10,7 +10,7 @@ PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test test-all drills fuzz fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
-.PHONY: bench-failover bench-testbed adapters compatibility fuzz-production
+.PHONY: bench-failover bench-search bench-testbed adapters compatibility fuzz-production
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -98,6 +98,9 @@ fuzz-production: setup ## fuzz the production build on the testbed's simulated k
 
 adapters: ## find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters
+
+bench-search: ## compare guided and random search on the hard bugs that it was not tuned on
+	@scripts/bench-search
 
 compatibility: ## run SQLite, LMDB, redb, fjall, quinn, smol and 100,000 call sequences on the simulated kernel
 	@scripts/compatibility
