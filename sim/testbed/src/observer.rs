@@ -146,8 +146,7 @@ impl Observer {
         };
         let at_ms = (self.now - self.fault_phase.start) / MS;
         let last = self.log.last_key_value().map(|(index, _)| *index);
-        let leaders = self.nodes.values().filter(|node| node.label == self.leader_label);
-        let leader = leaders.max_by_key(|node| node.labelled_at).map_or(&[][..], |node| &node.fields);
+        let leader = labelled(&self.nodes, &self.leader_label).map_or(&[][..], |id| &self.nodes[&id].fields);
         // One bit for each field that differs from the leader's, and one for lagging behind.
         let abstraction = |node: &Node| {
             let differences = leader.iter().zip(&node.fields).map(|(theirs, own)| theirs != own);
@@ -228,14 +227,8 @@ impl Observer {
         }
     }
 
-    /// The node that most recently took `label` and still has it.
-    fn labelled(&self, label: &str) -> Option<NodeId> {
-        let labelled = self.nodes.iter().filter(|(_, node)| node.label == label);
-        labelled.max_by_key(|(_, node)| node.labelled_at).map(|(id, _)| *id)
-    }
-
     pub fn leader(&self) -> Option<NodeId> {
-        self.labelled(&self.leader_label)
+        labelled(&self.nodes, &self.leader_label)
     }
 
     pub fn label_of(&self, node: NodeId) -> &str {
@@ -255,7 +248,7 @@ impl Observer {
 
     /// The node that should perform an action.
     pub fn actor(&self) -> Option<NodeId> {
-        self.labelled(&self.action_label)
+        labelled(&self.nodes, &self.action_label)
     }
 
     pub fn label(&mut self, id: NodeId, label: &str) {
@@ -446,6 +439,12 @@ impl Observer {
         outcome.assertions = registry::sites().map(registry::Site::counts).collect();
         outcome
     }
+}
+
+/// The node that most recently took `label` and still has it.
+fn labelled(nodes: &BTreeMap<NodeId, Node>, label: &str) -> Option<NodeId> {
+    let labelled = nodes.iter().filter(|(_, node)| node.label == label);
+    labelled.max_by_key(|(_, node)| node.labelled_at).map(|(id, _)| *id)
 }
 
 /// The text of a payload in a trace. Binary data has none, so a [`Record`] shows it in hexadecimal.
