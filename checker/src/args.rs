@@ -12,6 +12,7 @@ use clap::{
 use eraft_checker::check::{STEPS_MAX_DEFAULT, TIME_IS_UP};
 use eraft_checker::generate::Shape;
 use eraft_checker::text::escaped;
+use eraft_checker::transactions::Consistency;
 use eraft_checker::{Format, ModelKind, OnlineOptions, Options, Source, Value};
 
 const EXAMPLES: &str = "\
@@ -22,6 +23,7 @@ Check a Jepsen history:
 More examples:
   eraft-check history.jsonl                    check a history whose header names the model
   tail -n +1 -f run.jsonl | eraft-check --follow -   check a history while it is being recorded
+  eraft-check --consistency snapshot-isolation history.edn   check the isolation of transactions
   eraft-check -o json runs/*.jsonl             print one JSON object per file
   eraft-check --initial 0 history.edn          set the initial value of every register to 0
   eraft-check --model register - < log.jsonl   read a history without a header from standard input
@@ -31,13 +33,13 @@ More examples:
   eraft-check completion bash > /etc/bash_completion.d/eraft-check
 
 Exit codes:
-  0  every history is linearizable
-  1  at least one history is not linearizable
+  0  every history is linearizable, or has the required isolation
+  1  at least one history has a violation
   2  a history is unreadable or has no successful operation, or the command line is invalid
-  5  a history is undecided, because the time, memory or step limit was reached
+  5  a history is undecided, because a limit was reached or no transaction depends on another
   70 internal error";
 
-/// Checks recorded histories for linearizability.
+/// Checks recorded histories for linearizability, or for the isolation of their transactions.
 #[derive(Debug, Parser)]
 #[command(name = "eraft-check", version, after_help = EXAMPLES)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -54,6 +56,12 @@ pub struct Args {
     /// The model to check against, if the file does not specify one.
     #[arg(long)]
     pub model: Option<ModelKind>,
+
+    /// The consistency models that transactions must satisfy, separated by commas: read-uncommitted, read-committed,
+    /// repeatable-read, snapshot-isolation, serializable, strict-serializable (the default), or another of Elle's names.
+    /// With this option, single operations on lists or registers are also checked as transactions.
+    #[arg(long, value_name = "MODEL", value_delimiter = ',', conflicts_with_all = ["follow", "witness", "verify"])]
+    pub consistency: Vec<Consistency>,
 
     /// Initial value of every key or register. For a bank, the initial balances, such as {"1":10,"2":0}.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]

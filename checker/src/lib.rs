@@ -1,4 +1,4 @@
-//! A linearizability checker for recorded histories.
+//! A linearizability checker for recorded histories. The module [`transactions`] checks their isolation instead.
 //!
 //! A history records the operations of concurrent clients. It is *linearizable* if each operation can be
 //! assigned a *linearization point* between its invocation and its return, such that a sequential object that
@@ -159,6 +159,7 @@ pub mod report;
 mod sorted;
 #[doc(hidden)] // shared with the `eraft-check` binary
 pub mod text;
+pub mod transactions;
 pub mod value;
 mod verify;
 
@@ -172,6 +173,7 @@ pub use online::{Online, OnlineOptions};
 pub use picture::{Interval, html, intervals, picture};
 pub use read::jsonl::write_jsonl;
 pub use read::lines::Malformed;
+pub use read::transactions::Recording;
 pub use read::witness::WITNESS_FORMAT;
 pub use read::{AnyHistory, Format, Guess, Source, check_jsonl, follow_jsonl, read_history};
 pub use recorder::{Call, Recorder};

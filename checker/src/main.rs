@@ -1,4 +1,4 @@
-//! `eraft-check`: checks recorded histories for linearizability.
+//! `eraft-check`: checks recorded histories for linearizability, or for the isolation of their transactions.
 //!
 //! Invariant: standard output contains only verdicts, one for each readable history. Everything else goes to standard
 //! error, so that an unreadable history or an internal error is never mistaken for a verdict. The CI formats (`junit`,
@@ -15,11 +15,11 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use eraft_checker::text::escaped;
-use eraft_checker::{AnyHistory, Format, Guess, Report, Verdict};
+use eraft_checker::{AnyHistory, Format, Recording, Report, Verdict, transactions};
 use same_file::Handle;
 
 use crate::args::{Args, Command, Generate};
-use crate::output::{Checked, Refused, print};
+use crate::output::{Checked, Counts, Outcome, Refused, print};
 
 /// Exit codes, shared with the project's other commands.
 mod exit {
@@ -74,22 +74,29 @@ fn run(args: &Args) -> u8 {
     for file in &args.histories {
         let start = Instant::now();
         let checked_file = if args.follow {
-            follow_file(file, args).map(|report| (None, report))
+            follow_file(file, args).map(|report| (None, Outcome::Linearizability(report)))
         } else {
-            check_file(file, args).map(|(read, report)| (Some(read), report))
+            check_file(file, args).map(|(recording, outcome)| (Some(recording), outcome))
         };
         match checked_file.and_then(|checked| not_empty(file, args, checked)) {
-            Ok((read, report)) => {
+            Ok((recording, outcome)) => {
                 let seconds = start.elapsed().as_secs_f64();
-                codes.push(code_of(report.verdict));
+                codes.push(code_of(outcome.verdict()));
                 // Print the verdict even if the extra output files cannot be written.
-                let extras = read.as_ref().map(|(history, _)| write_extras(history, &report, file, args));
-                if let Some(Err(message)) = extras {
+                let (extras, guess) = match (recording, &outcome) {
+                    (Some(Recording::Operations(history, guess)), Outcome::Linearizability(report)) => {
+                        (write_extras(&history, report, file, args), guess)
+                    }
+                    (Some(Recording::Transactions(history)), Outcome::Isolation(report)) => {
+                        (write_transaction_extras(&history, report, file, args), None)
+                    }
+                    _ => (Ok(()), None),
+                };
+                if let Err(message) = extras {
                     note(&message);
                     codes.push(exit::MALFORMED);
                 }
-                let guess = read.and_then(|(_, guess)| guess);
-                checked.push(Checked::new(file, report, seconds, guess));
+                checked.push(Checked::new(file, outcome, seconds, guess));
             }
             Err(message) => {
                 note(&message);
@@ -123,21 +130,33 @@ fn history_in(file: String) -> String {
     found.and_then(|path| path.into_os_string().into_string().ok()).unwrap_or(file)
 }
 
-type Read = (AnyHistory, Option<Guess>);
-
-fn check_file(file: &str, args: &Args) -> Result<(Read, Report), String> {
-    let read = read_file(file, args)?;
-    let mut report = read.0.check(&args.options());
-    if let Some(reason) = report.reason.as_mut().filter(|_| report.verdict == Verdict::Undecided) {
-        reason.push_str(&args.remedy(reason));
-    }
-    Ok((read, report))
+fn check_file(file: &str, args: &Args) -> Result<(Recording, Outcome), String> {
+    let (source, mut input) = (args.source(), open(file)?);
+    let recording = match args.consistency.is_empty() {
+        true => source.recognise_any(&mut input),
+        false => source.read_transactions(&mut input).map(|history| Recording::Transactions(history.into())),
+    };
+    let recording = recording.map_err(|malformed| format!("{file}:{malformed}"))?;
+    let outcome = match &recording {
+        Recording::Operations(history, _) => {
+            let mut report = history.check(&args.options());
+            if let Some(reason) = report.reason.as_mut().filter(|_| report.verdict == Verdict::Undecided) {
+                reason.push_str(&args.remedy(reason));
+            }
+            Outcome::Linearizability(report)
+        }
+        Recording::Transactions(history) => {
+            Outcome::Isolation(history.check(&args.consistency, &args.options()))
+        }
+        _ => return Err(format!("{file}: this command cannot check this kind of history")),
+    };
+    Ok((recording, outcome))
 }
 
 /// Rejects a history in which no operation completed successfully. Such a history is trivially linearizable, and a broken
 /// recorder or an unreachable cluster must not look like a pass. An explicit `--format` accepts it.
-fn not_empty<H>(file: &str, args: &Args, checked: (H, Report)) -> Result<(H, Report), String> {
-    let Report { operations, unknown, failed, .. } = checked.1;
+fn not_empty<H>(file: &str, args: &Args, checked: (H, Outcome)) -> Result<(H, Outcome), String> {
+    let Counts { operations, unknown, failed, .. } = checked.1.counts();
     if operations > unknown {
         return Ok(checked);
     }
@@ -163,13 +182,7 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
         let wanted = report.verdict == Verdict::Violation;
         match wanted.then(|| history.minimize(&args.options())).flatten() {
             Some(small) => write_file(target, |out| small.write(out))?,
-            None if wanted => {
-                return Err(not_written(
-                    target,
-                    "minimization did not finish within the limits; increase \
-                 --timeout",
-                ));
-            }
+            None if wanted => return Err(not_written(target, NOT_MINIMIZED)),
             None => note(&not_written(target, &format!("the verdict for {file} is {}", report.verdict))),
         }
     }
@@ -195,6 +208,32 @@ fn write_extras(history: &AnyHistory, report: &Report, file: &str, args: &Args) 
     }
     Ok(())
 }
+
+/// Like [`write_extras`], for a history of transactions.
+fn write_transaction_extras(
+    history: &transactions::History,
+    report: &transactions::Report,
+    file: &str,
+    args: &Args,
+) -> Result<(), String> {
+    if let Some(target) = &args.html {
+        write_file(target, |out| out.write_all(history.picture(report, file).as_bytes()))?;
+    }
+    match &args.minimize {
+        Some(target) if report.verdict == transactions::Verdict::Violation => {
+            let small = history.minimize(&args.consistency, &args.options());
+            let small = small.ok_or_else(|| not_written(target, NOT_MINIMIZED))?;
+            write_file(target, |out| small.write(out))?;
+        }
+        Some(target) => note(&not_written(target, &format!("the verdict for {file} is {}", report.verdict))),
+        None => {}
+    }
+    let reason =
+        "a witness is a linearization, which a history of transactions does not have; omit --witness";
+    args.witness.as_ref().map_or(Ok(()), |target| Err(not_written(target, reason)))
+}
+
+const NOT_MINIMIZED: &str = "minimization did not finish within the limits; increase --timeout";
 
 /// Returns an error message if an output path is `-`, would overwrite an input history, or is given twice.
 fn overwritten(args: &Args) -> Option<String> {
@@ -267,13 +306,13 @@ fn open(file: &str) -> Result<Box<dyn BufRead>, String> {
         _ => {
             let opened =
                 File::open(file).map_err(|error| format!("{file}: cannot open the file: {error}"))?;
-            Box::new(BufReader::new(opened))
+            Box::new(BufReader::with_capacity(1 << 16, opened))
         }
     })
 }
 
-fn read_file(file: &str, args: &Args) -> Result<Read, String> {
-    let read = args.source().recognise(&mut *open(file)?);
+fn read_file(file: &str, args: &Args) -> Result<AnyHistory, String> {
+    let read = args.source().read(&mut *open(file)?);
     read.map_err(|malformed| format!("{file}:{malformed}"))
 }
 
@@ -291,7 +330,7 @@ fn write_file(
 /// Verifies a witness. An invalid witness does not prove a violation, so it is reported as malformed input.
 fn verify(file: &str, witness: &Path, args: &Args) -> u8 {
     let shown = witness.display();
-    let verified = read_file(file, args).and_then(|(history, _)| {
+    let verified = read_file(file, args).and_then(|history| {
         let reader =
             File::open(witness).map_err(|error| format!("{shown}: cannot open the file: {error}"))?;
         history.verify_witness(BufReader::new(reader)).map_err(|flaw| format!("{shown}: {flaw}"))

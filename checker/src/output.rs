@@ -7,11 +7,94 @@ use std::time::Duration;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_HORIZONTAL_ONLY;
 use eraft_checker::text::{escaped, xml_safe};
-use eraft_checker::{Guess, Report, Verdict};
+use eraft_checker::{Guess, Report, Verdict, transactions};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;
 
 use crate::args::Output;
+
+/// The report of either checker.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum Outcome {
+    /// The report for single operations.
+    Linearizability(Report),
+    /// The report for transactions.
+    Isolation(transactions::Report),
+}
+
+/// The numbers that both kinds of report have. A transaction counts as one operation.
+pub struct Counts {
+    pub operations: usize,
+    pub unknown: usize,
+    pub failed: usize,
+    partitions: usize,
+    steps: u64,
+}
+
+impl Outcome {
+    /// The verdict, with valid transactions as `Linearizable`.
+    pub fn verdict(&self) -> Verdict {
+        match self {
+            Outcome::Linearizability(report) => report.verdict,
+            Outcome::Isolation(report) => match report.verdict {
+                transactions::Verdict::Valid => Verdict::Linearizable,
+                transactions::Verdict::Violation => Verdict::Violation,
+                _ => Verdict::Undecided,
+            },
+        }
+    }
+
+    pub fn counts(&self) -> Counts {
+        match *self {
+            Outcome::Linearizability(Report { operations, unknown, failed, partitions, steps, .. }) => {
+                Counts { operations, unknown, failed, partitions, steps }
+            }
+            Outcome::Isolation(transactions::Report { transactions, unknown, failed, steps, .. }) => {
+                Counts { operations: transactions, unknown, failed, partitions: 1, steps }
+            }
+        }
+    }
+
+    fn verdict_name(&self) -> String {
+        match self {
+            Outcome::Linearizability(report) => report.verdict.to_string(),
+            Outcome::Isolation(report) => report.verdict.to_string(),
+        }
+    }
+
+    fn explanation(&self) -> String {
+        match self {
+            Outcome::Linearizability(report) => report.explanation(),
+            Outcome::Isolation(report) => report.explanation(),
+        }
+    }
+
+    /// The checked property, and the title of a violation of it.
+    fn property(&self) -> (&'static str, &'static str) {
+        match self {
+            Outcome::Linearizability(_) => ("linearizability", "not linearizable"),
+            Outcome::Isolation(_) => ("isolation", "isolation anomaly"),
+        }
+    }
+
+    /// The line of the first operation that is involved in a violation.
+    fn line(&self) -> Option<usize> {
+        match self {
+            Outcome::Linearizability(report) => report.core.first().map(|first| first.invoked_line),
+            Outcome::Isolation(report) => Some(report.anomalies.first()?.transactions.first()?.invoked_line),
+        }
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Outcome::Linearizability(report) => report.fmt(f),
+            Outcome::Isolation(report) => report.fmt(f),
+        }
+    }
+}
 
 /// A file that was checked.
 #[derive(Debug, Serialize)]
@@ -20,7 +103,7 @@ pub struct Checked {
     file: String,
     /// The result of the check.
     #[serde(flatten)]
-    report: Report,
+    report: Outcome,
     /// The elapsed time, including reading the file.
     seconds: f64,
     /// The model, if it was inferred.
@@ -33,7 +116,7 @@ pub struct Checked {
 
 impl Checked {
     /// Creates the result for `file`. `guess` is the inferred model, if any.
-    pub fn new(file: &str, report: Report, seconds: f64, guess: Option<Guess>) -> Checked {
+    pub fn new(file: &str, report: Outcome, seconds: f64, guess: Option<Guess>) -> Checked {
         let (model, because) = guess.map(|guess| (guess.model.name(), guess.because)).unzip();
         Checked { file: file.to_owned(), report, seconds, model, model_guessed_from: because }
     }
@@ -79,8 +162,9 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
             }
             writeln!(out, "{}", table(checked))?;
             for Checked { file, report, .. } in checked {
-                if report.verdict != Verdict::Linearizable {
-                    writeln!(out, "\n{}: {}{}", escaped(file), report.verdict, report.explanation())?;
+                let explanation = report.explanation();
+                if report.verdict() != Verdict::Linearizable || !explanation.is_empty() {
+                    writeln!(out, "\n{}: {}{explanation}", escaped(file), report.verdict_name())?;
                 }
             }
         }
@@ -99,22 +183,23 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
         status.set_type(name).set_message(text.lines().next().unwrap_or_default()).set_description(&text);
         status
     };
-    let case = |file: &str, seconds: f64, status| {
+    let case = |file: &str, class: &str, seconds: f64, status| {
         let mut case = TestCase::new(xml_safe(&escaped(file)), status);
-        case.set_classname("linearizability").set_time(Duration::from_secs_f64(seconds));
+        case.set_classname(class).set_time(Duration::from_secs_f64(seconds));
         case
     };
     let mut suite = TestSuite::new("eraft-check");
     for Checked { file, report, seconds, .. } in checked {
-        let status = match report.verdict {
+        let status = match report.verdict() {
             Verdict::Linearizable => TestCaseStatus::success(),
             Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &report.explanation()),
             Verdict::Undecided => problem(NonSuccessKind::Error, "undecided", &report.explanation()),
         };
-        suite.add_test_case(case(file, *seconds, status));
+        suite.add_test_case(case(file, report.property().0, *seconds, status));
     }
     for Refused { file, message } in refused {
-        suite.add_test_case(case(file, 0.0, problem(NonSuccessKind::Error, "unreadable", &escaped(message))));
+        let status = problem(NonSuccessKind::Error, "unreadable", &escaped(message));
+        suite.add_test_case(case(file, "linearizability", 0.0, status));
     }
     let time = suite.test_cases.iter().filter_map(|case| case.time).sum();
     suite.set_time(time);
@@ -123,7 +208,7 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
     report
 }
 
-/// GitHub Actions output: a plain line for each linearizable file, and an annotation for every other file.
+/// GitHub Actions output: a plain line for each file that passes, and an annotation for every other file.
 struct Github<'a> {
     checked: &'a [Checked],
     refused: &'a [Refused],
@@ -142,17 +227,20 @@ fn command_property(text: &str) -> String {
 impl fmt::Display for Github<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Checked { file, report, .. } in self.checked {
-            let (level, title) = match report.verdict {
+            let (level, title) = match report.verdict() {
                 Verdict::Linearizable => {
                     // The prefix keeps a file name that starts with `::` from being run as a workflow command.
-                    writeln!(f, "linearizable: {}", command_text(&escaped(file)))?;
+                    writeln!(f, "{}: {}", report.verdict_name(), command_text(&escaped(file)))?;
                     continue;
                 }
-                Verdict::Violation => ("error", "not linearizable"),
+                Verdict::Violation => ("error", report.property().1),
                 Verdict::Undecided => ("warning", "undecided"),
             };
-            let place = report.core.first().filter(|first| first.invoked_line > 0);
-            let line = place.map(|first| format!(",line={}", first.invoked_line)).unwrap_or_default();
+            let line = report
+                .line()
+                .filter(|line| *line > 0)
+                .map(|line| format!(",line={line}"))
+                .unwrap_or_default();
             let (name, text) = (command_property(file), report.explanation());
             writeln!(f, "::{level} file={name}{line},title={title}::{}", command_text(text.trim()))?;
         }
@@ -169,13 +257,14 @@ fn table(checked: &[Checked]) -> Table {
     table.load_style(UTF8_HORIZONTAL_ONLY);
     table.set_header(["history", "verdict", "operations", "unknown", "partitions", "steps", "seconds"]);
     for Checked { file, report, seconds, .. } in checked {
+        let Counts { operations, unknown, partitions, steps, .. } = report.counts();
         table.add_row([
             escaped(file).into_owned(),
-            report.verdict.to_string(),
-            report.operations.to_string(),
-            report.unknown.to_string(),
-            report.partitions.to_string(),
-            report.steps.to_string(),
+            report.verdict_name(),
+            operations.to_string(),
+            unknown.to_string(),
+            partitions.to_string(),
+            steps.to_string(),
             format!("{seconds:.3}"),
         ]);
     }

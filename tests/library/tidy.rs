@@ -149,7 +149,7 @@ const CHECKER_LAYERS: Layers = &[
     &["model", "models"],
     &["engine", "partition", "evidence"],
     &["check"],
-    &["verify", "online", "picture", "recorder"],
+    &["verify", "online", "picture", "recorder", "transactions"],
     &["read", "generate"],
     &["args", "output", "main"],
 ];

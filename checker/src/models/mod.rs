@@ -27,7 +27,9 @@ use serde::Deserialize;
 pub enum ModelKind {
     /// A key-value store: get, put, append, delete, cas.
     Kv,
-    /// Registers: read, write.
+    /// Registers: read, write. Also named rw-register.
+    #[serde(alias = "rw-register")]
+    #[cfg_attr(feature = "cli", value(alias = "rw-register"))]
     Register,
     /// Registers: read, write, cas.
     CasRegister,

@@ -13,6 +13,7 @@
 mod data;
 pub mod html;
 mod intervals;
+pub(crate) mod isolation;
 mod order;
 mod page;
 mod text;

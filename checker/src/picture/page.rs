@@ -1,6 +1,6 @@
 //! The HTML page that embeds the history.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::picture::data::Columns;
 use crate::picture::html::{self, compressed, escape};
@@ -10,32 +10,44 @@ const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/style.css");
 
 /// The script, in the order in which its parts need each other.
-const SCRIPT: [&str; 6] = [
+const SCRIPT: [&str; 7] = [
     html::SCRIPT,
     include_str!("assets/data.js"),
     include_str!("assets/scene.js"),
     include_str!("assets/draw.js"),
     include_str!("assets/panel.js"),
+    include_str!("assets/findings.js"),
     include_str!("assets/main.js"),
 ];
 
 /// The page, with everything in it.
 pub(crate) fn page(title: &str, report: &Report, columns: &Columns) -> String {
-    let (style, script) = ([html::STYLE, STYLE].concat(), html::script(&SCRIPT));
     let heading = match report.verdict {
         Verdict::Linearizable => "Linearizable",
         Verdict::Violation => "Not linearizable",
         Verdict::Undecided => "Undecided",
     };
+    page_with(title, heading, report, columns, None)
+}
+
+/// Like [`page`], with any heading. `isolation` has the findings for a history of transactions.
+pub(crate) fn page_with(
+    title: &str,
+    heading: &str,
+    report: &Report,
+    columns: &Columns,
+    isolation: Option<Value>,
+) -> String {
+    let (style, script) = ([html::STYLE, STYLE].concat(), html::script(&SCRIPT));
     html::fill(PAGE, |name| match name {
         "policy" => html::policy(&style, &script),
         "title" => escape(title),
         "verdict" => report.verdict.to_string(),
-        "heading" => heading.to_owned(),
+        "heading" => escape(heading),
         "reason" => escape(&reason(report)),
         "version" => env!("CARGO_PKG_VERSION").to_owned(),
         "style" => style.clone(),
-        "history" => history(report, columns),
+        "history" => history(report, columns, isolation.as_ref()),
         "script" => script.clone(),
         other => unreachable!("the page has no part {other}"),
     })
@@ -55,7 +67,7 @@ fn reason(report: &Report) -> String {
 }
 
 /// Everything that the script needs, as JSON without a `<`.
-fn history(report: &Report, columns: &Columns) -> String {
+fn history(report: &Report, columns: &Columns, isolation: Option<&Value>) -> String {
     let core = report.core.iter().zip(&columns.core);
     let core: Vec<_> = core.map(|(evidence, operation)| json!({ "operation": operation, "role": evidence.role, "text": evidence.to_string() })).collect();
     let history = json!({
@@ -66,6 +78,7 @@ fn history(report: &Report, columns: &Columns) -> String {
         "partition": columns.partition,
         "states": report.states,
         "core": core,
+        "isolation": isolation,
         "columns": compressed(columns),
     });
     html::json(&history)

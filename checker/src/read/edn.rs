@@ -75,6 +75,19 @@ impl<'a> Reader<'a> {
         Place { line: self.line, column: self.at - self.line_start + 1 }
     }
 
+    /// The text that has not been read yet.
+    pub(crate) fn rest(&self) -> &'a str {
+        &self.text[self.at..]
+    }
+
+    /// Skips `length` bytes that another parser has read.
+    pub(crate) fn skip(&mut self, length: usize) {
+        for end in memchr::memchr_iter(b'\n', &self.rest().as_bytes()[..length]) {
+            (self.line, self.line_start) = (self.line + 1, self.at + end + 1);
+        }
+        self.at += length;
+    }
+
     fn peek(&self) -> Option<u8> {
         self.text.as_bytes().get(self.at).copied()
     }

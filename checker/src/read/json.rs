@@ -21,16 +21,20 @@ pub(crate) fn recognises(text: &str) -> bool {
     text.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'))
 }
 
+/// Locates an error in a JSON text that starts `before` bytes into `line`.
+pub(crate) fn syntax_error(line: usize, before: usize, error: &serde_json::Error) -> Malformed {
+    let column = if error.line() == 1 { before } else { 0 };
+    let message = error.to_string();
+    let message = message.split(" at line ").next().unwrap_or(&message);
+    Malformed::new(line + error.line() - 1, column + error.column(), message)
+}
+
 /// Splits `text`, which starts at `line`, into its objects. Top-level arrays are flattened.
 pub(crate) fn objects(text: &str, line: usize) -> Result<Vec<Line>, Malformed> {
     let malformed = |at: &str, error: &serde_json::Error| {
         let before = offset(text, at);
         let begins = text[..before].matches('\n').count();
-        let column =
-            if error.line() == 1 { before - text[..before].rfind('\n').map_or(0, |end| end + 1) } else { 0 };
-        let message = error.to_string();
-        let message = message.split(" at line ").next().unwrap_or(&message).to_owned();
-        Malformed::new(line + begins + error.line() - 1, column + error.column(), message)
+        syntax_error(line + begins, before - text[..before].rfind('\n').map_or(0, |end| end + 1), error)
     };
     let mut objects = Vec::new();
     // The previous object's line number, its offset, and the offset of its line. Only the text between two objects is

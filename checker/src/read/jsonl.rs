@@ -30,7 +30,7 @@ pub(super) struct Probe {
     #[serde(default)]
     pub(super) version: Option<serde_json::Value>,
     #[serde(default, rename = "type")]
-    kind: Option<serde_json::Value>,
+    pub(super) kind: Option<serde_json::Value>,
 }
 
 pub(super) fn parse<T: for<'de> Deserialize<'de>>(line: &Line) -> Result<T, Malformed> {

@@ -17,6 +17,7 @@ pub(crate) mod lines;
 mod plain;
 mod porcupine;
 mod source;
+pub(crate) mod transactions;
 pub(crate) mod witness;
 
 use std::io::{self, BufRead, Read, Write};

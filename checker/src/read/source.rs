@@ -22,6 +22,7 @@ use crate::online::OnlineOptions;
 use crate::read::encoding::decoded;
 use crate::read::header::{NO_HEADER, Subject, read_header};
 use crate::read::lines::{Line, Lines, Malformed, TEXT_BYTES_MAX};
+use crate::read::transactions::first_transaction;
 use crate::read::{AnyHistory, Format, jepsen, jepsen_edn, json, jsonl, porcupine};
 use crate::report::Report;
 use crate::value::Value;
@@ -58,32 +59,46 @@ impl Source {
     /// Reads the history. Also returns the inferred model if neither the file nor [`Source::model`] specifies one.
     pub fn recognise(&self, reader: &mut dyn BufRead) -> Result<(AnyHistory, Option<Guess>), Malformed> {
         let mut lines = Lines::new(decoded(reader)?);
+        self.read_as(self.format_of(&mut lines)?, &mut lines)
+    }
+
+    /// The format that the caller specified, or else the one that the input has.
+    pub(super) fn format_of<R: BufRead>(&self, lines: &mut Lines<R>) -> Result<Format, Malformed> {
+        if self.format == Format::Auto { detect(lines) } else { Ok(self.format) }
+    }
+
+    pub(super) fn read_as<R: BufRead>(
+        &self,
+        format: Format,
+        lines: &mut Lines<R>,
+    ) -> Result<Recognised, Malformed> {
         let guess = |model: ModelKind, because: &str| {
             self.model.is_none().then(|| Guess { model, because: because.to_owned() })
         };
-        match if self.format == Format::Auto { detect(&mut lines)? } else { self.format } {
-            Format::Auto | Format::Jsonl => Ok((self.read_jsonl(&mut lines)?, None)),
+        match format {
+            Format::Auto | Format::Jsonl => Ok((self.read_jsonl(lines)?, None)),
             Format::JepsenLog => {
                 self.agrees(ModelKind::CasRegister)?;
                 let model = Register::with_cas().starting_with(self.initial.clone());
-                let history = AnyHistory::Register(model, jepsen::read(&mut lines)?);
+                let history = AnyHistory::Register(model, jepsen::read(lines)?);
                 Ok((history, guess(ModelKind::CasRegister, "the log format of Jepsen's etcd test")))
             }
             Format::JepsenEdn => {
                 let (text, line) = lines.rest(TEXT_BYTES_MAX)?;
-                if json::recognises(&text) {
-                    self.read_json(&text, line)
-                } else {
-                    jepsen_edn::read(&text, line, self)
-                }
+                self.read_text(&text, line)
             }
             Format::PorcupineKv => {
                 self.agrees(ModelKind::Kv)?;
                 let initial = self.initial.clone().unwrap_or_else(|| Value::from(""));
-                let history = AnyHistory::Kv(Kv::starting_with(Some(initial)), porcupine::read(&mut lines)?);
+                let history = AnyHistory::Kv(Kv::starting_with(Some(initial)), porcupine::read(lines)?);
                 Ok((history, guess(ModelKind::Kv, "the format of Porcupine's test data")))
             }
         }
+    }
+
+    /// Reads EDN or JSON that starts at `line`.
+    pub(super) fn read_text(&self, text: &str, line: usize) -> Result<Recognised, Malformed> {
+        if json::recognises(text) { self.read_json(text, line) } else { jepsen_edn::read(text, line, self) }
     }
 
     /// Reads JSON objects in any layout. They are native events if there is a header, and Jepsen operations otherwise.
@@ -106,7 +121,21 @@ impl Source {
     }
 
     fn read_jsonl<R: BufRead>(&self, lines: &mut Lines<R>) -> Result<AnyHistory, Malformed> {
-        let Subject { model, shards, initial, accounts } = read_header(lines, self)?;
+        let subject = read_header(lines, self)?;
+        if let Some(line) = first_transaction(lines)? {
+            let message = "transactions cannot be checked for linearizability; check the history's isolation with \
+                           --consistency, or with Source::read_transactions";
+            return Err(Malformed::new(line, 1, message));
+        }
+        Source::read_events(subject, lines)
+    }
+
+    /// Reads the single operations that follow the header of the native format.
+    pub(super) fn read_events<R: BufRead>(
+        subject: Subject,
+        lines: &mut Lines<R>,
+    ) -> Result<AnyHistory, Malformed> {
+        let Subject { model, shards, initial, accounts } = subject;
         let register = |model: Register, lines: &mut Lines<R>| {
             let history = jsonl::read_events(&model, lines)?;
             Ok(AnyHistory::Register(model, history))
@@ -164,6 +193,13 @@ impl Source {
             ));
         }
         let Subject { model, shards, initial, accounts } = read_header(lines, self)?;
+        if let Some(line) = first_transaction(lines)? {
+            return Err(Malformed::new(
+                line,
+                1,
+                "--follow cannot check transactions; check this file without --follow",
+            ));
+        }
         let begins_empty = has_initial_value(model) && initial.is_none();
         let mixed = |model: Mixed<'static>, lines: &mut Lines<_>| jsonl::follow(model, lines, options);
         let followed = match model {
@@ -256,23 +292,30 @@ fn is_header(first: &Line) -> bool {
     jsonl::parse::<jsonl::Probe>(first).is_ok_and(|probe| probe.format.is_some())
 }
 
-/// The maximum number of notes that [`is_keyed`] skips to find the first event.
+/// The maximum number of notes that [`first_event`] skips.
 const NOTES_MAX: usize = 1024;
 
 /// Whether the first event has a key. For a single-object model, this means that there is one object per key.
 fn is_keyed<R: BufRead>(lines: &mut Lines<R>) -> Result<bool, Malformed> {
-    let (mut seen, mut is_keyed) = (Vec::new(), false);
-    while seen.len() <= NOTES_MAX
+    let found = first_event(lines, |line| jsonl::parse::<Event>(line).ok().map(|event| event.key.is_some()));
+    found.map(|is_keyed| is_keyed == Some(true))
+}
+
+/// Returns the result of `inspect` for the first line for which it has one, without consuming any line.
+pub(super) fn first_event<R: BufRead, T>(
+    lines: &mut Lines<R>,
+    inspect: impl Fn(&Line) -> Option<T>,
+) -> Result<Option<T>, Malformed> {
+    let (mut seen, mut found) = (Vec::new(), None);
+    while found.is_none()
+        && seen.len() <= NOTES_MAX
         && let Some(line) = lines.next()?
     {
         seen.push(line.clone());
-        if let Ok(event) = jsonl::parse::<Event>(line) {
-            is_keyed = event.key.is_some();
-            break;
-        }
+        found = inspect(line);
     }
     lines.give_back(seen);
-    Ok(is_keyed)
+    Ok(found)
 }
 
 fn detect<R: BufRead>(lines: &mut Lines<R>) -> Result<Format, Malformed> {

@@ -50,7 +50,7 @@ impl Files {
     }
 }
 
-fn command() -> Command {
+pub fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_eraft-check"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ERAFT_")) {
         command.env_remove(name);
@@ -58,11 +58,11 @@ fn command() -> Command {
     command
 }
 
-fn stdout(output: &Output) -> &str {
+pub fn stdout(output: &Output) -> &str {
     std::str::from_utf8(&output.stdout).unwrap()
 }
 
-fn stderr(output: &Output) -> &str {
+pub fn stderr(output: &Output) -> &str {
     std::str::from_utf8(&output.stderr).unwrap()
 }
 

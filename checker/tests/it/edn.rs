@@ -361,7 +361,7 @@ fn unsupported_workload_is_rejected_with_its_position() {
         (
             "{:process 0, :type :invoke, :f :txn, :value [[:append 1 2] [:r 1 nil]]}",
             (1, 45),
-            "of 2 operations, but only single-operation transactions are supported; check this history with Elle",
+            "of 2 operations, which cannot be checked for linearizability",
         ),
         ("{:process 0, :type :invoke, :f :txn, :value [[:inc 1 2]]}", (1, 47), "expected :append, :r or :w"),
         ("{:process 0, :type :invoke, :f :txn, :value 5}", (1, 45), "expected a transaction"),
@@ -493,7 +493,7 @@ fn elle_history_is_recognized_without_f() {
     assert_eq!(verdict(history), Verdict::Linearizable);
     assert_eq!(verdict(&history.replace("[1]", "[2]")), Verdict::Violation);
     let error = read(&history.replace("[:append 5 1]", "[:append 5 1] [:r 6 nil]")).unwrap_err();
-    assert!(error.message.contains("Elle"), "{error}");
+    assert!(error.message.contains("--consistency"), "{error}");
 }
 
 #[test]

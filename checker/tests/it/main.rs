@@ -31,4 +31,5 @@ mod online;
 mod reasons;
 mod timeline;
 mod timeouts;
+mod transactions;
 mod verdicts;

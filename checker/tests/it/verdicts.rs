@@ -8,8 +8,7 @@ use std::time::Instant;
 use eraft_checker::{AnyHistory, Format, History, Options, Report, Role, Verdict, read_history};
 
 fn data() -> Option<PathBuf> {
-    let usual = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
-    let folder = std::env::var_os("ERAFT_HISTORY_DATA").map_or_else(usual, PathBuf::from).join("porcupine");
+    let folder = crate::common::public_data().join("porcupine");
     folder.join("README.md").is_file().then_some(folder)
 }
 

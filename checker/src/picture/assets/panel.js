@@ -30,7 +30,7 @@ function describe(history, i) {
     pairs.push(['position', `${(history.rank[i] + 1).toLocaleString('en')} in the linearization of ${history.keys[history.key[i]]}`]);
   } else if (role === 'unplaceable') {
     pairs.push(['state before', `${history.states.join(' or ')}, which is inconsistent with the result`]);
-  } else {
+  } else if (!history.isolation) {
     pairs.push(['position', outside(history, i, returned)]);
   }
   const list = element('dl');
@@ -63,11 +63,13 @@ function counted(count, one, many) {
 }
 
 function fillPanel(history, select) {
-  const counts = [counted(history.operations, 'operation', 'operations'), counted(history.processes.length, 'process', 'processes'), counted(history.keys.length, 'key', 'keys')];
+  const noun = history.isolation ? 'transaction' : 'operation';
+  const counts = [counted(history.operations, noun, `${noun}s`), counted(history.processes.length, 'process', 'processes'), counted(history.isolation?.keys ?? history.keys.length, 'key', 'keys')];
   if (history.unknown) counts.push(`${history.unknown.toLocaleString('en')} of unknown outcome`);
   if (history.failed) counts.push(`${history.failed.toLocaleString('en')} failed`);
   document.getElementById('counts').textContent = counts.join(' · ');
-  if (!history.core.length) return;
+  if (history.isolation) fillFindings(history, select);
+  if (history.isolation || !history.core.length) return;
   document.getElementById('guilty').hidden = false;
   document.getElementById('about').textContent = aboutCore(history.core);
   const list = document.getElementById('list');

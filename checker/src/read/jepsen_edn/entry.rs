@@ -6,36 +6,36 @@ use crate::read::edn::{Datum, Form, Place};
 use crate::read::lines::Malformed;
 
 /// One entry of the history.
-pub(super) enum Entry {
+pub(crate) enum Entry {
     Event(Told),
     Note { content: serde_json::Value, line: usize },
 }
 
 /// A client event whose value has not been interpreted yet.
-pub(super) struct Told {
-    pub(super) kind: EventType,
+pub(crate) struct Told {
+    pub(crate) kind: EventType,
     /// The operation name. `None` refers to the pending operation, and occurs only in `:fail` and `:info` events.
-    pub(super) request: Option<String>,
-    pub(super) process: u64,
-    pub(super) key: Option<Form>,
-    pub(super) value: Option<Form>,
-    pub(super) is_transaction: bool,
-    pub(super) time: Option<u64>,
-    pub(super) places: Places,
+    pub(crate) request: Option<String>,
+    pub(crate) process: u64,
+    pub(crate) key: Option<Form>,
+    pub(crate) value: Option<Form>,
+    pub(crate) is_transaction: bool,
+    pub(crate) time: Option<u64>,
+    pub(crate) places: Places,
 }
 
 /// The positions of an event's fields, for error messages.
 #[derive(Clone, Copy)]
-pub(super) struct Places {
-    pub(super) whole: Place,
-    pub(super) request: Place,
-    pub(super) process: Place,
-    pub(super) value: Place,
+pub(crate) struct Places {
+    pub(crate) whole: Place,
+    pub(crate) request: Place,
+    pub(crate) process: Place,
+    pub(crate) value: Place,
 }
 
 impl Told {
     /// Whether the operation name is one of `requests`.
-    pub(super) fn asks(&self, requests: &[&str]) -> bool {
+    pub(crate) fn asks(&self, requests: &[&str]) -> bool {
         self.request.as_deref().is_some_and(|request| requests.contains(&request))
     }
 }
@@ -51,8 +51,20 @@ const RESULT: &str =
 const OPERATION: &str = "this is a Porcupine Operation, whose Input and Output are specific to your model; convert each \
      to an invoke and an ok event, ordered by Call and Return (see docs/check/HISTORIES.md)";
 
+/// The process of a transaction that names none.
+pub(crate) const NO_PROCESS: u64 = u64::MAX;
+
 /// Parses a map or a tuple. `last_index` is the `:index` of the previous entry.
-pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, Malformed> {
+pub(crate) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, Malformed> {
+    parse(form, last_index, false)
+}
+
+/// Like [`entry`], for a history of transactions: the value stays whole, and `:f` and `:process` are optional.
+pub(crate) fn transaction_entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, Malformed> {
+    parse(form, last_index, true)
+}
+
+fn parse(form: &Form, last_index: &mut Option<u64>, has_transactions: bool) -> Result<Entry, Malformed> {
     let place = form.place;
     let named;
     let fields = match &form.datum {
@@ -94,7 +106,13 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
     let no_kind =
         || kind.place.malformed(format!("expected :invoke, :ok, :fail or :info, found {}", shown(kind)));
     let kind_of = kind_of(kind).ok_or_else(no_kind)?;
-    let process = must("process")?;
+    let anonymous;
+    let process = if has_transactions && field("process")?.is_none_or(|process| process.datum == Datum::Nil) {
+        anonymous = Form { place, datum: Datum::Atom(NO_PROCESS.to_string()) };
+        &anonymous
+    } else {
+        must("process")?
+    };
     let value = field("value")?;
     // Elle does not need :f, so its histories often omit it. A :fail or :info may omit the transaction too.
     let named_request = field("f")?.filter(|request| request.datum != Datum::Nil);
@@ -104,6 +122,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
         Some(request) => request,
         None if value.is_some_and(has_micro_operations) => &implied,
         None if matches!(kind_of, EventType::Fail | EventType::Info) => &unnamed,
+        None if has_transactions => &implied,
         None => must("f")?,
     };
     let time = match field("time")?.filter(|time| time.datum != Datum::Nil) {
@@ -149,6 +168,7 @@ pub(super) fn entry(form: &Form, last_index: &mut Option<u64>) -> Result<Entry, 
     };
     // The value of a failed or indeterminate operation is at most an error description.
     match kind_of {
+        _ if has_transactions => told.value = value.cloned(),
         EventType::Fail | EventType::Info if is_transaction || named_request.is_none() => told.request = None,
         EventType::Fail | EventType::Info => {}
         EventType::Invoke | EventType::Ok if is_transaction => {
@@ -187,7 +207,7 @@ fn kind_of(form: &Form) -> Option<EventType> {
 }
 
 /// Returns the text of a keyword, or of a string, which is its JSON equivalent.
-fn word(form: &Form) -> Option<&str> {
+pub(crate) fn word(form: &Form) -> Option<&str> {
     match &form.datum {
         Datum::Keyword(name) | Datum::Text(name) => Some(name),
         _ => None,
@@ -203,8 +223,8 @@ fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str,
     };
     let [operation] = &operations[..] else {
         let message = format!(
-            "found a transaction of {} operations, but only single-operation transactions are supported; check this \
-             history with Elle (https://github.com/jepsen-io/elle) or elle-cli",
+            "found a transaction of {} operations, which cannot be checked for linearizability; check the \
+             history's isolation with --consistency, or with Source::read_transactions",
             operations.len()
         );
         return Err(wrong(&message));
@@ -221,7 +241,7 @@ fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str,
 }
 
 /// Looks up a keyword in a map. A duplicate key is an error.
-pub(super) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a Form>, Malformed> {
+pub(crate) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a Form>, Malformed> {
     let is_it = |pair: &&[Form]| matches!(&pair[0].datum, Datum::Keyword(keyword) if keyword == name);
     let mut pairs = fields.chunks_exact(2).filter(is_it);
     let found = pairs.next();
@@ -232,7 +252,7 @@ pub(super) fn field<'a>(fields: &'a [Form], name: &str) -> Result<Option<&'a For
 }
 
 /// Parses a number, with or without the `N` suffix.
-pub(super) fn number<N: std::str::FromStr>(form: &Form) -> Option<N> {
+pub(crate) fn number<N: std::str::FromStr>(form: &Form) -> Option<N> {
     match &form.datum {
         Datum::Atom(atom) => atom.strip_suffix('N').unwrap_or(atom).parse().ok(),
         _ => None,

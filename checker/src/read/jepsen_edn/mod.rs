@@ -8,7 +8,7 @@
 //! - As in Jepsen, `:fail` means that the operation did not take effect. This includes `:cas`.
 //! - Events of a non-numeric process, such as the nemesis, become notes.
 
-mod entry;
+pub(super) mod entry;
 mod meaning;
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::models::list::ListAppend;
 use crate::models::queue::Queue;
 use crate::models::register::Register;
 use crate::models::set::WholeSet;
-use crate::read::edn::{Datum, Form, Reader};
+use crate::read::edn::{Datum, Reader};
 use crate::read::header::NO_HEADER;
 use crate::read::jepsen_edn::entry::{Entry, Places, Told, entry, field};
 use crate::read::jepsen_edn::meaning::{FREE, LOCK_REQUESTS, Meaning, Tuples, balances};
@@ -79,8 +79,8 @@ pub(crate) fn read(
 ) -> Result<(AnyHistory, Option<Guess>), Malformed> {
     let mut entries = Vec::new();
     let mut last_index = None;
-    each_form(text, line, |form| {
-        entries.push(entry(&form, &mut last_index)?);
+    each_entry(text, line, |reader| {
+        entries.push(entry(&reader.form()?, &mut last_index)?);
         Ok(())
     })?;
     history_of(entries, source)
@@ -262,11 +262,11 @@ fn balances_at_first(entries: &[Entry]) -> Result<BTreeMap<u32, i64>, Malformed>
     }
 }
 
-/// Calls `take` for each top-level form, or for each element if the file is a single vector or list.
-fn each_form(
+/// Lets `take` consume each top-level form, or each element if the file is a single vector or list.
+pub(super) fn each_entry(
     text: &str,
     line: usize,
-    mut take: impl FnMut(Form) -> Result<(), Malformed>,
+    mut take: impl FnMut(&mut Reader<'_>) -> Result<(), Malformed>,
 ) -> Result<(), Malformed> {
     let mut reader = Reader::new(text, line);
     reader.skip_blank()?;
@@ -292,7 +292,7 @@ fn each_form(
                     Some(_) => Err(reader.place().malformed("unexpected text after the end of the history")),
                 };
             }
-            (Some(_), _) => take(reader.form()?)?,
+            (Some(_), _) => take(&mut reader)?,
             (None, Some(end)) => {
                 let message = format!(
                     "unexpected end of file: expected {:?} to close the collection at line {}",

@@ -5,6 +5,7 @@ pub mod generate;
 pub mod oracle;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use eraft_checker::check::{Engine, check_by};
 use eraft_checker::models::kv::{KvOp, KvRet};
@@ -12,6 +13,12 @@ use eraft_checker::{History, Model, Options, Value, Verdict};
 use stateright::semantics::SequentialSpec;
 
 pub type KvHistory = History<KvOp, KvRet>;
+
+/// The directory of the public histories, which are not in the repository.
+pub fn public_data() -> PathBuf {
+    let usual = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
+    std::env::var_os("ERAFT_HISTORY_DATA").map_or_else(usual, PathBuf::from)
+}
 
 /// The number of histories to test: `least`, or more if `ERAFT_CROSSCHECK` is set.
 pub fn histories(least: u64) -> u64 {
