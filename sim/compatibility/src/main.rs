@@ -5,6 +5,8 @@ mod echo;
 mod engine;
 #[cfg(feature = "all")]
 mod engines;
+#[cfg(feature = "all")]
+mod isolation;
 mod storage;
 
 use std::process::ExitCode;
@@ -16,6 +18,7 @@ fn main() -> ExitCode {
         .chain(engines::DURABLE.into_iter().flat_map(storage::crash_tests))
         // sled keeps its thread pool in a static, so it cannot be restarted.
         .chain([storage::test("sled", engines::sled, true, &["node.pause", "disk.slow", "clock.*"])])
+        .chain(isolation::tests())
         .chain(echo::tests());
     eraft_testbed::main(tests)
 }

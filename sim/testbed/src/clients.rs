@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use eraft_checker::{Role, Verdict};
+use eraft_checker::transactions::{self, Finding};
+use eraft_checker::{Report, Role, Verdict};
 use eraft_testbed_core::timeline::Asked;
 
 use crate::config::Config;
 use crate::observer::Observer;
 use crate::plan::{MS, Operation, Plan};
-use crate::workload::Event;
-use crate::{Checked, History, NodeId, RequestId, Workload};
+use crate::workload::{Event, Findings};
+use crate::{History, NodeId, RequestId, Workload};
 
 /// A client with retries tries each node this many times.
 const ROUNDS: usize = 2;
@@ -187,13 +188,8 @@ impl<W: Workload> Clients<W> {
         self.history.wants_intervals = observer.drawing.is_some();
         let has_passed = observer.outcome.violation.is_none();
         let checked = (has_passed || self.history.wants_intervals).then(|| W::check(&self.history)).flatten();
-        if let Some(checked) =
-            checked.as_ref().filter(|checked| checked.report.verdict != Verdict::Linearizable)
-        {
-            observer.violate_history(
-                self.explain(checked, observer),
-                checked.report.verdict == Verdict::Undecided,
-            );
+        if let Some(checked) = &checked {
+            self.report(&checked.findings, observer);
         }
         let begun = || self.calls.iter().filter_map(|(id, call)| Some((*id, call.began?, call)));
         let succeeded = begun().filter(|(.., call)| matches!(call.ended, Some((_, Some(_)))));
@@ -222,10 +218,40 @@ impl<W: Workload> Clients<W> {
         }
     }
 
-    /// Describes a violation in terms of the workload's own operations.
-    fn explain(&self, checked: &Checked, observer: &Observer) -> String {
+    /// Fails the run if the check of its history has.
+    fn report(&self, findings: &Findings, observer: &mut Observer) {
+        let request = |id: RequestId| {
+            let call = self.calls.get(&id).map(|call| call.describe(observer));
+            format!("request {id}, {}", call.unwrap_or_default())
+        };
+        let (oracle, message, is_undecided) = match findings {
+            Findings::Linearizability(report) if report.verdict == Verdict::Linearizable => return,
+            Findings::Linearizability(report) => {
+                ("linearizability", self.explain(report, observer), report.verdict == Verdict::Undecided)
+            }
+            Findings::Isolation(report) => match report.anomalies.first() {
+                Some(Finding { anomaly, definition, transactions, cycle, conclusion, .. }) => {
+                    let proof = cycle.iter().map(ToString::to_string).chain([conclusion.clone()]);
+                    let names =
+                        transactions.iter().map(|one| format!("{} is {}", one.name, request(one.process)));
+                    let sentences = proof.chain(names).collect::<Vec<_>>().join("; ");
+                    ("isolation", format!("{anomaly} ({definition}): {sentences}"), false)
+                }
+                None if report.verdict == transactions::Verdict::Valid || report.dependencies == 0 => return,
+                None => ("isolation", report.reason.clone(), true),
+            },
+            Findings::Malformed(Some(id), error) => {
+                ("isolation", format!("{}: {error}", request(*id)), false)
+            }
+            Findings::Malformed(None, error) => ("isolation", error.to_string(), false),
+        };
+        observer.violate_history(oracle, message, is_undecided);
+    }
+
+    /// Describes a violation of linearizability in terms of the workload's own operations.
+    fn explain(&self, report: &Report, observer: &Observer) -> String {
         let with = |wanted: fn(Role) -> bool| {
-            let evidence = checked.report.core.iter().filter(|evidence| wanted(evidence.role));
+            let evidence = report.core.iter().filter(|evidence| wanted(evidence.role));
             evidence
                 .filter_map(|evidence| self.calls.get(&evidence.process))
                 .map(|call| call.describe(observer))
@@ -234,7 +260,7 @@ impl<W: Workload> Clients<W> {
         let (impossible, others) =
             (with(|role| role == Role::Unplaceable), with(|role| role != Role::Unplaceable));
         match (impossible.first(), &others[..others.len().min(3)]) {
-            (None, _) => checked.report.reason.clone().unwrap_or_default(),
+            (None, _) => report.reason.clone().unwrap_or_default(),
             (Some(call), []) => format!("no order of the operations explains {call}"),
             (Some(call), others) => {
                 format!("no order of the operations explains {call}, given {}", others.join(" and "))

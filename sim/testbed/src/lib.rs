@@ -81,6 +81,7 @@ mod sim;
 mod story;
 mod swarm;
 mod system;
+mod transactions;
 mod triggers;
 mod workload;
 pub mod workloads;

@@ -198,10 +198,10 @@ impl Observer {
         }
     }
 
-    pub fn violate_history(&mut self, message: String, is_undecided: bool) {
+    pub fn violate_history(&mut self, oracle: &str, message: String, is_undecided: bool) {
         if !self.has_failed() {
             let class = if is_undecided { "undecided" } else { "" };
-            self.outcome.violation = Some(violation("linearizability", class, message));
+            self.outcome.violation = Some(violation(oracle, class, message));
             self.outcome.is_undecided = is_undecided;
         }
     }

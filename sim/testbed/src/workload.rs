@@ -2,13 +2,14 @@
 
 use std::fmt::Debug;
 
-use eraft_checker::{HistoryBuilder, Interval, Model, Options, Report, Verdict};
+use eraft_checker::transactions::{self, Consistency, MicroOp};
+use eraft_checker::{HistoryBuilder, Interval, Model, Options, Report, Role, Verdict};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::{RequestId, Rng};
 
-/// The step budget of a linearizability check. A history that needs more is reported as undecided.
+/// The step budget of a check. A history that needs more is reported as undecided.
 const STEPS_MAX: u64 = 2_000_000;
 
 /// The operations that clients send. [`workloads`](crate::workloads) has some that are ready to use.
@@ -21,7 +22,8 @@ pub trait Workload: Sized + 'static {
     /// Generates an operation, or `None` to leave it out. `id` is unique within a run, so it makes a good value to write.
     fn generate(rng: &mut Rng, id: RequestId) -> Option<Self::Op>;
 
-    /// Checks the history at the end of a run, usually with [`History::linearizable`]. By default, nothing is checked.
+    /// Checks the history at the end of a run, usually with [`History::linearizable`] or [`History::isolated`]. By default,
+    /// nothing is checked.
     fn check(_history: &History<Self>) -> Option<Checked> {
         None
     }
@@ -47,8 +49,16 @@ pub struct History<W: Workload> {
 /// The result of checking a history.
 #[derive(Debug)]
 pub struct Checked {
-    pub(crate) report: Report,
+    pub(crate) findings: Findings,
     pub(crate) intervals: Vec<Interval>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Findings {
+    Linearizability(Report),
+    Isolation(transactions::Report),
+    /// The operations do not form a history of transactions, because of this one if it is known.
+    Malformed(Option<RequestId>, transactions::Error),
 }
 
 impl<W: Workload> History<W> {
@@ -76,6 +86,47 @@ impl<W: Workload> History<W> {
             true => eraft_checker::intervals(model, &history, &report, &options),
             false => Vec::new(),
         };
-        Checked { report, intervals }
+        Checked { findings: Findings::Linearizability(report), intervals }
+    }
+
+    /// Checks that the operations, as [transactions](crate::checker::transactions), satisfy `model`. `op` converts a request
+    /// to its reads and writes, and `ret` converts a result to the same list with the values that were read.
+    ///
+    /// The operations of a client can overlap, so each counts as a session of its own. A run in which no transaction depends
+    /// on another does not fail.
+    pub fn isolated<T: Serialize>(
+        &self,
+        model: Consistency,
+        op: impl Fn(&W::Op) -> Vec<MicroOp<T>>,
+        ret: impl Fn(&W::Op, &W::Ret) -> Vec<MicroOp<T>>,
+    ) -> Checked {
+        let mut builder = transactions::HistoryBuilder::new();
+        let added = self.events.iter().try_for_each(|(id, at, event)| {
+            let added = match event {
+                Event::Invoke(request) => builder.invoke(*id, &op(request), 0, Some(*at)),
+                Event::Ok(request, result) => builder.ok(*id, &ret(request, result), 0, Some(*at)),
+                Event::Fail => builder.fail(*id, 0, Some(*at)),
+            };
+            added.map_err(|error| (Some(*id), error))
+        });
+        let report = match added.and_then(|()| builder.finish().map_err(|error| (None, error))) {
+            Ok(history) => history.check(&[model], &Options { steps_max: STEPS_MAX, ..Options::default() }),
+            Err((id, error)) => {
+                return Checked { findings: Findings::Malformed(id, error), intervals: Vec::new() };
+            }
+        };
+        let interval = |member: &transactions::Member| Interval {
+            process: member.process,
+            partition: String::new(),
+            text: member.operations.clone(),
+            invoked_ns: None,
+            returned_ns: None,
+            place: None,
+            state: None,
+            role: Some(Role::Conflict),
+        };
+        let intervals =
+            report.anomalies.iter().take(1).flat_map(|first| &first.transactions).map(interval).collect();
+        Checked { findings: Findings::Isolation(report), intervals }
     }
 }

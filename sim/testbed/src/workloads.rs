@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use eraft_checker::Value;
-use eraft_checker::models::list::{self, ListAppend};
+use eraft_checker::models::list;
 use eraft_checker::models::register::{self, Register};
+pub use eraft_checker::transactions::{Consistency, MicroOp};
 use serde::{Deserialize, Serialize};
 
+pub use crate::transactions::{ListAppend, RwRegister, TransactionSettings, Transactions};
 use crate::{Checked, History, RequestId, Rng, Workload};
 
 /// Few keys make operations conflict often.
@@ -131,6 +133,6 @@ impl Workload for Lists {
         };
         let ret =
             |_: &ListOp, ret: &Self::Ret| ret.as_ref().map(|list| list.iter().copied().map(value).collect());
-        Some(history.linearizable(&ListAppend::new(), op, ret))
+        Some(history.linearizable(&list::ListAppend::new(), op, ret))
     }
 }
