@@ -9,7 +9,7 @@ SIM ?= cargo sim-release
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
-.PHONY: help setup demo test test-all drills fuzz fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine release deb deploy-check mutants torture soak
+.PHONY: help setup demo test test-all drills fuzz fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-failover bench-search bench-testbed adapters compatibility fuzz-production
 .PHONY: coverage mutations
 
@@ -126,7 +126,7 @@ lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
 
 fmt:
 	cargo fmt --all --check
-	rustfmt --edition 2024 --check sim/adapters/*/sim.rs sim/benchmark/*/main.rs sim/compatibility/src/main.rs
+	rustfmt --edition 2024 --check sim/adapters/*/sim.rs sim/benchmark/*/main.rs sim/compatibility/src/main.rs checker/comparison/src/main.rs
 
 clippy-real:
 	cargo clippy --workspace --all-targets -- -D warnings
@@ -176,6 +176,9 @@ bench-testbed: ## compare the testbed's speed with a bare event loop, madsim and
 
 bench-porcupine: ## measure the checker; PORCUPINE_TIMINGS=/path/to/timings.jsonl adds a comparison with Porcupine
 	@cargo bench -p eraft-checker --bench porcupine
+
+bench-transactions: ## compare the checker of transactions with the crate adya
+	@cargo run -q --release --locked --manifest-path checker/comparison/Cargo.toml --target-dir target/comparison
 
 release: setup ## build the release binary, without mutants: target/release/eraft
 	. scripts/optimized && cargo build --release -p eraft
