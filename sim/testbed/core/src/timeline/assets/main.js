@@ -120,7 +120,7 @@ async function start() {
       return;
     }
     const last = things.find((thing) => thing.kind === 'violation');
-    const guilty = last ?? things.find((thing) => thing.role === 'unplaceable');
+    const guilty = last ?? things.find((thing) => thing.role === 'unplaceable') ?? things.findLast((thing) => thing.role === 'conflict');
     const span = scene.end > 2 * FIRST_SPAN ? FIRST_SPAN : scene.end;
     if (guilty && !last) {
       const near = things.filter((thing) => thing.role && Math.abs(thing.begin - guilty.begin) < span / 2);
