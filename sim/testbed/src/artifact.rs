@@ -8,6 +8,7 @@ use eraft_testbed_core::files::{self, ArtifactError};
 use eraft_testbed_core::verdict::Violation;
 use serde::{Deserialize, Serialize};
 
+use crate::environment::Environment;
 use crate::outcome::{Events, Outcome};
 use crate::plan::Plan;
 
@@ -23,6 +24,8 @@ pub(crate) struct Artifact {
     pub violation: Option<Violation>,
     pub case: Case<Plan>,
     pub events: Events,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<Environment>,
 }
 
 impl Artifact {
@@ -35,13 +38,16 @@ impl Artifact {
             violation,
             case: case.clone(),
             events,
+            environment: Environment::of(&outcome.files),
         }
     }
 
     /// A name such as `paxos-17-agreement.json`.
     pub fn file_name(&self) -> String {
         let oracle = self.violation.as_ref().map_or("pass", |violation| &violation.oracle);
-        files::file_word(&format!("{}-{}-{oracle}", self.test, self.found_by)) + ".json"
+        // A test of programs has the path of its file as its name.
+        let test = self.test.strip_suffix(".toml").unwrap_or(&self.test);
+        files::file_word(&format!("{test}-{}-{oracle}", self.found_by)) + ".json"
     }
 
     pub fn write(&self, path: &Path) -> Result<(), ArtifactError> {

@@ -46,6 +46,8 @@ pub(crate) struct Config {
     pub timeout: Duration,
     pub retries: bool,
     pub actions: Vec<String>,
+    /// The shortest calm phase, if no oracle needs a longer one.
+    pub calm: Option<Duration>,
     pub recovery: Option<Duration>,
     /// Whether some runs keep a minority down while recovery is checked.
     pub tolerates_minority: bool,
@@ -82,6 +84,7 @@ impl Config {
             timeout: Duration::from_secs(1),
             retries: false,
             actions: Vec::new(),
+            calm: None,
             recovery: None,
             tolerates_minority: false,
             convergence: None,
@@ -153,7 +156,7 @@ impl Config {
 
     /// The time without faults, after which the final operations start.
     pub fn calm_phase(&self) -> Duration {
-        self.recovery.max(self.convergence).unwrap_or(self.timeout)
+        self.recovery.max(self.convergence).max(self.calm).unwrap_or(self.timeout)
     }
 
     /// Describes the first setting that is out of range.

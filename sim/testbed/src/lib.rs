@@ -62,6 +62,7 @@ mod config;
 mod coverage;
 mod drawing;
 mod durability;
+mod environment;
 mod events;
 mod faults;
 mod guide;
@@ -87,6 +88,9 @@ mod workload;
 pub mod workloads;
 
 pub use cli::main;
+#[cfg(feature = "programs")]
+#[doc(hidden)]
+pub use cli::programs::main as programs_main;
 pub use config::Network;
 pub use eraft_assert::{always, reachable, sometimes};
 pub use eraft_checker as checker;

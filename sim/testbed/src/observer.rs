@@ -215,16 +215,13 @@ impl Observer {
                 let message = format!("`{}` is false on {who}, at {}:{}", site.name, site.file, site.line);
                 self.violate(node, "assertion", site.name, message);
             }
-            None => {
-                let location = without_registry(&panic.location);
-                self.violate(
-                    node,
-                    "panic",
-                    location,
-                    format!("{who} panicked at {location}: {}", panic.message),
-                );
-            }
+            None => self.panicked_at(node, who, &panic.location, &panic.message),
         }
+    }
+
+    pub fn panicked_at(&mut self, node: NodeId, who: &str, location: &str, message: &str) {
+        let location = without_registry(location);
+        self.violate(node, "panic", location, format!("{who} panicked at {location}: {message}"));
     }
 
     pub fn leader(&self) -> Option<NodeId> {

@@ -33,6 +33,8 @@ pub(crate) struct Outcome {
     pub calls: Vec<(u64, String)>,
     /// For each assertion, how often it was evaluated and how often it held.
     pub assertions: Vec<(u64, u64)>,
+    /// In a failed or replayed run of programs, the real files that it has used.
+    pub files: Vec<String>,
     pub sim_seconds: f64,
     pub core_seconds: f64,
     /// The whole trace or the HTML timeline, if one was requested.

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A small seeded random number generator. It is not suitable for cryptography.
 #[derive(Clone, Debug)]
-pub struct Rng(u64);
+pub struct Rng(pub(crate) u64);
 
 impl Rng {
     /// Creates the generator for one purpose. Generators with different purposes are independent, so that removing a part of a

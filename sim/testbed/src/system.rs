@@ -195,12 +195,14 @@ fn timed_out(place: &str) -> Outcome {
 
 /// The response of a run that has reached its limit of real time.
 fn report_timeout(backtrace: &str) -> Vec<u8> {
+    let running = ("the run".to_owned(), Some(""));
     #[cfg(feature = "tokio")]
-    let running = crate::service::running();
-    #[cfg(not(feature = "tokio"))]
-    let running = None::<(String, &str)>;
-    let (who, hint) = running.unwrap_or(("the run".to_owned(), ""));
-    let outcome = timed_out(&format!("; {who} was in {}{hint}", backtrace::callers(backtrace)));
+    let running = crate::service::running().unwrap_or(running);
+    let (who, hint) = running;
+    // This process has no backtrace of a host that runs in another one.
+    let place = hint
+        .map_or_else(|| "running".to_owned(), |hint| format!("in {}{hint}", backtrace::callers(backtrace)));
+    let outcome = timed_out(&format!("; {who} was {place}"));
     bincode::serialize(&Ok::<_, String>(outcome)).unwrap_or_default()
 }
 

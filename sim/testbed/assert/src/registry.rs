@@ -40,7 +40,10 @@ impl Site {
     /// Counts one evaluation.
     #[track_caller]
     pub fn evaluate(&self, holds: bool) {
-        self.reached.fetch_add(1, Ordering::Relaxed);
+        let is_first = self.reached.fetch_add(1, Ordering::Relaxed) == 0;
+        if is_first || holds != (self.kind == Kind::Always) {
+            inventory::iter::<Forwarder>.into_iter().for_each(|forwarder| forwarder.0(self, holds));
+        }
         self.held.fetch_add(u64::from(holds), Ordering::Relaxed);
         if holds && self.kind != Kind::Always {
             inventory::iter::<Listener>.into_iter().for_each(|listener| listener.0(self.name));
@@ -72,6 +75,20 @@ impl Listener {
 }
 
 inventory::collect!(Listener);
+
+/// A function that gets the evaluations that another process must repeat to reach the same verdicts: the first one of each
+/// assertion, each false `always!`, and those that a [`Listener`] gets.
+#[derive(Debug)]
+pub struct Forwarder(fn(&Site, bool));
+
+impl Forwarder {
+    /// Wraps a function for [`submit`].
+    pub const fn new(function: fn(&Site, bool)) -> Self {
+        Self(function)
+    }
+}
+
+inventory::collect!(Forwarder);
 
 /// All assertions. The order is the same in each process of one binary.
 pub fn sites() -> impl Iterator<Item = &'static Site> {

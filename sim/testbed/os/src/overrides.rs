@@ -20,6 +20,11 @@ unsafe fn call(number: i64, arguments: [usize; 6]) -> isize {
         // SAFETY: The caller guarantees the arguments.
         return raw::with_errno(unsafe { crate::kernel::system_call(number, arguments, 0) });
     }
+    #[cfg(feature = "kernel")]
+    if crate::kernel::is_forked() {
+        // SAFETY: The caller guarantees the arguments.
+        return raw::with_errno(unsafe { crate::kernel::forked_call(number, arguments) });
+    }
     if ambient::is_simulated() {
         // SAFETY: The caller guarantees the arguments.
         if let Some(result) = unsafe { ambient_call(number, arguments) } {

@@ -141,6 +141,11 @@ pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
             run(read_frame(&mut socket)?, Responder(socket));
             return Err(io::Error::other("the run sent no response"));
         }
+        #[cfg(target_os = "linux")]
+        if is_abandoned(child, &socket) {
+            // The run ends with the worker.
+            break;
+        }
         let (status, micros) = wait(child)?;
         let mut report = [EXIT; 13];
         report[1..5].copy_from_slice(&status.to_le_bytes());
@@ -151,6 +156,23 @@ pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Waits until a child has exited, or until the worker's parent has closed the socket. Returns true in the second case.
+#[cfg(target_os = "linux")]
+fn is_abandoned(child: libc::pid_t, socket: &UnixStream) -> bool {
+    let socket = std::os::fd::AsRawFd::as_raw_fd(socket);
+    // SAFETY: `poll` gets a local array with its length, and only the new descriptor is closed.
+    unsafe {
+        let child = libc::syscall(libc::SYS_pidfd_open, child, 0) as i32;
+        let mut entries =
+            [(child, libc::POLLIN), (socket, 0)].map(|(fd, events)| libc::pollfd { fd, events, revents: 0 });
+        if child >= 0 {
+            libc::poll(entries.as_mut_ptr(), 2, -1);
+            libc::close(child);
+        }
+        entries[1].revents != 0
+    }
 }
 
 /// Waits for a child. Returns its raw status and its CPU time in microseconds.

@@ -27,7 +27,7 @@ const SHRINK_RUNS_MAX: u64 = 10_000;
 #[derive(Debug, Args)]
 pub(super) struct Replay {
     /// The JSON file that a failed run wrote.
-    artifact: PathBuf,
+    pub artifact: PathBuf,
     /// Print every event of the run.
     #[arg(long)]
     trace: bool,
@@ -42,7 +42,7 @@ pub(super) struct Replay {
 #[derive(Debug, Args)]
 pub(super) struct Shrink {
     /// The JSON file that a failed run wrote.
-    artifact: PathBuf,
+    pub artifact: PathBuf,
     /// The file to write. The default is the artifact's name with the extension .min.json.
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -57,7 +57,7 @@ pub(super) struct Shrink {
 #[derive(Debug, Args)]
 pub(super) struct Explain {
     /// The JSON file that a failed run wrote. Shrink it first for a readable timeline.
-    artifact: PathBuf,
+    pub artifact: PathBuf,
     /// The file to write. The default is the artifact's name with the extension .html.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -66,7 +66,7 @@ pub(super) struct Explain {
 #[derive(Debug, Args)]
 pub(super) struct Keep {
     /// The JSON file that a failed run wrote.
-    artifact: PathBuf,
+    pub artifact: PathBuf,
 }
 
 /// Reads an artifact, and finds its test.
@@ -78,7 +78,7 @@ pub(super) fn read<'a>(path: &Path, tests: &'a [Test]) -> Result<(Artifact, &'a 
     Ok((artifact, test))
 }
 
-fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) -> Result<(), Failure> {
+pub(super) fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) -> Result<(), Failure> {
     story::of(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
     match &outcome.violation {
         Some(found) => {
@@ -137,6 +137,9 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         }
     };
     output::line(out, comparison)?;
+    for difference in artifact.environment.iter().flat_map(|it| it.differences(&outcome.files)) {
+        output::line(out, format!("note: {}", eraft_checker::text::message(&difference)))?;
+    }
     Ok(outcome.verdict().exit_code())
 }
 
@@ -171,9 +174,10 @@ pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -
     let limit = if search.is_over() { ", stopped at the limit" } else { "" };
     output::line(out, format!("shrunk from {before} to {after} ({}{limit})", count(search.runs, "run")))?;
     print_run(out, &search.best.plan, &search.outcome)?;
-    ["explain", "keep"]
-        .iter()
-        .try_for_each(|command| output::line(out, format!("  {}", paths::command(command, &path))))?;
+    // Tests of external programs are not run by `cargo test`, for which `keep` saves a regression.
+    for command in ["explain", if artifact.environment.is_some() { "replay" } else { "keep" }] {
+        output::line(out, format!("  {}", paths::command(command, &path)))?;
+    }
     Ok(0)
 }
 

@@ -39,7 +39,7 @@ enum Strategy {
 #[derive(Debug, Default, Args)]
 pub(super) struct Arguments {
     /// The test to run. By default, all tests run in turn.
-    test: Option<String>,
+    pub test: Option<String>,
     /// The seeds, such as 0..1000 or 17. By default, fresh seeds run until the time limit.
     #[arg(long, value_name = "RANGE")]
     seeds: Option<Seeds>,

@@ -6,6 +6,8 @@ mod groups;
 mod harness;
 mod merge;
 mod paths;
+#[cfg(feature = "programs")]
+pub(crate) mod programs;
 mod proposals;
 mod tally;
 
@@ -42,16 +44,21 @@ enum Command {
 /// Call it first in `main`. Worker processes run `main` again, and must arrive here with the same tests and no other thread.
 #[must_use = "return the exit code from `main`, or a failed test counts as passed"]
 pub fn main(tests: impl IntoIterator<Item = Test>) -> ExitCode {
-    run(tests.into_iter().collect()).unwrap_or_else(|failure| {
-        let _ = writeln!(std::io::stderr(), "error: {}", text::message(&failure.message));
-        ExitCode::from(failure.code)
-    })
+    run(tests.into_iter().collect()).unwrap_or_else(report)
+}
+
+fn report(failure: Failure) -> ExitCode {
+    let _ = writeln!(std::io::stderr(), "error: {}", text::message(&failure.message));
+    ExitCode::from(failure.code)
+}
+
+fn serve(test: &Test) -> Result<ExitCode, Failure> {
+    test.serve().map(|()| ExitCode::SUCCESS).map_err(|error| Failure::internal(error.to_string()))
 }
 
 fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
     if let Ok(name) = std::env::var(WORKER_VARIABLE) {
-        find(&tests, &name)?.serve().map_err(|error| Failure::internal(error.to_string()))?;
-        return Ok(ExitCode::SUCCESS);
+        return serve(find(&tests, &name)?);
     }
     eraft_testbed_os::process::check_single_thread().map_err(|error| Failure::usage(error.to_string()))?;
     for (place, test) in tests.iter().enumerate() {
@@ -74,15 +81,18 @@ fn run(tests: Vec<Test>) -> Result<ExitCode, Failure> {
         }
         return harness::run(tests);
     }
-    let command = Command::from_arg_matches(&parser.get_matches()).unwrap_or_else(|error| error.exit());
+    execute(Command::from_arg_matches(&parser.get_matches()).unwrap_or_else(|error| error.exit()), &tests)
+}
+
+fn execute(command: Command, tests: &[Test]) -> Result<ExitCode, Failure> {
     let out = &mut Stream(std::io::stdout());
     let code = match command {
-        Command::Fuzz(arguments) => fuzz::execute(&arguments, &tests, out),
+        Command::Fuzz(arguments) => fuzz::execute(&arguments, tests, out),
         Command::Merge(arguments) => merge::execute(&arguments, out),
-        Command::Replay(arguments) => artifacts::replay(&arguments, &tests, out),
-        Command::Shrink(arguments) => artifacts::shrink(&arguments, &tests, out),
-        Command::Explain(arguments) => artifacts::explain(&arguments, &tests, out),
-        Command::Keep(arguments) => artifacts::keep(&arguments, &tests, out),
+        Command::Replay(arguments) => artifacts::replay(&arguments, tests, out),
+        Command::Shrink(arguments) => artifacts::shrink(&arguments, tests, out),
+        Command::Explain(arguments) => artifacts::explain(&arguments, tests, out),
+        Command::Keep(arguments) => artifacts::keep(&arguments, tests, out),
     };
     code.map(ExitCode::from)
 }

@@ -6,16 +6,20 @@ use std::sync::{Arc, Mutex};
 
 use eraft_testbed_core::Case;
 use eraft_testbed_core::panics::Panic;
-use eraft_testbed_os::kernel::{self, Conditions, Event, Halt, Hold, Host, Kernel, Link, Termination};
+use eraft_testbed_os::kernel::{
+    self, Conditions, Event, Halt, Hold, Host, Kernel, Link, ProgramSetup, Termination,
+};
 use tokio::sync::mpsc;
 
+use super::node::{Action, Identity};
 use super::shared::{RUN, STATICS_HINT, Shared};
-use super::{Client, Node, Program, Programs, runtime, wire};
+use super::{Client, Node, Program, Programs, processes, runtime, wire};
 use crate::backtrace::callers;
 use crate::clients::{self, Clients};
 use crate::config::Config;
 use crate::faults::{self, Faults, Step};
 use crate::observer::{Observer, WORLD};
+use crate::outcome::STUCK;
 use crate::plan::{FaultKind, MS, Plan};
 use crate::script::{self, Body, World};
 use crate::system::lock;
@@ -34,7 +38,7 @@ const STATIC_SYMPTOMS: [&str; 4] = ["panic", "exit", "recovery", "convergence"];
 struct Process {
     starts: u64,
     /// The sender of its actions, while it runs.
-    actions: Option<mpsc::UnboundedSender<(String, NodeId)>>,
+    actions: Option<mpsc::UnboundedSender<Action>>,
     has_lost_power: bool,
     /// After an exit, the time of the restart.
     restart_at: u64,
@@ -125,6 +129,9 @@ pub(super) fn run<W: Workload>(
         has_disk_error: AtomicU64::new(0),
         is_terminating: AtomicU64::new(0),
         has_restarted: AtomicBool::new(false),
+        shares_statics: !programs.is_isolated && programs.external.is_none(),
+        external: programs.external.clone(),
+        last_lines: Mutex::default(),
     });
     let _ = RUN.set(shared.clone());
     report_panics(shared.clone());
@@ -132,7 +139,16 @@ pub(super) fn run<W: Workload>(
     let tracer = Box::new(move |now, event: Event<'_>| {
         traced.observe_at(now, |observer| traced.trace(event, observer)).1
     });
-    let kernel = Kernel::boot(Rng::new(case.seed, "kernel").bits(), tracer);
+    let main = || processes::main(&shared, |node| programs.main_of(config, plan, node));
+    let setup = (!shared.shares_statics).then(|| {
+        // A node reads its executable for backtraces.
+        let own = || std::env::current_exe().into_iter().collect();
+        ProgramSetup {
+            mounts: programs.external.as_ref().map_or_else(own, |it| it.mounts.clone()),
+            main: &main,
+        }
+    });
+    let kernel = Kernel::boot(Rng::new(case.seed, "kernel").bits(), tracer, setup);
     let kernel = kernel.map_err(|error| format!("cannot start the simulated kernel: {error}"))?;
     let processes = shared.nodes.iter().map(|_| Process::default()).collect();
     let faults = Faults::new(config, plan, case.seed);
@@ -183,18 +199,39 @@ pub(super) fn run<W: Workload>(
             shared.observe(|observer| observer.violate(WORLD, "clients", "", message));
         }
     }
+    driver.kernel.discard_programs();
     let mut observer = lock(&shared.observer).take().ok_or("the observer is missing")?;
     observer.now = kernel::now();
     lock(&clients).finish(&mut observer);
+    if let Some(external) = &programs.external {
+        require_an_answer(&mut observer);
+        let files = external
+            .inputs
+            .iter()
+            .cloned()
+            .chain(driver.kernel.real_files())
+            .filter(|_| observer.has_failed() || observer.wants_output);
+        observer.outcome.files = files.map(|path| path.to_string_lossy().into_owned()).collect();
+    }
     let has_second_process =
         shared.has_restarted.load(Ordering::Relaxed) || (observer.now == 0 && shared.nodes.len() > 1);
     if let Some(violation) = &mut observer.outcome.violation
+        && shared.shares_statics
         && has_second_process
         && STATIC_SYMPTOMS.contains(&violation.oracle.as_str())
     {
         violation.message.push_str(STATICS_HINT);
     }
     Ok(observer)
+}
+
+/// A history without results is trivially correct, so a wrong port or a broken client would otherwise pass.
+fn require_an_answer(observer: &mut Observer) {
+    if matches!(observer.outcome.operations, (1.., 0)) {
+        let message = "no operation has succeeded, not even after the faults; `replay` shows the errors, \
+                       and a slow cluster needs a longer `warm_up` or `calm_phase`";
+        observer.violate(WORLD, "clients", "no answer", message.to_owned());
+    }
 }
 
 /// Makes a panic on any host fail the run, also one that tokio would catch.
@@ -314,6 +351,19 @@ impl Driver<'_> {
                     );
                     self.violate(host, "unsupported", &call, &text);
                 }
+                Some(Halt::Spinning(host, backtrace)) => {
+                    eprintln!("{backtrace}");
+                    self.violate(
+                        host,
+                        STUCK,
+                        "spinning",
+                        "has a thread that spins without making a system call",
+                    );
+                    // The thread is stopped at a different place in each run, so the digest must not include it.
+                    let place = format!("; it was in {}", callers(&backtrace));
+                    self.shared
+                        .observe(|it| it.outcome.violation.iter_mut().for_each(|it| it.message += &place));
+                }
             }
             self.apply_faults()?;
         }
@@ -336,6 +386,8 @@ impl Driver<'_> {
             Step::Action(place) => {
                 let action = &self.plan.actions[place];
                 let node = self.shared.observe(|observer| observer.actor()).unwrap_or(action.node);
+                // The action of an external program is a signal to it.
+                let node = if self.programs.external.is_some() { action.subject } else { node };
                 self.perform(node, &action.name, action.subject);
             }
         }
@@ -376,9 +428,15 @@ impl Driver<'_> {
     fn terminate(&mut self) -> Result<(), String> {
         let is_paused = |host: &Host| self.faults.has(FaultKind::Pause, self.shared.node(*host));
         let Some(host) = self.to_terminate().into_iter().min_by_key(is_paused) else { return Ok(()) };
-        match self.kernel.terminate(host).map_err(|error| format!("cannot send a signal: {error}"))? {
+        let failed = |error| format!("cannot send a signal: {error}");
+        match self.kernel.terminate(host).map_err(failed)? {
             Termination::Ends => return Ok(()),
             Termination::Handled => self.faults.spread_last(),
+            Termination::Sent => {
+                for other in self.to_terminate().into_iter().filter(|other| *other != host) {
+                    self.kernel.terminate(other).map_err(failed)?;
+                }
+            }
             _ => {}
         }
         for host in self.to_terminate() {
@@ -463,22 +521,16 @@ impl Driver<'_> {
     }
 
     fn start_node(&mut self, host: Host, node: NodeId) -> Result<(), String> {
-        let (process, (sender, receiver)) = (&mut self.processes[host], mpsc::unbounded_channel());
-        let handle = Node {
-            shared: self.shared.clone(),
-            host,
-            restarts: process.starts,
-            actions: Arc::new(receiver.into()),
-        };
+        let process = &mut self.processes[host];
+        let (handle, sender) = Node::new(self.shared.clone(), Identity::new(host, process.starts));
         self.shared.has_restarted.fetch_or(process.starts > 0, Ordering::Relaxed);
         (process.starts, process.actions, process.has_lost_power) = (process.starts + 1, Some(sender), false);
         self.shared.has_disk_error.fetch_and(!(1 << host), Ordering::Relaxed);
         self.shared.observe(|observer| observer.node_started(node));
-        let role = self.config.roles.iter().position(|(role, _)| self.plan.roles.get(&node) == Some(role));
-        self.start(
-            host,
-            role.map_or(&self.programs.server, |role| &self.programs.roles[role]).clone(),
-            handle,
-        )
+        let main = match self.programs.is_isolated {
+            true => super::program(processes::stand_in),
+            false => self.programs.main_of(self.config, self.plan, node),
+        };
+        self.start(host, main, handle)
     }
 }

@@ -3,12 +3,17 @@
 mod client;
 mod engine;
 mod node;
+mod processes;
+#[cfg(feature = "programs")]
+pub(crate) mod programs;
+mod reports;
 mod runtime;
 mod shared;
 mod wire;
 
 use std::any::Any;
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -17,10 +22,11 @@ pub use node::Node;
 pub(crate) use shared::{assertion_held, running};
 
 use crate::config::Config;
+use crate::plan::Plan;
 use crate::script::{Body, Script};
 use crate::system::Test;
 use crate::workloads::NoOperations;
-use crate::{DiskModel, Sim, Sizes, Workload};
+use crate::{DiskModel, NodeId, Sim, Sizes, Workload};
 
 /// The error of a server or a client. `?` converts any error into it, including an `anyhow::Error`.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -46,6 +52,26 @@ struct Programs {
     /// A [`Body`] for the workload of the clients.
     script: Option<Box<dyn Any + Send + Sync>>,
     disk_model: DiskModel,
+    /// Whether the main function of each node runs in a process of its own.
+    is_isolated: bool,
+    /// What a test of external programs adds.
+    external: Option<External>,
+}
+
+#[derive(Clone, Default)]
+struct External {
+    mounts: Vec<PathBuf>,
+    /// The real files from which the test was read.
+    inputs: Vec<PathBuf>,
+    /// A role, a label, and the text in a program's output that gives its node this label.
+    labels: Vec<[String; 3]>,
+}
+
+impl Programs {
+    fn main_of(&self, config: &Config, plan: &Plan, node: NodeId) -> Program<Node> {
+        let role = config.roles.iter().position(|(role, _)| plan.roles.get(&node) == Some(role));
+        role.map_or(&self.server, |role| &self.roles[role]).clone()
+    }
 }
 
 fn program<Argument, F>(main: impl Fn(Argument) -> F + Send + Sync + 'static) -> Program<Argument>
@@ -78,6 +104,8 @@ impl Sim<()> {
                     setup: None,
                     script: None,
                     disk_model: DiskModel::Linux,
+                    is_isolated: false,
+                    external: None,
                 },
                 clients,
             },
@@ -131,6 +159,16 @@ impl Sim<Tokio> {
         self
     }
 
+    /// Runs each node in a process of its own, so that it shares no statics with other nodes, and a restart resets them. The
+    /// node can then initialize loggers, metrics and thread pools as it does in production.
+    ///
+    /// System calls become several times as slow, and the machine must allow `ptrace`. The clients and the
+    /// [`setup`](Self::setup) function still share one process, whose statics the nodes do not see.
+    pub fn process_per_node(mut self) -> Self {
+        self.kind.programs.is_isolated = true;
+        self
+    }
+
     /// Sets the guarantees of the nodes' file systems at a power loss. The default is [`DiskModel::Linux`].
     pub fn disk_model(mut self, model: DiskModel) -> Self {
         self.kind.programs.disk_model = model;
@@ -171,13 +209,20 @@ impl Sim<Tokio> {
     }
 }
 
+impl Sim<Tokio> {
+    /// Makes the first role that of the members, unless there are members.
+    fn promote_first_role(&mut self) {
+        if self.config.sizes.is_empty() && !self.config.roles.is_empty() {
+            let (role, sizes) = self.config.roles.remove(0);
+            (self.config.member_role, self.config.sizes) = (Some(role), sizes);
+            self.kind.programs.server = self.kind.programs.roles.remove(0);
+        }
+    }
+}
+
 impl From<Sim<Tokio>> for Test {
     fn from(mut sim: Sim<Tokio>) -> Self {
-        if sim.config.sizes.is_empty() && !sim.config.roles.is_empty() {
-            let (role, sizes) = sim.config.roles.remove(0);
-            (sim.config.member_role, sim.config.sizes) = (Some(role), sizes);
-            sim.kind.programs.server = sim.kind.programs.roles.remove(0);
-        }
+        sim.promote_first_role();
         (sim.kind.clients)(sim.config, sim.kind.programs)
     }
 }

@@ -1,13 +1,16 @@
 //! The handle through which a server learns its place in the cluster, and reports to the oracles.
 
 use std::fmt::Debug;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use eraft_testbed_os::kernel::{self, Host};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc};
 
+use super::processes;
+use super::reports::Report;
 use super::shared::Shared;
 use crate::plan::host_name;
 use crate::{NodeId, Rng};
@@ -16,15 +19,42 @@ use crate::{NodeId, Rng};
 #[derive(Clone)]
 pub struct Node {
     pub(super) shared: Arc<Shared>,
-    pub(super) host: Host,
-    pub(super) restarts: u64,
-    pub(super) actions: Arc<Mutex<mpsc::UnboundedReceiver<(String, NodeId)>>>,
+    pub(super) identity: Identity,
+    actions: Arc<Mutex<mpsc::UnboundedReceiver<Action>>>,
+}
+
+/// The name of an action, and the node that it is about.
+pub(super) type Action = (String, NodeId);
+
+/// What stays the same from one start of a node to its end.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Identity {
+    pub host: Host,
+    pub restarts: u64,
+    pub address: Ipv4Addr,
+    data_dir: PathBuf,
+}
+
+impl Identity {
+    pub fn new(host: Host, restarts: u64) -> Self {
+        Self { host, restarts, address: kernel::address(host), data_dir: kernel::data_directory(host) }
+    }
 }
 
 impl Node {
+    /// Also returns the sender of its actions.
+    pub(super) fn new(shared: Arc<Shared>, identity: Identity) -> (Self, mpsc::UnboundedSender<Action>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Self { shared, identity, actions: Arc::new(receiver.into()) }, sender)
+    }
+
+    pub(super) fn report(&self, report: Report) -> u64 {
+        processes::forward(report).unwrap_or_else(|report| report.apply(&self.shared, self.id()))
+    }
+
     /// The node's ID.
     pub fn id(&self) -> NodeId {
-        self.shared.nodes[self.host]
+        self.shared.nodes[self.identity.host]
     }
 
     /// The initial members of the cluster. A spare node is not among them.
@@ -49,17 +79,17 @@ impl Node {
 
     /// Returns a new generator. It depends on the seed, and differs for each node and each call.
     pub fn rng(&self) -> Rng {
-        self.shared.observe(|observer| observer.generator(self.id()))
+        Rng(self.report(Report::Rng))
     }
 
     /// The number of times that the node has been started before.
     pub fn restarts(&self) -> u64 {
-        self.restarts
+        self.identity.restarts
     }
 
     /// The node's own IP address, with a port.
     pub fn address(&self, port: u16) -> SocketAddr {
-        (kernel::address(self.host), port).into()
+        (self.identity.address, port).into()
     }
 
     /// The host name of any node with a port, such as `n2:7000`. It resolves through the simulated DNS.
@@ -72,13 +102,16 @@ impl Node {
     /// Each node has its own file system, so `/data` is the same directory. This path differs for each process, which helps
     /// with libraries that keep paths in statics, such as LevelDB.
     pub fn data_dir(&self) -> PathBuf {
-        kernel::data_directory(self.host)
+        self.identity.data_dir.clone()
     }
 
     /// Returns one of `values`, chosen for the whole run. Shrinking prefers the first value, so list the simplest one first.
     #[track_caller]
     pub fn setting<T: Debug>(&self, name: &str, values: impl IntoIterator<Item = T>) -> T {
-        self.shared.setting(name, values)
+        let mut values: Vec<T> = values.into_iter().collect();
+        assert!(!values.is_empty(), "the setting `{name}` has no values; list at least one");
+        let texts = values.iter().map(|value| format!("{value:?}")).collect();
+        values.swap_remove(self.report(Report::Setting(name.to_owned(), texts)) as usize)
     }
 
     /// Waits for one of the [`Sim::actions`](crate::Sim::actions). Returns its name, and a random node that it is about.
@@ -91,47 +124,45 @@ impl Node {
 
     /// As [`Out::decided`](crate::Out::decided).
     pub fn decided(&self, index: u64, entry: impl Debug) {
-        let entry = format!("{entry:?}");
-        self.shared.observe(|observer| observer.decided(self.id(), index, entry));
+        self.report(Report::Decided(index, format!("{entry:?}")));
     }
 
     /// As [`Out::stored`](crate::Out::stored).
     pub fn stored<E: Debug>(&self, first: u64, entries: impl IntoIterator<Item = E>) {
         let entries = entries.into_iter().map(|entry| format!("{entry:?}")).collect();
-        self.shared.observe(|observer| observer.stored(self.id(), first, entries));
+        self.report(Report::Stored(first, entries));
     }
 
     /// As [`Out::stored_snapshot`](crate::Out::stored_snapshot).
     pub fn stored_snapshot(&self, last: u64) {
-        self.shared.observe(|observer| observer.stored_snapshot(self.id(), last));
+        self.report(Report::StoredSnapshot(last));
     }
 
     /// As [`Out::label`](crate::Out::label).
     pub fn label(&self, label: &str) {
-        self.shared.observe(|observer| observer.label(self.id(), label));
+        self.report(Report::Label(label.to_owned()));
     }
 
     /// As [`Out::show`](crate::Out::show).
     pub fn show(&self, field: &str, value: impl Debug) {
-        if self.shared.wants_fields {
-            let value = format!("{value:?}");
-            self.shared.observe(|observer| observer.show(self.id(), field, &value));
+        // A message takes system calls, which must not depend on whether the run is drawn.
+        if self.shared.wants_fields || processes::is_node() {
+            self.report(Report::Show(field.to_owned(), format!("{value:?}")));
         }
     }
 
     /// Reports the state that [`converges_within`](crate::oracles::converges_within) compares. Call it after each change.
     pub fn state(&self, state: impl Debug) {
-        let state = format!("{state:?}");
-        self.shared.observe(|observer| observer.state(self.id(), state));
+        self.report(Report::State(format!("{state:?}")));
     }
 
     /// Adds an event to the timeline.
     pub fn note(&self, text: &str) {
-        self.shared.observe(|observer| observer.event(self.id(), "note", format_args!("{text}")));
+        self.report(Report::Note(text.to_owned()));
     }
 
     /// Fails the run in the name of one of your own invariants.
     pub fn violate(&self, invariant: &str, message: String) {
-        self.shared.observe(|observer| observer.violate(self.id(), invariant, "", message));
+        self.report(Report::Violate(invariant.to_owned(), message));
     }
 }

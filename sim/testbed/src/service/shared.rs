@@ -1,11 +1,12 @@
 //! The state that the driver shares with all hosts, and the kernel's events that it passes to the observer.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use eraft_testbed_os::kernel::{self, Event, Host};
 
-use super::wire;
+use super::{External, wire};
 use crate::events::Class;
 use crate::observer::{Observer, WORLD};
 use crate::plan::Plan;
@@ -13,17 +14,20 @@ use crate::system::lock;
 use crate::{NodeId, output};
 
 pub(super) const STATICS_HINT: &str = "; if something is already initialized or locked, or hangs, the cause may be that statics \
-    survive a restart and are shared by all nodes: start loggers, metrics and thread pools once in `Sim::setup`, \
-    and open files below `Node::data_dir`";
+    survive a restart and are shared by all nodes: add `Sim::process_per_node`, or start loggers, metrics and thread \
+    pools once in `Sim::setup`, and open files below `Node::data_dir`";
+/// A message quotes at most this much of a program's output.
+const QUOTED_BYTES_MAX: usize = 300;
 
 /// The run of this process.
 pub(super) static RUN: OnceLock<Arc<Shared>> = OnceLock::new();
 
-/// Names the host that is running, for a run that is stuck. Also returns a hint, or an empty string.
-pub(crate) fn running() -> Option<(String, &'static str)> {
+/// Names the host that is running, for a run that is stuck. If the nodes run in this process, also returns a hint or an empty
+/// string.
+pub(crate) fn running() -> Option<(String, Option<&'static str>)> {
     let shared = RUN.get()?;
     let hint = if shared.has_restarted.load(Ordering::Relaxed) { STATICS_HINT } else { "" };
-    Some((shared.lane(kernel::running_host()?), hint))
+    Some((shared.lane(kernel::running_host()?), shared.shares_statics.then_some(hint)))
 }
 
 /// Reports an assertion that has held. Returns false if the run is not one of a service.
@@ -50,6 +54,11 @@ pub(super) struct Shared {
     /// One bit for each node whose process has received `SIGTERM` and is still running.
     pub is_terminating: AtomicU64,
     pub has_restarted: AtomicBool,
+    /// Whether the nodes run in this process.
+    pub shares_statics: bool,
+    pub external: Option<External>,
+    /// In a test of external programs, the last line that each host has printed.
+    pub last_lines: Mutex<BTreeMap<Host, String>>,
 }
 
 impl Shared {
@@ -95,10 +104,14 @@ impl Shared {
     pub fn trace(&self, event: Event<'_>, observer: &mut Observer) {
         let (now, hosts) = (observer.now, self.nodes.len() + self.clients);
         match event {
-            Event::Output(host, stream, bytes) if observer.wants_output => {
-                output::write(&self.lane(host), now, stream, bytes);
+            Event::Output(host, stream, bytes) => {
+                if observer.wants_output {
+                    output::write(&self.lane(host), now, stream, bytes);
+                }
+                if let Some(external) = &self.external {
+                    self.read_output(external, host, &String::from_utf8_lossy(bytes), observer);
+                }
             }
-            Event::Output(..) => {}
             Event::Changed(host, operation) => observer.notice(self.node(host), Class::Disk, operation),
             // The setup host is not part of the run.
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)
@@ -146,6 +159,20 @@ impl Shared {
                 self.has_disk_error.fetch_or(1 << host, Ordering::Relaxed);
                 observer.event(self.node(host), "disk", format_args!("disk error: {kind}"));
             }
+        }
+    }
+
+    /// Finds labels in the output of a program, and keeps its last line.
+    fn read_output(&self, external: &External, host: Host, text: &str, observer: &mut Observer) {
+        let node = self.node(host);
+        for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            let mut labels =
+                external.labels.iter().filter(|[role, ..]| self.plan.roles.get(&node) == Some(role));
+            if let Some([_, label, _]) = labels.find(|[.., text]| line.contains(text)) {
+                observer.label(node, label);
+            }
+            let head = &line.as_bytes()[..line.len().min(QUOTED_BYTES_MAX)];
+            lock(&self.last_lines).insert(host, String::from_utf8_lossy(head).into_owned());
         }
     }
 

@@ -24,9 +24,16 @@ fn protocol(data: &[u8]) -> Option<&'static str> {
     }
 }
 
+/// Whether a text begins with a length of Redis's protocol, such as `*2` or `$4`.
+fn is_redis(text: &[u8]) -> bool {
+    matches!(text, [b'*' | b'$', b'0'..=b'9', ..])
+}
+
 /// The kind of a message: the first word of text, and the protocol of other data.
 pub(super) fn kind(data: &[u8]) -> &str {
     let text = || std::str::from_utf8(&data[..data.len().min(SHOWN_BYTES_MAX)]).unwrap_or_default();
+    let text =
+        || if is_redis(data) { text().trim_start_matches(|it: char| !it.is_alphabetic()) } else { text() };
     protocol(data).unwrap_or_else(|| crate::events::message_kind(text()))
 }
 
@@ -36,7 +43,12 @@ pub(super) fn describe(data: &[u8]) -> String {
     if let Some(protocol) = protocol(data) {
         return format!("{protocol}, {} bytes: {}", data.len(), head[..head.len().min(80)].escape_ascii());
     }
-    let text = String::from_utf8_lossy(head).split_whitespace().collect::<Vec<_>>().join(" ");
+    let text = String::from_utf8_lossy(head);
+    let mut words: Vec<&str> = text.split_whitespace().collect();
+    if is_redis(data) && words.len() > 1 {
+        words.retain(|word| !is_redis(word.as_bytes()));
+    }
+    let text = words.join(" ");
     if head.len() < data.len() { text + " …" } else { text }
 }
 
@@ -72,6 +84,8 @@ mod tests {
     #[test]
     fn describe_names_text_and_binary_protocols() {
         assert_eq!(describe(b"GET /a HTTP/1.1\r\nhost: n1\r\n"), "GET /a HTTP/1.1 host: n1");
+        let command = b"*2\r\n$3\r\nGET\r\n$1\r\n7\r\n";
+        assert_eq!((kind(command), describe(command).as_str()), ("GET", "GET 7"));
         assert!(describe(&[23, 3, 3, 0, 1, 9]).starts_with("TLS, 6 bytes"));
         assert!(describe(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).starts_with("SETTINGS"));
         assert!(describe(&[0xff; 5_000]).starts_with("binary, 5000 bytes"));

@@ -75,8 +75,13 @@ impl Call {
     }
 }
 
+/// Makes one attempt of a call, which `table` looks up.
 #[inline]
-pub(super) fn execute(state: &mut State, call: &mut Call) -> Result {
+pub(super) fn execute(
+    state: &mut State,
+    call: &mut Call,
+    table: impl FnOnce(&mut State, &mut Call) -> Result,
+) -> Result {
     let first = call.arguments[0] as u32 as usize;
     if state.is_guest() {
         if call.attempts == 0 {
@@ -89,13 +94,13 @@ pub(super) fn execute(state: &mut State, call: &mut Call) -> Result {
             return Err(Stop::Real);
         }
     }
-    let result = frequent_call(state, call);
+    let result = table(state, call);
     call.attempts += 1;
     if std::mem::take(&mut state.preempts) { state.suspend_with(result?) } else { result }
 }
 
 #[inline]
-fn frequent_call(state: &mut State, call: &mut Call) -> Result {
+pub(super) fn frequent_call(state: &mut State, call: &mut Call) -> Result {
     let [_, b, c, d, ..] = call.arguments;
     match call.number {
         SYS_read => state.read(call, &[(b, c)]),
@@ -143,7 +148,7 @@ fn descriptor_call(state: &mut State, call: &mut Call) -> Result {
         SYS_epoll_pwait2 => state.epoll_wait(call, call.memory.duration(d)?),
         SYS_poll => state.poll(call, milliseconds(c)),
         SYS_ppoll => state.poll(call, call.memory.duration(c)?),
-        SYS_pselect6 => state.select(call),
+        SYS_select | SYS_pselect6 => state.select(call),
 
         SYS_socket => state.describe_socket(call.arguments).map(|id| state.install(id, b)),
         SYS_socketpair => state.open_socket_pair(call),
@@ -222,7 +227,7 @@ fn file_call(state: &mut State, call: &mut Call) -> Result {
         SYS_rename => state.rename(call, [CWD, a, CWD, b, 0]),
         SYS_renameat => state.rename(call, [a, b, c, d, 0]),
         SYS_renameat2 => state.rename(call, [a, b, c, d, e]),
-        SYS_chdir => state.change_directory(CWD, call.memory.string(a)?, 0),
+        SYS_chdir => state.change_directory(CWD, &call.memory.string(a)?, 0),
         SYS_fchdir => state.change_directory(a, b"", AT_EMPTY_PATH),
         SYS_getcwd => state.working_directory(call),
         _ => thread_call(state, call),
@@ -244,8 +249,10 @@ fn thread_call(state: &mut State, call: &mut Call) -> Result {
         SYS_pause if state.exit_status.is_some() => {
             Err(Stop::Halt(Box::new(Halt::Exited(state.host(), state.exit_status))))
         }
+        SYS_wait4 if state.programs.is_enabled() => state.wait_for_child(call),
         SYS_sched_yield => state.sleep(call, YIELD_DURATION),
-        SYS_rt_sigaction => state.set_action(call),
+        // The real `SIGSYS` must stay unblocked and keep its handler, so neither call reaches the real kernel.
+        SYS_rt_sigaction => state.actions.set(call),
         SYS_rt_sigprocmask => state.set_mask(call),
         SYS_kill => state.kill(a, None, b as i32),
         SYS_tgkill => state.kill(a, Some(b), c as i32),
@@ -271,6 +278,7 @@ pub(super) fn name(number: i64, arguments: [usize; 6]) -> String {
         SYS_mmap SYS_msync SYS_mincore SYS_memfd_create SYS_timerfd_settime SYS_clock_nanosleep SYS_inotify_init1
         SYS_io_uring_setup SYS_io_setup SYS_mknodat SYS_linkat SYS_renameat2 SYS_fallocate SYS_utimensat SYS_preadv2 SYS_pwritev2
         SYS_openat2 SYS_getxattr SYS_fgetxattr SYS_setxattr SYS_fsetxattr SYS_setsid SYS_setuid SYS_sched_setscheduler
+        SYS_execveat SYS_shmget SYS_semget SYS_inotify_init SYS_mount SYS_unshare SYS_ptrace SYS_setrlimit
     );
     let Some((_, name)) = names.iter().find(|(other, _)| *other == number) else {
         return format!("number {number}");

@@ -21,6 +21,8 @@ const VDSO_FUNCTIONS: [(&CStr, i64); 6] = [
     (c"__vdso_getcpu", libc::SYS_getcpu),
     (c"__vdso_getrandom", libc::SYS_getrandom),
 ];
+/// `rdtsc` and `rdtscp`.
+pub(super) const COUNTER_INSTRUCTIONS: [&[u8]; 2] = [&[0x0f, 0x31], &[0x0f, 0x01, 0xf9]];
 const FAULTS: [c_int; 2] = [libc::SIGSEGV, libc::SIGBUS];
 /// The bytes below the stack pointer that a function may use.
 const RED_ZONE: i64 = 128;
@@ -28,8 +30,8 @@ const RED_ZONE: i64 = 128;
 /// The kernel's `sigaction` for each of [`FAULTS`], as Rust's runtime has set it.
 static PREVIOUS: OnceLock<[[usize; 4]; 2]> = OnceLock::new();
 
-pub(super) fn capture() -> io::Result<()> {
-    replace_vdso()?;
+/// Traps `rdtsc`.
+pub(super) fn capture_counter() -> io::Result<()> {
     // SAFETY: Zero is valid for all fields of `sigaction`, and the pointers refer to local variables.
     let has_failed = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
@@ -46,20 +48,30 @@ pub(super) fn capture() -> io::Result<()> {
     if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Makes each function of this process's vDSO execute its system call, which the filter traps.
-fn replace_vdso() -> io::Result<()> {
+/// The address of each function of this process's vDSO, with its system call.
+pub(super) fn vdso_functions() -> Vec<(usize, i64)> {
     // SAFETY: The name is a C string, and `RTLD_NOLOAD` runs no code.
     let vdso = unsafe { libc::dlopen(c"linux-vdso.so.1".as_ptr(), libc::RTLD_LAZY | libc::RTLD_NOLOAD) };
+    let functions = VDSO_FUNCTIONS.into_iter().filter(|_| !vdso.is_null());
+    // SAFETY: The handle is valid, and the name is a C string.
+    let addresses =
+        functions.map(|(name, number)| (unsafe { libc::dlsym(vdso, name.as_ptr()) } as usize, number));
+    addresses.filter(|(address, _)| *address != 0).collect()
+}
+
+/// The code of a function that makes a system call. Its first three arguments are already in the right registers.
+pub(super) fn system_call_code(number: i64) -> Vec<u8> {
+    // `mov eax, number`, `syscall` and `ret`.
+    [&[0xb8][..], &(number as u32).to_le_bytes(), &[0x0f, 0x05, 0xc3]].concat()
+}
+
+/// Makes each function of this process's vDSO execute its system call, which the filter traps.
+pub(super) fn replace_vdso() -> io::Result<()> {
     let memory = File::options().write(true).open("/proc/self/mem");
-    for (name, number) in VDSO_FUNCTIONS.into_iter().filter(|_| !vdso.is_null()) {
-        // SAFETY: The handle is valid, and the name is a C string.
-        let address = unsafe { libc::dlsym(vdso, name.as_ptr()) } as usize;
-        // `mov eax, number`, `syscall` and `ret`. The first three arguments are already in the right registers.
-        let code = [&[0xb8][..], &(number as u32).to_le_bytes(), &[0x0f, 0x05, 0xc3]].concat();
+    for (address, number) in vdso_functions() {
+        let code = system_call_code(number);
         // Some kernels forbid writing through /proc, and others forbid changing the protection of the vDSO.
-        if address == 0
-            || memory.as_ref().is_ok_and(|memory| memory.write_all_at(&code, address as u64).is_ok())
-        {
+        if memory.as_ref().is_ok_and(|memory| memory.write_all_at(&code, address as u64).is_ok()) {
             continue;
         }
         // SAFETY: Functions are aligned to 16 bytes, so the code replaces the start of this one only. No thread is running it.
@@ -103,7 +115,7 @@ unsafe extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, context: 
             (*info).si_code == libc::SI_KERNEL
                 && (next..).zip(code).all(|(address, byte)| *(address as *const u8) == *byte)
         };
-        let Some(code) = [&[0x0f, 0x31][..], &[0x0f, 0x01, 0xf9]].into_iter().find(|code| is(code)) else {
+        let Some(code) = COUNTER_INSTRUCTIONS.into_iter().find(|code| is(code)) else {
             super::abandon();
             let previous =
                 PREVIOUS.get().map_or([0; 4], |previous| previous[usize::from(signal == FAULTS[1])]);

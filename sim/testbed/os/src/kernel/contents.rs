@@ -83,6 +83,13 @@ pub(super) struct Contents {
 }
 
 impl Contents {
+    /// A durable file of `length` bytes that begins with `bytes`.
+    pub fn durable(bytes: &[u8], length: usize) -> Self {
+        let mut pages = Pages { length, ..Pages::default() };
+        split(0..bytes.len(), PAGE).for_each(|part| pages.write(part.start, &bytes[part]));
+        Self { cached: pages.clone(), durable: pages, ..Self::default() }
+    }
+
     pub fn len(&self) -> usize {
         self.cached.length
     }

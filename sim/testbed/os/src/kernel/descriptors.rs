@@ -1,6 +1,7 @@
 //! File descriptors, and the operations that all kinds of them share.
 //!
-//! All hosts share one table, because they share statics, and libraries such as tokio keep descriptors in statics.
+//! The threads in this process share one table, whatever their host, because they share statics, and libraries such as tokio
+//! keep descriptors in statics. Each program has a table of its own.
 
 use libc::{EPOLLIN, EPOLLOUT};
 
@@ -20,7 +21,7 @@ use super::state::{Result, State, Stop, errno};
 use super::tcp::Tcp;
 use super::udp::Udp;
 
-/// Lower numbers belong to the real process.
+/// Lower numbers of the shared table belong to the real process.
 pub(super) const FIRST: usize = 100;
 pub(super) const DESCRIPTORS_MAX: usize = 1 << 20;
 /// The descriptors of the standard streams, which have the descriptions with the same numbers.
@@ -69,11 +70,13 @@ pub(super) struct Description {
     pub watchers: Vec<(Id, usize)>,
 }
 
+/// For each descriptor, its description and its flag `FD_CLOEXEC`.
+pub(super) type Table = Vec<Option<(Id, bool)>>;
+
 #[derive(Default)]
 pub(super) struct Descriptors {
     pub all: Vec<Description>,
-    /// For each descriptor from [`FIRST`] on, its description and its flag `FD_CLOEXEC`.
-    table: Vec<Option<(Id, bool)>>,
+    shared: Table,
 }
 
 impl State {
@@ -83,7 +86,27 @@ impl State {
         {
             let id = self.describe(0, object);
             self.descriptors.all[id].references = 1;
+            self.descriptors.shared.push(Some((id, false)));
         }
+    }
+
+    /// The table of the calling thread.
+    #[inline]
+    pub fn table(&self) -> &Table {
+        self.scheduler.program.map_or(&self.descriptors.shared, |program| &self.programs.all[program].table)
+    }
+
+    /// The table of the calling thread, and the lowest descriptor in it that may change.
+    fn table_mut(&mut self) -> (&mut Table, usize) {
+        match self.scheduler.program {
+            None => (&mut self.descriptors.shared, FIRST),
+            Some(program) => (&mut self.programs.all[program].table, 0),
+        }
+    }
+
+    /// Counts the references of a new program's table.
+    pub fn retain_table(&mut self, table: &Table) {
+        table.iter().flatten().for_each(|(id, _)| self.descriptors.all[*id].references += 1);
     }
 
     /// Creates a description that has no descriptor yet.
@@ -97,15 +120,15 @@ impl State {
 
     /// Returns the lowest free descriptor from `lowest` on, which now refers to `id`. `flags` may contain `O_CLOEXEC`.
     fn add_descriptor(&mut self, id: Id, lowest: usize, flags: i32) -> usize {
-        let Descriptors { all, table } = &mut self.descriptors;
-        let mut place = lowest.saturating_sub(FIRST);
+        let (table, first) = self.table_mut();
+        let mut place = lowest.max(first);
         while table.get(place).is_some_and(Option::is_some) {
             place += 1;
         }
         table.resize(table.len().max(place + 1), None);
         table[place] = Some((id, flags & libc::O_CLOEXEC != 0));
-        all[id].references += 1;
-        FIRST + place
+        self.descriptors.all[id].references += 1;
+        place
     }
 
     /// Opens the first descriptor of a description. `O_NONBLOCK` and `O_CLOEXEC` have the same values for all kinds.
@@ -119,19 +142,18 @@ impl State {
         self.install(id, flags)
     }
 
-    /// The number of descriptors that the running process of a host has opened.
-    pub fn count_descriptors(&self, host: Host) -> usize {
-        let (Descriptors { all, table }, first) =
-            (&self.descriptors, self.hosts[host].process.first_description);
-        STANDARD + table.iter().flatten().filter(|(id, _)| *id >= first && all[*id].host == host).count()
+    /// The number of descriptors that the calling process has.
+    pub fn count_descriptors(&self) -> usize {
+        let (host, open) = (self.host(), self.table().iter().flatten());
+        let first = self.hosts[host].process.first_description;
+        let is_own = |id: Id| id < STANDARD || (id >= first && self.descriptors.all[id].host == host);
+        open.filter(|(id, _)| is_own(*id)).count()
     }
 
     #[inline]
     pub fn lookup(&self, descriptor: usize) -> Result<Id> {
-        let descriptor = descriptor as u32 as usize;
-        match self.descriptors.table.get(descriptor.wrapping_sub(FIRST)) {
+        match self.table().get(descriptor as u32 as usize) {
             Some(Some((id, _))) => Ok(*id),
-            _ if descriptor < STANDARD => Ok(descriptor),
             _ => errno(libc::EBADF),
         }
     }
@@ -146,13 +168,11 @@ impl State {
         }
     }
 
-    /// The entry of an open descriptor. Those of the standard streams cannot be changed, because all hosts use them.
+    /// The entry of an open descriptor. The standard streams of the shared table cannot be changed, because all hosts use them.
     fn entry(&mut self, descriptor: usize) -> Result<&mut Option<(Id, bool)>> {
         self.lookup(descriptor)?;
-        self.descriptors
-            .table
-            .get_mut((descriptor as u32 as usize).wrapping_sub(FIRST))
-            .ok_or(Stop::Unsupported)
+        let ((table, first), descriptor) = (self.table_mut(), descriptor as u32 as usize);
+        if descriptor < first { Err(Stop::Unsupported) } else { Ok(&mut table[descriptor]) }
     }
 
     #[inline]
@@ -174,7 +194,7 @@ impl State {
         let (id, target) = (self.lookup(descriptor)?, target as u32 as usize);
         match target {
             _ if target == descriptor as u32 as usize || flags & !libc::O_CLOEXEC != 0 => errno(libc::EINVAL),
-            ..FIRST => Err(Stop::Unsupported),
+            ..FIRST if self.scheduler.program.is_none() => Err(Stop::Unsupported),
             DESCRIPTORS_MAX.. => errno(libc::EBADF),
             _ => {
                 let _ = self.close(target);
@@ -184,11 +204,28 @@ impl State {
     }
 
     pub fn close(&mut self, descriptor: usize) -> Result {
-        let (id, usable, process) = (self.lookup(descriptor)?, self.lookup_usable(descriptor), self.host());
+        let (id, process) = (self.lookup(descriptor)?, self.own_id());
         *self.entry(descriptor)? = None;
+        self.drop_reference(id, process);
+        Ok(0)
+    }
+
+    /// `close_range`.
+    pub fn close_range(&mut self, first: usize, last: usize, flags: u32) -> Result {
+        for descriptor in first as u32 as usize..self.table().len().min(last as u32 as usize + 1) {
+            let _ = match flags & libc::CLOSE_RANGE_CLOEXEC {
+                0 => self.close(descriptor),
+                _ => self.set_close_on_exec(descriptor, true),
+            };
+        }
+        Ok(0)
+    }
+
+    /// Handles the end of a descriptor of the process with an ID.
+    pub fn drop_reference(&mut self, id: Id, process: usize) {
         // Closing any descriptor of a file releases the byte-range locks that the process holds on it.
-        if let Ok((host, inode)) =
-            usable.and_then(|id| self.file(id)).map(|(open, _)| (open.disk, open.inode))
+        if let Ok((host, inode, 0)) =
+            self.file(id).map(|(open, _)| (open.disk, open.inode, open.flags & libc::O_PATH))
         {
             self.release_locks(host, |locked, owner| (locked, owner) == (inode, Owner::Process(process)));
         }
@@ -197,7 +234,6 @@ impl State {
             self.unwatch_all(id);
             self.release(id, false);
         }
-        Ok(0)
     }
 
     /// Releases an object's ports and locks. A TCP socket notifies its peer, unless `is_silent`.
@@ -377,7 +413,7 @@ impl State {
         let [descriptor, request, argument, ..] = call.arguments;
         let id = self.lookup_usable(descriptor)?;
         match request as u32 as libc::Ioctl {
-            libc::TCGETS | libc::TCGETS2 | libc::TIOCGWINSZ => return errno(libc::ENOTTY),
+            libc::TCGETS | libc::TCGETS2 | libc::TIOCGWINSZ | libc::TIOCGPGRP => return errno(libc::ENOTTY),
             // ext4 cannot share blocks between files.
             libc::FICLONE => return errno(libc::EOPNOTSUPP),
             request @ (libc::FIOCLEX | libc::FIONCLEX) => {

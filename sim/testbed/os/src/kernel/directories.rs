@@ -36,7 +36,7 @@ impl State {
     pub fn create(&mut self, place: Place, kind: Kind, mode: usize) -> Result<Inode> {
         self.check_addition(&place, kind == Kind::Directory)?;
         self.check_disk(place.disk, true)?;
-        let mask = if let Kind::Link(_) = kind { 0 } else { self.machine().process.umask };
+        let mask = if let Kind::Link(_) = kind { 0 } else { self.process().umask };
         let now = self.wall_time(place.disk);
         self.trace_change(place.disk, "create");
         Ok(self.hosts[place.disk].disk.create(place.name, kind, mode as u32 & 0o7777 & !mask, now))
@@ -57,7 +57,7 @@ impl State {
 
     /// `mkdirat`.
     pub fn make_directory(&mut self, call: &Call, [directory, path, mode]: [usize; 3]) -> Result {
-        let place = self.resolve(directory, call.memory.string(path)?)?;
+        let place = self.resolve(directory, &call.memory.string(path)?)?;
         self.create(place, Kind::Directory, mode & 0o1777).map(|_| 0)
     }
 
@@ -67,8 +67,8 @@ impl State {
         if target.is_empty() {
             return errno(libc::ENOENT);
         }
-        let place = self.resolve(directory, call.memory.string(path)?)?;
-        self.create(place, Kind::Link(target.to_vec()), 0o777).map(|_| 0)
+        let place = self.resolve(directory, &call.memory.string(path)?)?;
+        self.create(place, Kind::Link(target), 0o777).map(|_| 0)
     }
 
     /// `readlinkat`.
@@ -77,9 +77,9 @@ impl State {
         if capacity as i32 <= 0 {
             return errno(libc::EINVAL);
         } else if path == real::EXECUTABLE_LINK.as_bytes() {
-            return Ok(call.memory.scatter(&buffers, real::EXECUTABLE));
+            return Ok(call.memory.scatter(&buffers, self.executable().unwrap_or(real::EXECUTABLE)));
         }
-        let found = self.find(directory, path, libc::AT_SYMLINK_NOFOLLOW | libc::AT_EMPTY_PATH)?;
+        let found = self.find(directory, &path, libc::AT_SYMLINK_NOFOLLOW | libc::AT_EMPTY_PATH)?;
         match &self.inode(found).kind {
             Kind::Link(target) => Ok(call.memory.scatter(&buffers, target)),
             _ => errno(if path.is_empty() { libc::ENOENT } else { libc::EINVAL }),
@@ -91,7 +91,7 @@ impl State {
         if flags as i32 & !libc::AT_REMOVEDIR != 0 {
             return errno(libc::EINVAL);
         }
-        let (place, is_directory) = (self.resolve(directory, call.memory.string(path)?)?, flags as i32 != 0);
+        let (place, is_directory) = (self.resolve(directory, &call.memory.string(path)?)?, flags as i32 != 0);
         match &place.name.1[..] {
             b"" if is_directory => return errno(libc::EBUSY),
             b"." if is_directory => return errno(libc::EINVAL),
@@ -112,8 +112,8 @@ impl State {
             libc::AT_SYMLINK_FOLLOW => 0,
             _ => return Err(Stop::Unsupported),
         };
-        let (host, inode) = self.find(from_directory, call.memory.string(from)?, lookup)?;
-        let to = self.resolve(to_directory, call.memory.string(to)?)?;
+        let (host, inode) = self.find(from_directory, &call.memory.string(from)?, lookup)?;
+        let to = self.resolve(to_directory, &call.memory.string(to)?)?;
         self.check_addition(&to, false)?;
         if host != to.disk || self.inode((host, inode)).is_directory() {
             return errno(if host != to.disk { libc::EXDEV } else { libc::EPERM });
@@ -133,8 +133,8 @@ impl State {
             libc::RENAME_EXCHANGE => (false, true),
             _ => return Err(Stop::Unsupported),
         };
-        let from = self.resolve(from_directory, call.memory.string(from)?)?;
-        let to = self.resolve(to_directory, call.memory.string(to)?)?;
+        let from = self.resolve(from_directory, &call.memory.string(from)?)?;
+        let to = self.resolve(to_directory, &call.memory.string(to)?)?;
         if from.disk != to.disk {
             return errno(libc::EXDEV);
         } else if !from.is_entry() || !to.is_entry() {
@@ -175,6 +175,7 @@ impl State {
         if !self.inode(found).is_directory() {
             return errno(libc::ENOTDIR);
         }
+        self.hosts[found.0].disk.import_entries(found.1);
         let (position, disk, directory) = (self.file(id)?.0.position, &self.hosts[found.0].disk, found.1);
         if disk.links(directory) == 0 {
             return errno(libc::ENOENT);

@@ -3,6 +3,7 @@
 //! `docs/testbed/DISK.md` states what a power loss leaves of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use super::DiskModel;
 use super::contents::Contents;
@@ -49,6 +50,8 @@ pub(super) struct File {
     pub permissions: u32,
     pub times: Times,
     pub contents: Contents,
+    /// The real file or directory that this one shows. It is then read-only.
+    pub source: Option<PathBuf>,
 }
 
 impl File {
@@ -122,9 +125,18 @@ impl Disk {
 
     pub fn create(&mut self, name: Name, kind: Kind, permissions: u32, now: u64) -> Inode {
         let times = Times { created: now, accessed: now, modified: now, changed: now };
-        self.files.push(File { kind, permissions, times, contents: Contents::default() });
+        self.files.push(File { kind, permissions, times, ..File::default() });
         self.change_names(vec![(name, Some(self.files.len() - 1))], now);
         self.files.len() - 1
+    }
+
+    /// Adds a file that is durable from the start, or replaces one.
+    pub fn add_durable(&mut self, name: Name, file: File) -> Inode {
+        let inode = self.files.len();
+        self.files.push(file);
+        self.durable_names.insert(name.clone(), inode);
+        self.names.insert(name, inode);
+        inode
     }
 
     /// Adds and removes names.

@@ -10,7 +10,7 @@ use super::calls::{self, Call};
 use super::memory::{Memory, Plain};
 use super::scheduler::{SPIN_SLEEP, SPINS_BETWEEN_SLEEPS};
 use super::state::{State, Stop};
-use super::{Halt, clocks, context, process, trap};
+use super::{Halt, ProgramSetup, clocks, context, process, trap};
 use crate::{ambient, overrides, raw};
 
 static STATE: AtomicPtr<State> = AtomicPtr::new(std::ptr::null_mut());
@@ -28,15 +28,17 @@ thread_local! {
     pub(super) static BEFORE_WAIT: Cell<Option<&'static dyn Fn()>> = const { Cell::new(None) };
 }
 
-pub(super) fn boot(mut state: State) -> io::Result<()> {
+pub(super) fn boot(mut state: State, programs: Option<ProgramSetup<'_>>) -> io::Result<()> {
     if is_booted() || !context::is_supported() {
         return Err(io::Error::other(
             "the simulated kernel needs Linux 5.9 or later and FSGSBASE, and boots only once",
         ));
     }
+    clocks::replace_vdso()?;
+    programs.map_or(Ok(()), |setup| state.programs.enable(setup))?;
     state.add_driver(context::thread_pointer());
     STATE.store(Box::into_raw(Box::new(state)), Relaxed);
-    clocks::capture()?;
+    clocks::capture_counter()?;
     trap::install()
 }
 
@@ -107,6 +109,13 @@ fn count_clock_read() {
     CLOCK_READS.store(reads, Relaxed);
 }
 
+#[inline]
+pub(super) fn before_futex(operation: usize) {
+    if matches!(operation as i32 & libc::FUTEX_CMD_MASK, libc::FUTEX_WAIT | libc::FUTEX_WAIT_BITSET) {
+        BEFORE_WAIT.take().inspect(|function| function());
+    }
+}
+
 /// Calls a signal handler that the program has installed.
 ///
 /// # Safety
@@ -141,14 +150,7 @@ pub(crate) unsafe fn system_call(number: i64, arguments: [usize; 6], resume: usi
         }
         // SAFETY: The caller guarantees the arguments. Some allocators make these calls through the function `syscall`.
         _ if trap::is_native(number, arguments) => return unsafe { raw::syscall(number, arguments) },
-        libc::SYS_futex
-            if matches!(
-                arguments[1] as i32 & libc::FUTEX_CMD_MASK,
-                libc::FUTEX_WAIT | libc::FUTEX_WAIT_BITSET
-            ) =>
-        {
-            BEFORE_WAIT.take().inspect(|function| function());
-        }
+        libc::SYS_futex => before_futex(arguments[1]),
         _ => {}
     }
     // SAFETY: The caller guarantees the arguments.
@@ -161,7 +163,9 @@ unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
     // SAFETY: The caller guarantees the arguments, and the token does not outlive the call.
     let mut call = Call::new(number, arguments, resume, unsafe { Memory::new() });
     loop {
-        match try_with(|state| calls::execute(state, &mut call)).unwrap_or(Err(Stop::Real)) {
+        match try_with(|state| calls::execute(state, &mut call, calls::frequent_call))
+            .unwrap_or(Err(Stop::Real))
+        {
             Ok(result) => return result as isize,
             Err(Stop::Errno(code)) => return -code as isize,
             // SAFETY: The caller guarantees the arguments. The kernel only replaces descriptors and flags among them.

@@ -7,8 +7,7 @@ use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT};
 use super::calls::Call;
 use super::descriptors::{Id, Object};
 use super::disk::Device;
-use super::memory::timespec;
-use super::state::{Result, State, errno};
+use super::state::{Result, SECOND, State, errno};
 
 /// The events that are reported without being requested.
 const ALWAYS: i32 = EPOLLERR | EPOLLHUP;
@@ -155,7 +154,7 @@ impl State {
         if count > 0 || self.has_expired(call, timeout) { Ok(count) } else { self.wait_on(&ids, call) }
     }
 
-    /// `pselect6`, which libc uses for `select`.
+    /// `pselect6`, and `select`, whose timeout has microseconds.
     pub fn select(&mut self, call: &mut Call) -> Result {
         let [limit, readable, writable, exceptional, timeout, _] = call.arguments;
         let limit = usize::try_from(limit as i32).or(errno(libc::EINVAL))?;
@@ -174,11 +173,15 @@ impl State {
             }
         }
         let count = results.iter().map(|(_, ready)| ready.count_ones() as usize).sum();
-        if !self.has_expired(call, call.memory.duration(timeout)?) && count == 0 {
+        let unit = if call.number == libc::SYS_select { 1_000 } else { 1 };
+        let duration =
+            call.memory.duration(timeout)?.map(|it| (it - it % SECOND).saturating_add(it % SECOND * unit));
+        if !self.has_expired(call, duration) && count == 0 {
             return self.wait_on(&ids, call);
         }
         results.into_iter().for_each(|(address, ready)| call.memory.write(address, ready));
-        call.memory.write(timeout, timespec(self.until(call.deadline.unwrap_or(0), false)));
+        let left = self.until(call.deadline.unwrap_or(0), false);
+        call.memory.write(timeout, [left / SECOND, left % SECOND / unit]);
         Ok(count)
     }
 }

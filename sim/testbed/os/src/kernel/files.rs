@@ -1,5 +1,7 @@
 //! The system calls that open, read, write and resize files.
 
+use std::os::unix::fs::FileExt;
+
 use libc::{
     O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_PATH, O_RDONLY, O_TRUNC,
 };
@@ -8,7 +10,7 @@ use super::Host;
 use super::calls::Call;
 use super::descriptors::{Id, Object, when};
 use super::disk::{File, Inode, Kind};
-use super::memory::{Buffer, capacity};
+use super::memory::{Buffer, Memory, capacity};
 use super::paths::{READ, WRITE};
 use super::real::Real;
 use super::state::{Result, State, Stop, errno};
@@ -62,8 +64,13 @@ impl State {
     }
 
     /// `openat`.
-    pub fn open_file(&mut self, call: &Call, [directory, path, flags, mode]: [usize; 4]) -> Result {
-        let (path, mut flags) = (call.memory.string(path)?, flags as i32);
+    pub fn open_file(&mut self, call: &mut Call, [directory, path, flags, mode]: [usize; 4]) -> Result {
+        let (mut path, mut flags) = (call.memory.string(path)?, flags as i32);
+        if self.scheduler.program.is_some()
+            && let Some(descriptor) = self.open_special(call, &mut path)?
+        {
+            return self.duplicate(descriptor, 0, flags);
+        }
         if flags & O_PATH != 0 {
             flags &= O_PATH | O_DIRECTORY | O_NOFOLLOW | libc::O_CLOEXEC;
         }
@@ -72,11 +79,12 @@ impl State {
             | if has(O_TRUNC) { WRITE } else { 0 };
         if has(libc::O_TMPFILE) || has(O_CREAT | O_DIRECTORY) {
             return errno(if has(O_CREAT) { libc::EINVAL } else { libc::EOPNOTSUPP });
-        } else if let Some(real) = Real::open(path).filter(|_| wanted == READ) {
+        } else if let Some(real) =
+            Real::open(&path).filter(|_| wanted == READ && self.scheduler.program.is_none())
+        {
             return Ok(self.open(Object::Real(real), flags as usize));
         }
-        let mut place = self.resolve(directory, path)?;
-
+        let mut place = self.resolve(directory, &path)?;
         if place.has_slash || !(has(O_NOFOLLOW) || has(O_CREAT | O_EXCL)) {
             place = self.follow(place, 0, has(O_CREAT))?;
         }
@@ -94,6 +102,9 @@ impl State {
                     Kind::Socket => return errno(libc::ENXIO),
                     Kind::Device(device) => return Ok(self.open(Object::Device(device), flags as usize)),
                     Kind::Regular | Kind::Directory => self.permit((host, inode), wanted)?,
+                }
+                if !has(O_PATH) && self.inode((host, inode)).kind == Kind::Regular {
+                    self.source((host, inode))?;
                 }
                 if has(O_TRUNC) {
                     self.resize((host, inode), 0)?;
@@ -116,8 +127,13 @@ impl State {
         if !open.is_readable() || file.is_directory() {
             return errno(if open.is_readable() { libc::EISDIR } else { libc::EBADF });
         }
-        let start = offset.unwrap_or(open.position);
-        Ok(file.contents.read(start..start.saturating_add(count)))
+        let (start, found) = (offset.unwrap_or(open.position), (open.disk, open.inode));
+        if file.source.is_none() {
+            return Ok(file.contents.read(start..start.saturating_add(count)));
+        }
+        let mut bytes = vec![0; count.min(file.contents.len().saturating_sub(start))];
+        let read = self.source(found)?.map(|source| source.read_exact_at(&mut bytes, start as u64));
+        if let Some(Ok(())) = read { Ok(bytes) } else { errno(libc::EIO) }
     }
 
     pub fn read_file(&mut self, id: Id, call: &Call, buffers: &[Buffer], offset: Option<usize>) -> Result {
@@ -227,11 +243,14 @@ impl State {
         }
         let bytes = self.peek(source, from_offset, count.min(COPIED_BYTES_MAX))?;
         let buffers = [(bytes.as_ptr() as usize, bytes.len())];
+        // SAFETY: Only the buffer above is read through this token.
+        let memory = std::mem::replace(&mut call.memory, unsafe { Memory::new() });
         let count = if is_range {
             self.write_file(target, call, &buffers, to_offset, 0)
         } else {
             self.write(call, &buffers)
         };
+        call.memory = memory;
         let (Ok(count) | Err(Stop::Yield(count))) = count else { return count };
         self.file(source)?.0.position += if from_offset.is_none() { count } else { 0 };
         for (address, offset) in [(from.1, from_offset), (to.1, to_offset)] {
@@ -258,7 +277,7 @@ impl State {
             return errno(libc::EINVAL);
         }
         let found = if is_path {
-            self.find(libc::AT_FDCWD as usize, call.memory.string(target)?, 0)?
+            self.find(libc::AT_FDCWD as usize, &call.memory.string(target)?, 0)?
         } else {
             let (open, _) = self.file(self.lookup_usable(target)?)?;
             if open.is_writable() { (open.disk, open.inode) } else { return errno(libc::EINVAL) }

@@ -78,7 +78,7 @@ impl Local {
 /// Extracts `sun_path` from a `sockaddr_un`.
 fn decode(name: &[u8]) -> Result<Vec<u8>> {
     match name.strip_prefix(&FAMILY) {
-        // Automatic names, and disconnecting.
+        // Disconnecting.
         Some([]) => Err(Stop::Unsupported),
         None if name.starts_with(&[0, 0]) => Err(Stop::Unsupported),
         Some(path @ [0, ..]) if name.len() <= size_of::<libc::sockaddr_un>() => Ok(path.to_vec()),
@@ -175,10 +175,12 @@ impl State {
     }
 
     pub fn bind_local(&mut self, id: Id, name: &[u8]) -> Result {
-        let (name, is_bound) = (decode(name)?, !self.local(id).name.is_empty());
+        // An empty name asks for an abstract one that is free.
+        let name = if name == FAMILY { format!("\0{id:05x}").into_bytes() } else { decode(name)? };
+        let is_bound = !self.local(id).name.is_empty();
         let binding = if name[0] == 0 {
             let binding = Binding::Abstract(self.socket(id).kind, name.clone());
-            if is_bound || self.machine().process.bindings.contains_key(&binding) {
+            if is_bound || self.machine().bindings.contains_key(&binding) {
                 return errno(if is_bound { libc::EINVAL } else { libc::EADDRINUSE });
             }
             binding
@@ -189,7 +191,7 @@ impl State {
             }
             Binding::File(self.create(place, Kind::Socket, 0o777)?)
         };
-        self.machine().process.bindings.insert(binding, id);
+        self.machine().bindings.insert(binding, id);
         self.local(id).name = name;
         Ok(0)
     }
@@ -204,7 +206,7 @@ impl State {
             self.permit(found, WRITE)?;
             Binding::File(found.1)
         };
-        let other = *self.machine().process.bindings.get(&binding).ok_or(Stop::Errno(libc::ECONNREFUSED))?;
+        let other = *self.machine().bindings.get(&binding).ok_or(Stop::Errno(libc::ECONNREFUSED))?;
         if self.socket(other).kind == kind { Ok(other) } else { errno(libc::EPROTOTYPE) }
     }
 
@@ -405,7 +407,7 @@ impl State {
     }
 
     pub fn close_local(&mut self, id: Id) {
-        self.machine().process.bindings.retain(|_, bound| *bound != id);
+        self.hosts[self.descriptors.all[id].host].bindings.retain(|_, bound| *bound != id);
         while self.pop_datagram(id) {}
         let local = self.local(id);
         local.is_closed = true;

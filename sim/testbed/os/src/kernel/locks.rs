@@ -18,7 +18,8 @@ pub(super) enum Owner {
     /// These locks do not interact with the other two kinds.
     Flock(Id),
     Description(Id),
-    Process(Host),
+    /// The process with an ID.
+    Process(usize),
 }
 
 #[derive(Clone)]
@@ -125,7 +126,15 @@ impl State {
     /// The commands of `fcntl` that set or test a lock.
     pub fn lock_range(&mut self, call: &Call) -> Result {
         let [descriptor, command, address, ..] = call.arguments;
-        let (id, command, process) = (self.lockable(descriptor)?, command as i32, self.host());
+        // etcd asks about its standard input, to learn whether Linux has these locks. A device never has one.
+        if matches!(command as i32, libc::F_GETLK | libc::F_OFD_GETLK)
+            && let Object::Device(_) = self.object(self.lookup(descriptor)?)
+        {
+            call.memory
+                .write(address, libc::flock { l_type: libc::F_UNLCK as i16, ..call.memory.read(address)? });
+            return Ok(0);
+        }
+        let (id, command, process) = (self.lockable(descriptor)?, command as i32, self.own_id());
         let mut request: libc::flock = call.memory.read(address)?;
         let ((open, file), kind) = (self.file(id)?, i32::from(request.l_type));
         let base = match i32::from(request.l_whence) {
@@ -159,7 +168,7 @@ impl State {
             request.l_type = if *is_exclusive { libc::F_WRLCK } else { libc::F_RDLCK } as i16;
             (request.l_whence, request.l_start) = (libc::SEEK_SET as i16, range.start as i64);
             request.l_len = if range.end == END { 0 } else { range.len() as i64 };
-            request.l_pid = if let Owner::Process(host) = owner { self.process_id(*host) as i32 } else { -1 };
+            request.l_pid = if let Owner::Process(id) = owner { *id as i32 } else { -1 };
         }
         call.memory.write(address, request);
         Ok(0)

@@ -1,5 +1,7 @@
 //! `mmap` and `msync` for files.
 
+use std::os::fd::AsRawFd;
+
 use super::calls::Call;
 use super::contents::PAGE;
 use super::descriptors::Object;
@@ -29,6 +31,11 @@ impl State {
         } else if file.is_directory() {
             return errno(libc::ENODEV);
         }
+        if file.source.is_some() {
+            let found = (open.disk, open.inode);
+            call.arguments[4] = self.source(found)?.ok_or(Stop::Unsupported)?.as_raw_fd() as usize;
+            return Err(Stop::Real);
+        }
         let name = format!("{}.{}.{}", open.disk, open.generation, open.inode);
         let mirror = file.contents.mirror(&name).ok_or(Stop::Unsupported)?;
         // `mprotect` can make the mapping writable later.
@@ -43,7 +50,8 @@ impl State {
         if flags as i32 & !libc::MS_INVALIDATE != libc::MS_SYNC || address % PAGE != 0 {
             return Err(Stop::Real);
         }
-        let mirrors = mirror::mapped_at(address..address.saturating_add(length)).ok_or(Stop::Unsupported)?;
+        let addresses = address..address.saturating_add(length);
+        let mirrors = mirror::mapped_at(self.real_process(), addresses).ok_or(Stop::Unsupported)?;
         let (Some((name, first)), Some((_, last))) = (mirrors.first(), mirrors.last()) else {
             return Err(Stop::Real);
         };

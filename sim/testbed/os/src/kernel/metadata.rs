@@ -63,7 +63,7 @@ impl State {
     /// Finds the file at a path, or that of the descriptor itself if the path is null.
     fn target(&mut self, call: &Call, [directory, path, flags]: [usize; 3]) -> Result<(Host, Inode)> {
         if path != 0 {
-            return self.find(directory, call.memory.string(path)?, flags as i32);
+            return self.find(directory, &call.memory.string(path)?, flags as i32);
         }
         let id = self.lookup_usable(directory)?;
         match self.object(id) {
@@ -94,7 +94,7 @@ impl State {
 
     /// `fstatat` and `statx`. A null path is empty.
     pub fn status(&mut self, call: &mut Call, [directory, path, buffer, flags]: [usize; 4]) -> Result {
-        let path = if path == 0 { b"" } else { call.memory.string(path)? };
+        let path = if path == 0 { Vec::new() } else { call.memory.string(path)? };
         let is_descriptor =
             path.is_empty() && flags as i32 & AT_EMPTY_PATH != 0 && directory as i32 != AT_FDCWD;
         let id = is_descriptor.then(|| self.lookup(directory)).transpose()?;
@@ -105,7 +105,7 @@ impl State {
         };
         let status = match mode {
             Some(mode) => Status { mode, inode: id.unwrap_or_default(), links: 1, ..Status::default() },
-            None => self.find(directory, path, flags as i32).map(|found| self.file_status(found))?,
+            None => self.find(directory, &path, flags as i32).map(|found| self.file_status(found))?,
         };
         if buffer == 0 {
             return errno(libc::EFAULT);
@@ -122,7 +122,7 @@ impl State {
         if mode as u32 > 7 {
             return errno(libc::EINVAL);
         }
-        let found = self.find(directory, call.memory.string(path)?, flags as i32)?;
+        let found = self.find(directory, &call.memory.string(path)?, flags as i32)?;
         self.permit(found, (mode as u32) << 6).map(|()| 0)
     }
 
@@ -147,6 +147,9 @@ impl State {
     /// Returns a file whose attributes are about to change.
     fn touch(&mut self, call: &Call, arguments: [usize; 3]) -> Result<&mut super::disk::File> {
         let found = self.target(call, arguments)?;
+        if self.inode(found).source.is_some() {
+            return errno(libc::EROFS);
+        }
         self.inode(found).times.changed = self.wall_time(found.0);
         Ok(self.inode(found))
     }

@@ -74,20 +74,42 @@ pub(super) fn raise_descriptor_limit() {
     }
 }
 
-/// Finds the mirrors that are shared at `addresses`. Returns the name and the range of each.
-pub(super) fn mapped_at(addresses: Range<usize>) -> Option<Vec<(String, Range<usize>)>> {
+/// A part of a file in the memory of a real process.
+pub(super) struct Mapping {
+    pub addresses: Range<usize>,
+    /// Such as `r-xp`.
+    pub permissions: String,
+    pub offset: usize,
+    pub path: String,
+}
+
+/// Lists the mappings of a program's process, or of this one.
+pub(super) fn mappings(process: Option<i32>) -> Option<Vec<Mapping>> {
     let hex = |text: &str| usize::from_str_radix(text, 16).ok();
-    let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
-    let mirrors = maps.lines().filter_map(|line| {
-        let [span, permissions, offset, _, _, path, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
-        else {
+    let process = process.map_or_else(|| "self".to_owned(), |id| id.to_string());
+    let maps = std::fs::read(format!("/proc/{process}/maps")).ok()?;
+    let parse = |line: &str| {
+        let [span, permissions, offset, _, _, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let ((start, end), name) = (span.split_once('-')?, path.strip_prefix("/memfd:")?.to_owned());
-        let (start, end, offset) = (hex(start)?, hex(end)?, hex(offset)?);
-        let overlap = start.max(addresses.start)..end.min(addresses.end);
-        (permissions.ends_with('s') && !overlap.is_empty())
-            .then(|| (name, offset + (overlap.start - start)..offset + (overlap.end - start)))
-    });
-    Some(mirrors.collect())
+        let ((start, end), path) =
+            (span.split_once('-')?, path.trim().trim_end_matches(" (deleted)").to_owned());
+        Some(Mapping {
+            addresses: hex(start)?..hex(end)?,
+            permissions: permissions.to_owned(),
+            offset: hex(offset)?,
+            path,
+        })
+    };
+    Some(String::from_utf8_lossy(&maps).lines().filter_map(parse).collect())
+}
+
+/// Finds the mirrors that are shared at `wanted`. Returns the name and the range of each.
+pub(super) fn mapped_at(process: Option<i32>, wanted: Range<usize>) -> Option<Vec<(String, Range<usize>)>> {
+    let mirror = |Mapping { addresses, permissions, offset, path }| {
+        let (start, end) = (addresses.start.max(wanted.start), addresses.end.min(wanted.end));
+        let name = path.strip_prefix("/memfd:").filter(|_| permissions.ends_with('s') && start < end)?;
+        Some((name.to_owned(), offset + (start - addresses.start)..offset + (end - addresses.start)))
+    };
+    Some(mappings(process)?.into_iter().filter_map(mirror).collect())
 }

@@ -4,6 +4,8 @@
 //! answered here: a seccomp filter traps every call that does not manage anonymous memory, and a few frequent libc functions
 //! are overridden to save the trap. A call that is not implemented halts the run.
 //!
+//! A host can also start *programs*: real processes that the driver traces. They use the same kernel and the same scheduler.
+//!
 //! # Safety argument
 //!
 //! - **One thread.** The process has a single kernel thread, which [`Kernel::boot`] checks. Its own code is the *driver*.
@@ -18,6 +20,8 @@
 //!   A thread that polls the clock is suspended there too. The handler for `SIGSEGV` only redirects the instruction `rdtsc`.
 //! - **Mapped files** are real mappings of a copy in a `memfd`. The kernel accesses that copy only through system calls, so it
 //!   never has a reference to memory that a program can change.
+//! - **Programs** have their own memory, which the kernel reaches through system calls. They share one mapping with this
+//!   process, which is only written here, through raw pointers.
 //! - **A crash** never resumes the host's threads and never frees their stacks, so it cannot invalidate a borrow. It is
 //!   indistinguishable from threads that stay blocked.
 
@@ -44,6 +48,7 @@ mod network;
 mod options;
 mod paths;
 mod process;
+mod programs;
 mod real;
 mod resolver;
 mod scheduler;
@@ -60,11 +65,13 @@ mod udp;
 use std::io;
 use std::marker::PhantomData;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
 pub(crate) use entry::{abandon, is_booted, system_call};
 pub use holds::Hold;
+pub use programs::{Child, ProgramSetup};
+pub(crate) use programs::{forked_call, is_forked};
 use signals::Reaction;
 
 /// The position of a host, in the order in which hosts were added.
@@ -96,6 +103,8 @@ pub enum Termination {
     Ignored,
     /// A thread of the host will run the handler. All hosts share it and its statics, so any of them may notice.
     Handled,
+    /// The signal has been sent to the programs that the host has started. No other host notices.
+    Sent,
 }
 
 /// The condition of one direction between two hosts.
@@ -167,6 +176,8 @@ pub enum Halt {
     /// A host has made a system call that is not simulated.
     #[allow(missing_docs, reason = "the fields explain themselves")]
     Unsupported { host: Host, call: String, backtrace: String },
+    /// A thread of a host's program has run for too long without a system call. The string is its backtrace.
+    Spinning(Host, String),
 }
 
 /// The driver's handle to the kernel.
@@ -174,11 +185,12 @@ pub enum Halt {
 pub struct Kernel(PhantomData<*mut ()>);
 
 impl Kernel {
-    /// Starts the simulation, which lasts for the rest of the process. The process must have one thread.
-    pub fn boot(seed: u64, tracer: Tracer) -> io::Result<Self> {
+    /// Starts the simulation, which lasts for the rest of the process. The process must have one thread. With `programs`,
+    /// hosts can start a [`Child`].
+    pub fn boot(seed: u64, tracer: Tracer, programs: Option<ProgramSetup<'_>>) -> io::Result<Self> {
         crate::process::check_single_thread()?;
         mirror::raise_descriptor_limit();
-        entry::boot(state::State::new(seed, tracer)).map(|()| Self(PhantomData))
+        entry::boot(state::State::new(seed, tracer), programs).map(|()| Self(PhantomData))
     }
 
     /// Adds a host whose names resolve to its address. The first one is its host name.
@@ -194,6 +206,16 @@ impl Kernel {
         });
     }
 
+    /// Lists the real files that programs have opened or executed.
+    pub fn real_files(&self) -> Vec<PathBuf> {
+        entry::with(|state| state.programs.sources.keys().cloned().collect())
+    }
+
+    /// Ends the programs of all hosts, so that their CPU time counts as that of this process.
+    pub fn discard_programs(&mut self) {
+        entry::with(|state| (0..state.hosts.len()).for_each(|host| state.discard_programs(host)));
+    }
+
     /// Powers a host on, and starts a thread on it.
     pub fn start(&mut self, host: Host, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
         entry::with(|state| state.power_on(host));
@@ -202,6 +224,9 @@ impl Kernel {
 
     /// Sends `SIGTERM` to a running host.
     pub fn terminate(&mut self, host: Host) -> io::Result<Termination> {
+        if entry::with(|state| state.signal_started_programs(host, libc::SIGTERM)) {
+            return Ok(Termination::Sent);
+        }
         let reaction = entry::with(|state| {
             state.scheduler.spawns_on = host;
             state.actions.deliver(libc::SIGTERM)
@@ -267,6 +292,9 @@ impl Kernel {
     pub fn run_until(&mut self, limit: u64) -> Option<Halt> {
         entry::with(|state| state.limit = (state.origin + limit).max(state.now));
         entry::reschedule();
+        while entry::with(state::State::run_traced) {
+            entry::reschedule();
+        }
         entry::with(|state| state.halt.take())
     }
 }
@@ -304,6 +332,11 @@ pub fn address(host: Host) -> Ipv4Addr {
 /// paths or threads in statics, which all hosts share, then cannot confuse two hosts or two processes of one host.
 pub fn data_directory(host: Host) -> PathBuf {
     entry::with(|state| format!("{}{host}.{}/data", paths::MOUNTS, state.hosts[host].generation).into())
+}
+
+/// Puts a durable file at an absolute path on the disk of the calling host, and creates its directories.
+pub fn add_file(path: &Path, bytes: &[u8]) {
+    entry::with(|state| state.machine().disk.install(path, bytes, 0));
 }
 
 /// Makes [`Kernel::run_until`] return when the calling thread next blocks.

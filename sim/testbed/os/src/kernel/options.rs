@@ -55,6 +55,7 @@ fn describe(key: Key, is_tcp: bool) -> Option<(Values, i64)> {
         (IPPROTO_UDP, UDP_SEGMENT) => (Values::Range(0, 65_535), 0),
         // These only affect timing and batching, or routers and packet sizes, which the network does not have.
         (SOL_SOCKET, SO_PRIORITY) => (Values::Range(0, 6), 0),
+        (SOL_SOCKET, SO_INCOMING_NAPI_ID) => (Values::Range(0, 0), 0),
         (IPPROTO_TCP, TCP_NODELAY | TCP_CORK) | (IPPROTO_UDP, UDP_GRO) | (IPPROTO_IPV6, IPV6_DONTFRAG) => {
             (Values::Flag, 0)
         }
@@ -97,7 +98,7 @@ impl State {
     pub fn set_socket_option(&mut self, call: &Call) -> Result {
         let ([descriptor, level, name, address, length, _], memory) = (call.arguments, &call.memory);
         let (id, key) = (self.lookup_socket(descriptor)?, (level as i32, name as i32));
-        let (socket, bytes) = (self.socket(id), memory.bytes(address, (length as i32).max(0) as usize));
+        let (socket, bytes) = (self.socket(id), &*memory.bytes(address, (length as i32).max(0) as usize));
         match key {
             _ if !socket.has_level(key.0) => {
                 return errno(if socket.family == AF_UNIX { EOPNOTSUPP } else { ENOPROTOOPT });

@@ -14,7 +14,7 @@ const LINKS_MAX: u32 = 40;
 /// The owner's permissions. One user owns all files.
 pub(super) const READ: u32 = 0o400;
 pub(super) const WRITE: u32 = 0o200;
-const SEARCH: u32 = 0o100;
+pub(super) const SEARCH: u32 = 0o100;
 
 /// A resolved path, whose last component may not exist.
 pub(super) struct Place {
@@ -42,10 +42,10 @@ impl State {
     }
 
     pub fn permit(&self, (host, inode): (Host, Inode), wanted: u32) -> Result<()> {
-        if self.hosts[host].disk.files[inode].permissions & wanted == wanted {
-            Ok(())
-        } else {
-            errno(libc::EACCES)
+        match &self.hosts[host].disk.files[inode] {
+            file if file.permissions & wanted == wanted => Ok(()),
+            file if file.source.is_some() && wanted & WRITE != 0 => errno(libc::EROFS),
+            _ => errno(libc::EACCES),
         }
     }
 
@@ -65,7 +65,7 @@ impl State {
     /// The file of a descriptor, or the working directory.
     fn start(&mut self, directory: usize) -> Result<(Host, Inode)> {
         if directory as i32 == libc::AT_FDCWD {
-            return Ok(self.machine().process.directory);
+            return Ok(self.process().directory);
         }
         let id = self.lookup(directory)?;
         match self.object(id) {
@@ -86,7 +86,7 @@ impl State {
     }
 
     /// `depth` is the number of symbolic links that have led to `path`.
-    fn walk(&self, (mut host, mut inode): (Host, Inode), mut path: &[u8], depth: u32) -> Result<Place> {
+    fn walk(&mut self, (mut host, mut inode): (Host, Inode), mut path: &[u8], depth: u32) -> Result<Place> {
         if path.starts_with(b"/") {
             inode = ROOT;
         }
@@ -103,29 +103,30 @@ impl State {
         let mut place = Place { disk: host, name: (inode, Vec::new()), inode: Some(inode), has_slash: false };
         for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
             place = self.follow(place, depth, false)?;
-            let (disk, directory) = (&self.hosts[place.disk].disk, place.existing()?);
-            if !disk.files[directory].is_directory() {
+            let directory = place.existing()?;
+            if !self.inode((place.disk, directory)).is_directory() {
                 return errno(libc::ENOTDIR);
             }
             self.permit((place.disk, directory), SEARCH)?;
+            let disk = &mut self.hosts[place.disk].disk;
             place.name = (directory, component.to_vec());
             place.inode = match component {
                 b"." => Some(directory),
                 b".." => Some(disk.parent(directory)),
                 _ if component.len() > NAME_BYTES_MAX => return errno(libc::ENAMETOOLONG),
-                _ => disk.names.get(&place.name).copied(),
+                _ => disk.child(&place.name),
             };
         }
         Ok(Place { has_slash: path.ends_with(b"/"), ..place })
     }
 
     /// Follows `place` for as long as it is a symbolic link. A call that `creates` a file fails at a trailing slash.
-    pub fn follow(&self, place: Place, depth: u32, creates: bool) -> Result<Place> {
+    pub fn follow(&mut self, place: Place, depth: u32, creates: bool) -> Result<Place> {
         match place.inode.map(|inode| &self.hosts[place.disk].disk.files[inode].kind) {
             _ if creates && place.has_slash && place.is_entry() => errno(libc::EISDIR),
             Some(Kind::Link(_)) if depth == LINKS_MAX => errno(libc::ELOOP),
             Some(Kind::Link(target)) => {
-                let next = self.walk((place.disk, place.name.0), target, depth + 1)?;
+                let next = self.walk((place.disk, place.name.0), &target.clone(), depth + 1)?;
                 self.follow(
                     Place { has_slash: place.has_slash || next.has_slash, ..next },
                     depth + 1,
@@ -143,13 +144,13 @@ impl State {
             return errno(libc::ENOTDIR);
         }
         self.permit(found, SEARCH)?;
-        self.machine().process.directory = found;
+        self.process().directory = found;
         Ok(0)
     }
 
     /// `getcwd`.
     pub fn working_directory(&mut self, call: &Call) -> Result {
-        let ([buffer, capacity, ..], (host, mut inode)) = (call.arguments, self.machine().process.directory);
+        let ([buffer, capacity, ..], (host, mut inode)) = (call.arguments, self.process().directory);
         let mut path = if inode == ROOT { b"/\0".to_vec() } else { vec![0] };
         while inode != ROOT {
             let (parent, name) = self.hosts[host].disk.name_of(inode).ok_or(Stop::Errno(libc::ENOENT))?;

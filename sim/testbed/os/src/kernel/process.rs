@@ -1,15 +1,12 @@
 //! The attributes of a host's process, and the system calls that ask about them, the machine or its clocks.
 #![allow(non_upper_case_globals, reason = "libc's names for system calls")]
 
-use std::collections::BTreeMap;
-
 use libc::*;
 
 use super::Host;
 use super::calls::Call;
 use super::descriptors::{DESCRIPTORS_MAX, Id};
 use super::disk::{Inode, ROOT};
-use super::local::Binding;
 use super::memory::{self, Plain};
 use super::state::{Result, SECOND, State, Stop, errno};
 
@@ -19,11 +16,11 @@ pub(super) const USER: u32 = 1_000;
 pub(super) const STACK_BYTES: usize = 8 << 20;
 /// A restart raises a host's process ID by this much. It exceeds the number of hosts, so each process has its own ID.
 const PROCESS_ID_STEP: usize = 1_000;
-const MEMORY_BYTES: u64 = 8 << 30;
-const PR_GET_AUXV: i32 = 0x4155_5856;
+pub(super) const MEMORY_BYTES: u64 = 8 << 30;
+pub(super) const PR_GET_AUXV: i32 = 0x4155_5856;
 /// The clocks that show the wall-clock time, and those that show the monotonic time.
-const WALL_CLOCKS: [i32; 3] = [CLOCK_REALTIME, CLOCK_REALTIME_COARSE, CLOCK_TAI];
-const MONOTONIC_CLOCKS: [i32; 4] =
+pub(super) const WALL_CLOCKS: [i32; 3] = [CLOCK_REALTIME, CLOCK_REALTIME_COARSE, CLOCK_TAI];
+pub(super) const MONOTONIC_CLOCKS: [i32; 4] =
     [CLOCK_MONOTONIC, CLOCK_MONOTONIC_RAW, CLOCK_MONOTONIC_COARSE, CLOCK_BOOTTIME];
 
 #[inline]
@@ -31,12 +28,11 @@ pub(super) fn is_ordinary_clock(clock: i32) -> bool {
     MONOTONIC_CLOCKS.contains(&clock) || WALL_CLOCKS.contains(&clock)
 }
 
-/// What a restart resets.
+/// What a restart resets, and what a child process inherits.
+#[derive(Clone)]
 pub(super) struct Process {
     pub directory: (Host, Inode),
     pub umask: u32,
-    /// The Unix socket that is bound to each name.
-    pub bindings: BTreeMap<Binding, Id>,
     /// The descriptions with lower numbers belong to earlier processes.
     pub first_description: Id,
     /// The soft and the hard limit of descriptors.
@@ -48,37 +44,39 @@ pub(super) struct Process {
 
 impl Process {
     pub fn new(host: Host, first_description: Id) -> Self {
-        let (bindings, descriptors_max) = (BTreeMap::new(), [DESCRIPTORS_MAX as u64; 2]);
-        Self {
-            directory: (host, ROOT),
-            umask: 0o022,
-            bindings,
-            first_description,
-            descriptors_max,
-            busy: 0,
-            niceness: 0,
-        }
+        let (directory, descriptors_max) = ((host, ROOT), [DESCRIPTORS_MAX as u64; 2]);
+        Self { directory, umask: 0o022, first_description, descriptors_max, busy: 0, niceness: 0 }
     }
 }
 
 impl State {
+    /// The process of the calling thread.
+    pub fn process(&mut self) -> &mut Process {
+        match self.scheduler.program {
+            Some(program) => &mut self.programs.all[program].process,
+            None => &mut self.machine().process,
+        }
+    }
+
+    /// The process ID of the threads that a host has in this process.
     pub fn process_id(&self, host: Host) -> usize {
         host + PROCESS_ID_STEP * (1 + self.hosts[host].generation as usize)
     }
 
-    /// Calls that create a descriptor fail once the process has reached a limit that it has set.
-    pub fn check_descriptor_limit(&mut self) -> Result<()> {
-        let limit = self.machine().process.descriptors_max[0] as usize;
-        if limit < DESCRIPTORS_MAX && self.count_descriptors(self.host()) >= limit {
-            errno(EMFILE)
-        } else {
-            Ok(())
-        }
+    /// The process ID of the calling thread.
+    pub fn own_id(&self) -> usize {
+        self.scheduler.program.map_or_else(|| self.process_id(self.host()), |it| self.programs.all[it].id)
     }
 
-    /// `prlimit64`. Only the limit of descriptors can be lowered, and that of core dumps, which is 0.
+    /// Calls that create a descriptor fail once the process has reached a limit that it has set.
+    pub fn check_descriptor_limit(&mut self) -> Result<()> {
+        let limit = self.process().descriptors_max[0] as usize;
+        if limit < DESCRIPTORS_MAX && self.count_descriptors() >= limit { errno(EMFILE) } else { Ok(()) }
+    }
+
+    /// `prlimit64`. Only the limit of descriptors can be changed. No core is ever dumped.
     fn limit(&mut self, call: &Call, resource: usize, new: usize, old: usize) -> Result {
-        let descriptors_max = &mut self.machine().process.descriptors_max;
+        let descriptors_max = &mut self.process().descriptors_max;
         let limits = match resource as u32 {
             RLIMIT_NOFILE => *descriptors_max,
             RLIMIT_STACK => [STACK_BYTES as u64, RLIM_INFINITY],
@@ -90,7 +88,9 @@ impl State {
             [soft, hard] if soft > hard => return errno(EINVAL),
             [_, hard] if hard > limits[1] => return errno(EPERM),
             new if resource as u32 == RLIMIT_NOFILE => *descriptors_max = new,
-            [soft, _] if soft != limits[0] => return Err(Stop::Unsupported),
+            [soft, _] if soft != limits[0] && resource as u32 != RLIMIT_CORE => {
+                return Err(Stop::Unsupported);
+            }
             _ => {}
         }
         call.memory.write(old, limits);
@@ -99,7 +99,7 @@ impl State {
 
     /// `clock_nanosleep`.
     fn sleep_on(&mut self, call: &mut Call, clock: i32, flags: i32, address: usize) -> Result {
-        let time = memory::nanoseconds(call.memory.read(address)?)?;
+        let time = call.memory.duration(address)?.ok_or(Stop::Errno(EFAULT))?;
         if !is_ordinary_clock(clock) {
             return Err(Stop::Unsupported);
         } else if flags & TIMER_ABSTIME == 0 {
@@ -112,7 +112,7 @@ impl State {
 
     pub fn process_call(&mut self, call: &mut Call) -> Result {
         let ([a, b, c, d, ..], host, memory) = (call.arguments, self.host(), &call.memory);
-        let (wall, busy) = (self.wall_time(host), self.hosts[host].process.busy);
+        let (wall, busy) = (self.wall_time(host), self.process().busy);
         let is_cpu_clock = matches!(a as i32, ..0 | CLOCK_PROCESS_CPUTIME_ID | CLOCK_THREAD_CPUTIME_ID);
         match call.number {
             SYS_nanosleep => return self.sleep_on(call, CLOCK_MONOTONIC, 0, a),
@@ -140,7 +140,7 @@ impl State {
                     timeval { tv_sec: (own / SECOND) as i64, tv_usec: (own % SECOND / 1_000) as i64 };
                 memory.write(b, usage);
             }
-            SYS_getpid => return Ok(self.process_id(host)),
+            SYS_getpid => return Ok(self.own_id()),
             SYS_gettid => return Ok(self.thread_id()),
             SYS_getppid => return Ok(1),
             SYS_getuid | SYS_geteuid | SYS_getgid | SYS_getegid => return Ok(USER as usize),
@@ -149,13 +149,14 @@ impl State {
             }
             SYS_getgroups => {}
             SYS_umask => {
-                return Ok(std::mem::replace(&mut self.machine().process.umask, a as u32 & 0o777) as usize);
+                return Ok(std::mem::replace(&mut self.process().umask, a as u32 & 0o777) as usize);
             }
             SYS_prlimit64 => return self.limit(call, b, c, d),
             SYS_getrlimit => return self.limit(call, a, 0, b),
-            SYS_getpriority => return Ok((20 - self.machine().process.niceness) as usize),
+            SYS_setrlimit => return self.limit(call, a, b, 0),
+            SYS_getpriority => return Ok((20 - self.process().niceness) as usize),
             SYS_setpriority if (c as i32) < 0 => return errno(EACCES),
-            SYS_setpriority => self.machine().process.niceness = (c as i32).min(19),
+            SYS_setpriority => self.process().niceness = (c as i32).min(19),
             // A host has one CPU.
             SYS_sched_getaffinity | SYS_sched_setaffinity if (b as u32) < 8 => return errno(EINVAL),
             SYS_sched_getaffinity => {

@@ -9,6 +9,7 @@ use super::Host;
 use super::calls::Call;
 use super::descriptors::{Id, Object};
 use super::network::Packet;
+use super::programs::Traced;
 use super::state::{Result, State, Stop, errno};
 use crate::ambient;
 
@@ -38,16 +39,18 @@ impl Waiter {
 pub(super) struct Thread {
     pub name: [u8; 16],
     pub signal_mask: u64,
+    /// The real thread, if it belongs to a program. The driver then runs it.
+    pub traced: Option<Box<Traced>>,
     host: Host,
     stack: usize,
     pointer: usize,
     is_blocked: bool,
-    has_ended: bool,
+    pub has_ended: bool,
     waits: u64,
     /// Whether a futex wake has ended the last wait.
     was_signalled: bool,
     /// The address that is cleared and woken when the thread exits.
-    clears: usize,
+    pub clears: usize,
     /// The last instant at which the thread made a system call, and how many it made then.
     spins: (u64, u32),
 }
@@ -57,6 +60,7 @@ impl Thread {
         Self {
             name: [0; 16],
             signal_mask: 0,
+            traced: None,
             host,
             stack,
             pointer,
@@ -75,6 +79,8 @@ pub(super) enum Due {
     Arrival(Box<Packet>),
     /// A `timerfd` or a TCP socket may have reached a deadline.
     Check(Id),
+    /// The interval timer of a program may have expired.
+    Alarm(usize),
 }
 
 /// Ordered so that the earliest timer is the greatest.
@@ -105,14 +111,17 @@ impl Eq for Timer {}
 
 #[derive(Default)]
 pub(super) struct Scheduler {
-    threads: Vec<Thread>,
-    current: usize,
+    pub threads: Vec<Thread>,
+    pub current: usize,
+    /// The program of `current`, if it is traced.
+    pub program: Option<usize>,
     /// The thread that ran before `current`, until its stack pointer has been stored.
     suspended: Option<usize>,
     runnable: Vec<usize>,
     timers: BinaryHeap<Timer>,
     timers_added: u64,
-    futexes: BTreeMap<usize, VecDeque<Waiter>>,
+    /// The waiters by their program and address.
+    futexes: BTreeMap<(Option<usize>, usize), VecDeque<Waiter>>,
     /// The host of the threads that the driver starts.
     pub spawns_on: Host,
 }
@@ -138,7 +147,8 @@ impl State {
     }
 
     pub fn thread_id(&self) -> usize {
-        FIRST_THREAD_ID + self.scheduler.current
+        let Scheduler { threads, current, .. } = &self.scheduler;
+        threads[*current].traced.as_ref().map_or(FIRST_THREAD_ID + current, |traced| traced.id)
     }
 
     pub fn thread(&mut self) -> &mut Thread {
@@ -155,7 +165,7 @@ impl State {
     }
 
     /// Chooses the next thread, and fires timers until one can run. Returns its stack and thread pointers, or `None` if the
-    /// calling thread continues. `suspended` is the stack pointer that the last switch has saved.
+    /// calling thread continues. The driver stands in for a traced thread. `suspended` is the stack pointer that the last switch has saved.
     pub fn choose(&mut self, suspended: usize) -> Option<(usize, usize)> {
         if let Some(thread) = self.scheduler.suspended.take() {
             self.scheduler.threads[thread].stack = suspended;
@@ -171,8 +181,13 @@ impl State {
             ambient::swap_entropy(machine.entropy);
             ambient::set_time(&machine.clock, self.now);
         }
-        self.scheduler.suspended = (next != previous).then_some(previous);
-        self.scheduler.suspended.map(|_| (thread.stack, thread.pointer))
+        let program = thread.traced.as_ref().map(|traced| traced.program);
+        let from = std::mem::replace(&mut self.scheduler.program, program).map_or(previous, |_| DRIVER);
+        let to = program.map_or(next, |_| DRIVER);
+        self.scheduler.suspended = (from != to).then_some(from);
+        self.scheduler
+            .suspended
+            .map(|_| (self.scheduler.threads[to].stack, self.scheduler.threads[to].pointer))
     }
 
     fn next_thread(&mut self) -> usize {
@@ -198,6 +213,7 @@ impl State {
                 Some(Due::Arrival(packet)) => self.arrive(packet),
                 Some(Due::Check(id)) if matches!(self.object(id), Object::Tcp(_)) => self.check_tcp_timer(id),
                 Some(Due::Check(id)) => self.ring_alarm(id),
+                Some(Due::Alarm(program)) => self.ring_interval_timer(program),
                 None => break,
             }
         }
@@ -216,14 +232,23 @@ impl State {
         is_waiting
     }
 
-    /// Makes the threads of a host recompute their deadlines, after its clock has changed.
+    /// Makes a thread attempt its blocked call again.
+    pub fn wake_thread(&mut self, number: usize) {
+        self.wake(Waiter(number, self.scheduler.threads[number].waits));
+    }
+
+    /// Makes the threads of a host attempt their calls again, for example after its clock has changed.
     pub fn wake_sleepers(&mut self, host: Host) {
         for number in 1..self.scheduler.threads.len() {
-            let thread = &self.scheduler.threads[number];
-            if thread.host == host {
-                self.wake(Waiter(number, thread.waits));
+            if self.scheduler.threads[number].host == host {
+                self.wake_thread(number);
             }
         }
+    }
+
+    /// Undoes [`Self::block`], because a signal interrupts the call.
+    pub fn cancel_wait(&mut self) {
+        self.thread().is_blocked = false;
     }
 
     /// Blocks the calling thread until it is woken, or until its monotonic clock reaches `deadline`.
@@ -276,9 +301,8 @@ impl State {
 
     /// Lets the calling thread spend `duration` of CPU time, during which other threads run. Returns the time of its end.
     pub fn suspend_poller(&mut self, duration: u64) -> u64 {
-        let (now, machine) = (self.now, self.machine());
-        let clock = machine.clock;
-        machine.process.busy += duration;
+        let (now, clock) = (self.now, self.machine().clock);
+        self.process().busy += duration;
         self.block(Some(clock.monotonic(now) + duration));
         now + clock.true_duration(duration)
     }
@@ -312,6 +336,16 @@ impl State {
         Ok(FIRST_THREAD_ID + number)
     }
 
+    /// Adds a runnable thread of a program on the calling host, and returns its number.
+    pub fn add_traced(&mut self, traced: Traced, clears: usize) -> usize {
+        let (number, name) = (self.scheduler.threads.len(), self.thread().name);
+        let thread =
+            Thread { name, traced: Some(Box::new(traced)), ..Thread::new(self.host(), 0, 0, clears) };
+        self.scheduler.threads.push(thread);
+        self.scheduler.runnable.push(number);
+        number
+    }
+
     /// The `exit` of one thread.
     pub fn exit_thread(&mut self, call: &Call) -> Result {
         let address = self.thread().clears;
@@ -326,8 +360,12 @@ impl State {
     }
 
     pub fn end_threads(&mut self, host: Host) {
+        self.scheduler.threads[1..].iter_mut().for_each(|thread| thread.has_ended |= thread.host == host);
+        self.forget_ended_threads();
+    }
+
+    pub fn forget_ended_threads(&mut self) {
         let Scheduler { threads, runnable, .. } = &mut self.scheduler;
-        threads[1..].iter_mut().for_each(|thread| thread.has_ended |= thread.host == host);
         runnable.retain(|thread| !threads[*thread].has_ended);
     }
 
@@ -342,6 +380,8 @@ impl State {
                 let woken = self.wake_futex(address, value as u32 as usize);
                 return self.yield_with(woken);
             }
+            // Waiters must expect to be woken early, so none needs to be moved to the other futex.
+            libc::FUTEX_REQUEUE | libc::FUTEX_CMP_REQUEUE => return Ok(self.wake_futex(address, usize::MAX)),
             _ if !self.is_guest() => return Err(Stop::Real),
             libc::FUTEX_WAIT => call.memory.duration(timeout)?,
             libc::FUTEX_WAIT_BITSET => {
@@ -351,12 +391,13 @@ impl State {
             }
             _ => return Err(Stop::Unsupported),
         };
+        let key = (self.scheduler.program, address);
         if call.attempts > 0 {
             if self.thread().was_signalled {
                 return Ok(0);
             }
             let current = self.scheduler.current;
-            self.scheduler.futexes.entry(address).or_default().retain(|waiter| waiter.0 != current);
+            self.scheduler.futexes.entry(key).or_default().retain(|waiter| waiter.0 != current);
         }
         if call.memory.read::<u32>(address)? != value as u32 {
             return errno(libc::EAGAIN);
@@ -365,12 +406,13 @@ impl State {
             return errno(libc::ETIMEDOUT);
         }
         let waiter = self.block(call.deadline);
-        self.scheduler.futexes.entry(address).or_default().push_back(waiter);
+        self.scheduler.futexes.entry(key).or_default().push_back(waiter);
         Err(Stop::Retry)
     }
 
     fn wake_futex(&mut self, address: usize, limit: usize) -> usize {
-        let mut waiters = self.scheduler.futexes.remove(&address).unwrap_or_default();
+        let key = (self.scheduler.program, address);
+        let mut waiters = self.scheduler.futexes.remove(&key).unwrap_or_default();
         let mut woken = 0;
         while woken < limit
             && let Some(waiter) = waiters.pop_front()
@@ -381,7 +423,7 @@ impl State {
             }
         }
         if !waiters.is_empty() {
-            self.scheduler.futexes.insert(address, waiters);
+            self.scheduler.futexes.insert(key, waiters);
         }
         woken
     }

@@ -300,7 +300,7 @@ impl State {
         let room = if control == 0 { 0 } else { header.msg_controllen };
         if is_send {
             envelope.name = call.memory.socket_address(name, header.msg_namelen as usize)?;
-            envelope.control = call.memory.bytes(control, room).to_vec();
+            envelope.control = call.memory.bytes(control, room).into_owned();
             return self.send(id, call, &buffers, flags, &envelope);
         }
         let count = self.receive(id, call, &buffers, flags, &mut envelope)?;

@@ -5,8 +5,10 @@ use std::net::Ipv4Addr;
 
 use super::descriptors::{Descriptors, Id};
 use super::disk::Disk;
+use super::local::Binding;
 use super::network::Packet;
 use super::process::Process;
+use super::programs::Programs;
 use super::scheduler::Scheduler;
 use super::signals::Actions;
 use super::{Conditions, Event, Halt, Hold, Host, Link, Tracer};
@@ -71,7 +73,14 @@ pub(super) struct Machine {
     pub disk: Disk,
     /// Whether a full disk still accepts one short write.
     pub has_space_left: bool,
+    /// The attributes of its threads in this process.
     pub process: Process,
+    /// The last ID of a process or thread of its programs.
+    pub last_id: usize,
+    /// The last value that its programs have read with `rdtsc`.
+    pub cycles: u64,
+    /// The Unix socket that is bound to each name.
+    pub bindings: BTreeMap<Binding, Id>,
     /// The sockets that are bound to each port of each protocol.
     pub ports: BTreeMap<(i32, u16), Vec<Id>>,
     pub last_ephemeral_port: u16,
@@ -91,6 +100,7 @@ pub(super) struct State {
     pub hosts: Vec<Machine>,
     pub scheduler: Scheduler,
     pub descriptors: Descriptors,
+    pub programs: Programs,
     /// The TCP sockets whose segments or acknowledgments wait for a blocked link.
     pub unacknowledged: Vec<Id>,
     /// The active holds, with the packets that they have taken.
@@ -116,6 +126,7 @@ impl State {
             hosts,
             scheduler,
             descriptors,
+            programs: Programs::default(),
             unacknowledged,
             holds: Vec::new(),
             preempts: false,
@@ -165,12 +176,16 @@ impl State {
             disk: Disk::new(Clock::default().wall(self.now)),
             has_space_left: false,
             process: Process::new(host, 0),
+            last_id: 1,
+            cycles: 0,
+            bindings: BTreeMap::new(),
             ports: BTreeMap::new(),
             last_ephemeral_port: 0,
             links: Vec::new(),
             burst: (0, 0),
         });
         self.hosts.iter_mut().for_each(|machine| machine.links.resize(host + 1, Link::default()));
+        self.prepare_disk(host);
         self.change_address(host);
         host
     }
@@ -178,6 +193,7 @@ impl State {
     pub fn change_address(&mut self, host: Host) {
         self.addresses += 1;
         self.hosts[host].address = Ipv4Addr::from(0x0a00_0000 + self.addresses);
+        self.write_hosts_files();
     }
 
     /// Prepares a host for the thread that the driver starts next.
@@ -186,12 +202,14 @@ impl State {
         machine.random = self.random.at(host as u64).at(machine.generation);
         (machine.entropy, machine.has_power) = (machine.random.at(0).0, true);
         machine.process = Process::new(host, self.descriptors.all.len());
+        machine.bindings.clear();
         self.scheduler.spawns_on = host;
         self.release_stalled();
     }
 
     pub fn stop(&mut self, host: Host, loses_power: bool) {
         self.end_threads(host);
+        self.discard_programs(host);
         self.close_all(host, loses_power);
         let machine = &mut self.hosts[host];
         machine.generation += 1;

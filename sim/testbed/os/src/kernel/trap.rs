@@ -1,4 +1,4 @@
-//! The seccomp filter that turns system calls into `SIGSYS`, and the handler of that signal.
+//! The seccomp filters that hand system calls to the simulated kernel, and the handler of `SIGSYS`.
 
 use std::io;
 
@@ -16,6 +16,8 @@ const NATIVE: [i64; 6] = [
     libc::SYS_mremap,
     libc::SYS_madvise,
 ];
+/// The threads of a program are real, so they also keep their own signal stacks and thread pointers.
+const NATIVE_IF_TRACED: [i64; 2] = [libc::SYS_sigaltstack, libc::SYS_arch_prctl];
 const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 /// Offsets in the kernel's `seccomp_data`.
 const NUMBER: u32 = 0;
@@ -29,7 +31,8 @@ pub(super) fn is_native(number: i64, arguments: [usize; 6]) -> bool {
     NATIVE.contains(&number) || (number == libc::SYS_mmap && arguments[3] as i32 & libc::MAP_ANONYMOUS != 0)
 }
 
-fn filter() -> Vec<sock_filter> {
+/// The filter of this process raises `SIGSYS`, and that of a program stops it for its tracer.
+fn filter(is_traced: bool) -> Vec<sock_filter> {
     let statement = |code: u32, k| sock_filter { code: code as u16, jt: 0, jf: 0, k };
     let load = |offset| statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset);
     let give = |action| statement(libc::BPF_RET | libc::BPF_K, action);
@@ -42,23 +45,35 @@ fn filter() -> Vec<sock_filter> {
         test(libc::BPF_JEQ, AUDIT_ARCH_X86_64, 1, 0),
         give(libc::SECCOMP_RET_KILL_PROCESS),
     ];
-    filter.extend([load(INSTRUCTION), test(libc::BPF_JEQ, stub as u32, 0, 3)]);
-    filter.extend([load(INSTRUCTION + 4), test(libc::BPF_JEQ, (stub >> 32) as u32, 0, 1), allow]);
+    if !is_traced {
+        filter.extend([load(INSTRUCTION), test(libc::BPF_JEQ, stub as u32, 0, 3)]);
+        filter.extend([load(INSTRUCTION + 4), test(libc::BPF_JEQ, (stub >> 32) as u32, 0, 1), allow]);
+    }
     filter.push(load(NUMBER));
-    filter.extend(NATIVE.iter().flat_map(|number| [test(libc::BPF_JEQ, *number as u32, 0, 1), allow]));
+    let native = NATIVE.iter().chain(NATIVE_IF_TRACED.iter().filter(|_| is_traced));
+    filter.extend(native.flat_map(|number| [test(libc::BPF_JEQ, *number as u32, 0, 1), allow]));
     filter.extend([test(libc::BPF_JEQ, libc::SYS_mmap as u32, 0, 3), load(FOURTH_ARGUMENT)]);
     filter.extend([
         test(libc::BPF_JSET, libc::MAP_ANONYMOUS as u32, 0, 1),
         allow,
-        give(libc::SECCOMP_RET_TRAP),
+        give(if is_traced { libc::SECCOMP_RET_TRACE } else { libc::SECCOMP_RET_TRAP }),
     ]);
     filter
 }
 
+/// Filters the system calls of the calling thread and of its descendants. Returns false if the kernel refuses.
+pub(super) fn apply_filter(is_traced: bool) -> bool {
+    let mut filter = filter(is_traced);
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    // SAFETY: The pointer refers to a local variable, and that to the filter.
+    unsafe {
+        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1usize, 0usize, 0usize, 0usize) == 0
+            && libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as usize, &raw const program) == 0
+    }
+}
+
 /// Traps the system calls of the calling thread from now on.
 pub(super) fn install() -> io::Result<()> {
-    let mut filter = filter();
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     // SAFETY: Zero is valid for all fields of `sigaction`, and the pointers refer to local variables.
     let has_failed = unsafe {
         // With more arenas, the allocator would count the CPUs, with a trapped call, while it holds a lock.
@@ -70,10 +85,8 @@ pub(super) fn install() -> io::Result<()> {
         // A thread can be suspended inside the handler, while the others must still be able to enter it.
         action.sa_flags = libc::SA_SIGINFO | libc::SA_NODEFER;
         libc::sigaction(libc::SIGSYS, &raw const action, std::ptr::null_mut()) != 0
-            || libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1usize, 0usize, 0usize, 0usize) != 0
-            || libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as usize, &raw const program) != 0
     };
-    if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if has_failed || !apply_filter(false) { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 unsafe extern "C" fn handle(_signal: c_int, _info: *mut libc::siginfo_t, context: *mut c_void) {

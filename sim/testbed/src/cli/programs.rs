@@ -1,0 +1,93 @@
+//! The command line of `eraft-testbed`. The name of a test is the path of its TOML file.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser};
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::output::Stream;
+use eraft_testbed_core::{RunResult, output};
+
+use super::{Command, artifacts, paths};
+use crate::artifact::Artifact;
+use crate::service::programs::load;
+use crate::system::{Attachment, WORKER_VARIABLE};
+
+/// Run one seed with the programs' output, and write its artifact even if it passes.
+#[derive(Debug, Parser)]
+#[command(name = "run")]
+struct Run {
+    /// The TOML file that describes the test.
+    file: String,
+    /// The seed.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    /// The directory for the artifact. The default is target/testbed.
+    #[arg(long, value_name = "DIRECTORY")]
+    out: Option<PathBuf>,
+}
+
+impl Run {
+    fn execute(self) -> Result<ExitCode, Failure> {
+        let (test, out) = (load(&self.file)?, &mut Stream(std::io::stdout()));
+        let case = test.case(self.seed);
+        test.show_output();
+        let outcome = test.execute(&case, &Attachment::Replay)?;
+        artifacts::print_run(out, &case.plan, &outcome)?;
+        let artifact = Artifact::new(&self.file, self.seed, &case, &outcome);
+        let path = self.out.unwrap_or_else(paths::artifacts).join(artifact.file_name());
+        artifact.write(&path)?;
+        output::line(out, format!("  {}", paths::command("explain", &path)))?;
+        Ok(outcome.verdict().exit_code().into())
+    }
+}
+
+/// The main function of the command `eraft-testbed`.
+pub fn main() -> ExitCode {
+    run().unwrap_or_else(super::report)
+}
+
+fn parser() -> clap::Command {
+    let all = Command::command();
+    // `keep` saves a regression for `cargo test`, which does not run these tests.
+    let commands = all.get_subcommands().filter(|command| command.get_name() != "keep").cloned();
+    let file =
+        |it: clap::Arg| it.required(true).value_name("FILE").help("The TOML file that describes the test");
+    clap::Command::new("eraft-testbed")
+        .bin_name(paths::invocation())
+        .version(env!("CARGO_PKG_VERSION"))
+        .about("Tests unmodified programs on a simulated Linux kernel, with seeded faults and exact replay")
+        .after_help(all.get_after_help().cloned().unwrap_or_default())
+        .subcommand(Run::command())
+        .subcommands(commands)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .mut_subcommand("fuzz", |fuzz| fuzz.mut_arg("test", file))
+        .mut_subcommand("replay", |replay| replay.mut_arg("gdb", |it| it.hide(true)))
+}
+
+fn run() -> Result<ExitCode, Failure> {
+    if let Ok(name) = std::env::var(WORKER_VARIABLE) {
+        return super::serve(&load(&name)?);
+    }
+    let matches = parser().get_matches();
+    if let Some(matches) = matches.subcommand_matches("run") {
+        return Run::from_arg_matches(matches).unwrap_or_else(|error| error.exit()).execute();
+    }
+    let command = Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let test = match &command {
+        Command::Fuzz(arguments) => arguments.test.as_deref().map(load).transpose()?,
+        Command::Replay(artifacts::Replay { artifact, .. })
+        | Command::Shrink(artifacts::Shrink { artifact, .. })
+        | Command::Explain(artifacts::Explain { artifact, .. }) => {
+            let hint = |failure: Failure| {
+                let origin =
+                    format!("{} names this file; run the command where `fuzz` ran", artifact.display());
+                Failure::usage(format!("{} ({origin})", failure.message))
+            };
+            Some(load(&Artifact::read(artifact)?.test).map_err(hint)?)
+        }
+        Command::Merge(_) | Command::Keep(_) => None,
+    };
+    super::execute(command, test.as_slice())
+}

@@ -1,0 +1,75 @@
+//! The inputs of a run that are not in its plan: the real files that its programs have used, and the CPU's features, by which
+//! programs choose their code.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use eraft_testbed_core::digest::hex;
+use eraft_testbed_core::plural::count;
+use serde::{Deserialize, Serialize};
+
+/// Only this many files with the same kind of difference are named.
+const LISTED_MAX: usize = 8;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Environment {
+    /// The XXH3 hash of each file.
+    files: BTreeMap<String, String>,
+    /// The flags in `/proc/cpuinfo`, separated by spaces.
+    cpu_features: String,
+}
+
+fn hash(path: &str) -> Option<String> {
+    // A path from an artifact may name a device that never ends.
+    let bytes = Path::new(path).is_file().then(|| std::fs::read(path).ok())??;
+    Some(hex::text(xxhash_rust::xxh3::xxh3_64(&bytes)))
+}
+
+fn cpu_features() -> String {
+    let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let flags = text.lines().filter_map(|line| line.split_once(':')).find(|(name, _)| name.trim() == "flags");
+    flags.unwrap_or_default().1.trim().to_owned()
+}
+
+impl Environment {
+    /// Returns `None` for a run that has used no real file.
+    pub fn of(files: &[String]) -> Option<Self> {
+        let files: BTreeMap<_, _> =
+            files.iter().filter_map(|path| Some((path.clone(), hash(path)?))).collect();
+        (!files.is_empty()).then(|| Self { files, cpu_features: cpu_features() })
+    }
+
+    /// Describes the differences on this machine, where the same case has used the files `used`.
+    pub fn differences(&self, used: &[String]) -> Vec<String> {
+        let is_changed =
+            |(path, recorded): &(&String, &String)| hash(path).is_some_and(|found| found != **recorded);
+        let changed: Vec<&String> = self.files.iter().filter(is_changed).map(|(path, _)| path).collect();
+        let added = used.iter().filter(|path| !self.files.contains_key(*path)).collect();
+        let missing = self.files.keys().filter(|path| !Path::new(path).is_file()).collect();
+        let mut differences = Vec::new();
+        for (paths, how) in [
+            (changed, "has changed since the recorded run"),
+            (added, "is used now, but was not in the recorded run"),
+            (missing, "was used by the recorded run, but is missing"),
+        ] {
+            differences.extend(paths.iter().take(LISTED_MAX).map(|path| format!("{path} {how}")));
+            if paths.len() > LISTED_MAX {
+                differences.push(format!(
+                    "the same holds for {}",
+                    count((paths.len() - LISTED_MAX) as u64, "more file")
+                ));
+            }
+        }
+        let features = cpu_features();
+        let [recorded, found] =
+            [&self.cpu_features, &features].map(|it| it.split(' ').collect::<BTreeSet<_>>());
+        for (verb, names) in [("lacks", recorded.difference(&found)), ("adds", found.difference(&recorded))] {
+            let names = names.copied().collect::<Vec<_>>().join(" ");
+            if !names.is_empty() {
+                differences
+                    .push(format!("compared with the CPU of the recorded run, this one {verb} {names}"));
+            }
+        }
+        differences
+    }
+}

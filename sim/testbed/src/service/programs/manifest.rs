@@ -1,0 +1,249 @@
+//! The format of the TOML file. `docs/testbed/PROGRAMS.md` describes each key.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use toml::Spanned;
+
+use crate::plan::{DURATION_MAX, NODES_MAX};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// An error in the file.
+pub(super) struct Invalid {
+    offset: usize,
+    message: String,
+}
+
+impl Invalid {
+    pub fn at<T>(value: &Spanned<T>, message: impl Into<String>) -> Self {
+        Self { offset: value.span().start, message: message.into() }
+    }
+
+    pub fn describe(&self, path: &str, text: &str) -> String {
+        let before = String::from_utf8_lossy(&text.as_bytes()[..self.offset.min(text.len())]);
+        let (line, column) =
+            (before.split('\n').count(), before.chars().rev().take_while(|it| *it != '\n').count());
+        format!("{path}:{line}:{}: {}", column + 1, self.message.trim_end())
+    }
+}
+
+/// Reads UTF-8, or UTF-16 with a byte order mark. Lines then end with a line feed, as the programs' own files need.
+pub(super) fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other("the file exceeds the limit of 1 MiB; name large files under `copy`"));
+    }
+    let units =
+        |unit: fn([u8; 2]) -> u16| bytes.chunks_exact(2).map(|it| unit([it[0], it[1]])).collect::<Vec<_>>();
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] => String::from_utf16(&units(u16::from_le_bytes)).ok(),
+        [0xfe, 0xff, ..] => String::from_utf16(&units(u16::from_be_bytes)).ok(),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.ok_or_else(|| io::Error::other("the file is not text; save it as UTF-8"))?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Manifest {
+    pub hosts: Vec<Spanned<Hosts>>,
+    pub clients: Option<Spanned<Hosts>>,
+    pub model: Option<Spanned<ModelName>>,
+    pub consistency: Option<Spanned<String>>,
+    pub protocol: Protocol,
+    pub operations: Option<Spanned<u64>>,
+    pub faults: Option<Vec<Spanned<String>>>,
+    pub signals: Vec<Signal>,
+    pub warm_up: Option<Time>,
+    pub fault_phase: Time,
+    pub calm_phase: Option<Time>,
+    pub recovers_within: Option<Time>,
+    pub timeout: Time,
+    pub latency: Time,
+    pub disk_model: Disk,
+    pub sector_size: Option<Spanned<usize>>,
+    pub mounts: Vec<Spanned<PathBuf>>,
+}
+
+impl Default for Manifest {
+    fn default() -> Self {
+        let config = crate::config::Config::new("", |_, _| true);
+        Self {
+            hosts: Vec::new(),
+            clients: None,
+            model: None,
+            consistency: None,
+            protocol: Protocol::Native,
+            operations: None,
+            faults: None,
+            signals: Vec::new(),
+            warm_up: None,
+            fault_phase: Time(config.fault_phase),
+            calm_phase: None,
+            recovers_within: None,
+            timeout: Time(config.timeout),
+            latency: Time(config.latency_max),
+            disk_model: Disk::Linux,
+            sector_size: None,
+            mounts: Vec::new(),
+        }
+    }
+}
+
+/// A `[[hosts]]` or the `[clients]` table.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Hosts {
+    name: Option<String>,
+    count: Option<Spanned<usize>>,
+    pub command: Spanned<Words>,
+    #[serde(default)]
+    pub env: BTreeMap<String, Spanned<String>>,
+    #[serde(default)]
+    pub files: BTreeMap<PathBuf, Spanned<String>>,
+    #[serde(default)]
+    pub copy: Vec<Spanned<PathBuf>>,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    #[serde(default)]
+    pub restart: bool,
+    #[serde(default)]
+    pub exempt: bool,
+}
+
+impl Hosts {
+    pub fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
+
+    pub fn count(&self) -> usize {
+        self.count.as_ref().map_or(1, |count| *count.get_ref())
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a command line as a string, or a list of its words")]
+pub(super) enum Words {
+    Line(String),
+    List(Vec<String>),
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ModelName {
+    Register,
+    CasRegister,
+    List,
+    ListAppend,
+    RwRegister,
+}
+
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Protocol {
+    Native,
+    Maelstrom,
+}
+
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Disk {
+    Linux,
+    Posix,
+}
+
+/// The signals that programs use for requests such as reloading their settings, with their numbers.
+#[derive(Clone, Copy, Deserialize)]
+pub(super) enum Signal {
+    #[serde(rename = "SIGHUP", alias = "HUP")]
+    Hangup = 1,
+    #[serde(rename = "SIGUSR1", alias = "USR1")]
+    User1 = 10,
+    #[serde(rename = "SIGUSR2", alias = "USR2")]
+    User2 = 12,
+}
+
+impl Signal {
+    pub const ALL: [Self; 3] = [Self::Hangup, Self::User1, Self::User2];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Hangup => "SIGHUP",
+            Self::User1 => "SIGUSR1",
+            Self::User2 => "SIGUSR2",
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Time(pub Duration);
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let time =
+            String::deserialize(deserializer).ok().and_then(|text| humantime::parse_duration(&text).ok());
+        let time = time.filter(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(time));
+        time.map(Self).ok_or_else(|| {
+            D::Error::custom(r#"expected a duration from 1 ms to one day, such as "5s" or "200ms""#)
+        })
+    }
+}
+
+impl Manifest {
+    pub fn parse(text: &str) -> Result<Self, Invalid> {
+        let manifest: Self = toml::from_str(text).map_err(|error| Invalid {
+            offset: error.span().map_or(0, |span| span.start),
+            message: error.message().to_owned(),
+        })?;
+        manifest.check().map(|()| manifest)
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        if self.hosts.is_empty() {
+            let message = "the test has no hosts; add a [[hosts]] table with a name and a command".to_owned();
+            return Err(Invalid { offset: 0, message });
+        } else if let Some(hosts) = self.hosts.iter().find(|hosts| hosts.get_ref().name.is_none()) {
+            return Err(Invalid::at(
+                hosts,
+                r#"these hosts have no name; add `name = "server"`, for example"#,
+            ));
+        }
+        let mut counts =
+            self.hosts.iter().chain(&self.clients).filter_map(|hosts| hosts.get_ref().count.as_ref());
+        if let Some(count) = counts.find(|count| !(1..=NODES_MAX).contains(count.get_ref())) {
+            return Err(Invalid::at(count, format!("use a count from 1 to {NODES_MAX}")));
+        }
+        let model = self.model.as_ref().map(Spanned::get_ref);
+        let has_transactions = matches!(model, Some(ModelName::ListAppend | ModelName::RwRegister));
+        if let Some(consistency) = self.consistency.as_ref().filter(|_| !has_transactions) {
+            return Err(Invalid::at(
+                consistency,
+                "this needs transactions; use the model `list-append` or `rw-register`",
+            ));
+        }
+        let is_like_host = |it: &Hosts| it.name.is_some() || !it.labels.is_empty() || it.restart || it.exempt;
+        match (&self.clients, &self.model, &self.protocol) {
+            (Some(clients), _, Protocol::Maelstrom) => {
+                Err(Invalid::at(clients, "the protocol `maelstrom` has its own clients; remove this table"))
+            }
+            (_, Some(model), Protocol::Maelstrom) => Err(Invalid::at(
+                model,
+                "the protocol `maelstrom` always runs the workload lin-kv; remove `model`",
+            )),
+            (None, Some(model), _) => {
+                Err(Invalid::at(model, "no client sends this model's operations; add a [clients] table"))
+            }
+            (Some(clients), ..) if is_like_host(clients.get_ref()) => Err(Invalid::at(
+                clients,
+                "only hosts have `name`, `labels`, `restart` and `exempt`; remove them here",
+            )),
+            _ => Ok(()),
+        }
+    }
+}

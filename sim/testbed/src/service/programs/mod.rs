@@ -1,0 +1,215 @@
+//! Tests of external programs, which a TOML file describes. Such a test is a [`Sim::tokio`] whose nodes and clients start
+//! those programs.
+
+mod client;
+mod launch;
+mod maelstrom;
+mod manifest;
+mod models;
+mod search;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eraft_testbed_core::failure::Failure;
+use launch::Launch;
+use manifest::{Invalid, Manifest, ModelName, Protocol};
+use models::{CONSISTENCY, CasRegisters, Configured, Model};
+use toml::Spanned;
+
+use super::{External, Tokio};
+use crate::config::Config;
+use crate::system::lock;
+use crate::workloads::{ListAppend, Lists, NoOperations, Registers, RwRegister, Transactions};
+use crate::{DiskModel, Script, Sim, Test, Workload};
+
+/// Reads the test in the file at `path`.
+pub(crate) fn load(path: &str) -> Result<Test, Failure> {
+    let text = manifest::read(Path::new(path)).map_err(|error| Failure::usage(format!("{path}: {error}")))?;
+    parse(path, &text).map_err(|invalid| Failure::usage(invalid.describe(path, &text)))
+}
+
+/// Changes a setting, and blames the value in the file if the test is then invalid.
+fn set<T>(
+    config: &mut Config,
+    value: Option<&Spanned<T>>,
+    change: impl FnOnce(&mut Config, &T),
+) -> Result<(), Invalid> {
+    let Some(value) = value else { return Ok(()) };
+    change(config, value.get_ref());
+    config.validate().map_err(|why| Invalid::at(value, why))
+}
+
+fn parse(path: &str, text: &str) -> Result<Test, Invalid> {
+    let (manifest, directory) = (Manifest::parse(text)?, Path::new(path).parent().unwrap_or(Path::new("")));
+    let mut external = External { inputs: vec![path.into()], ..External::default() };
+    external.mounts = search::mounts(&manifest.mounts, directory)?;
+    let (mut sim, is_maelstrom) = (Sim::tokio(path), manifest.protocol == Protocol::Maelstrom);
+    let services = Arc::<maelstrom::Services>::default();
+    for (place, hosts) in manifest.hosts.iter().enumerate() {
+        let (name, count) = (hosts.get_ref().name(), hosts.get_ref().count());
+        let (launch, services) =
+            (Arc::new(Launch::new(hosts.get_ref(), directory, &mut external)?), services.clone());
+        let labels = hosts.get_ref().labels.iter();
+        external.labels.extend(labels.map(|(label, text)| [name.to_owned(), label.clone(), text.clone()]));
+        sim = match is_maelstrom {
+            true => {
+                sim.role(name, count, move |node| maelstrom::node(node, launch.clone(), services.clone()))
+            }
+            false => sim.role(name, count, move |node| launch.clone().run_node(node)),
+        };
+        if place == 0 {
+            sim.promote_first_role();
+        }
+        set(&mut sim.config, Some(hosts), |config, hosts| {
+            config.exempt.extend(hosts.exempt.then(|| name.to_owned()))
+        })?;
+    }
+    configure(&mut sim, &manifest)?;
+    let warm_up = manifest.warm_up.map_or(Duration::ZERO, |it| it.0);
+    let mut sim = match &manifest.clients {
+        _ if is_maelstrom => {
+            warmed::<CasRegisters>(sim, warm_up).clients(maelstrom::CLIENTS, maelstrom::client)
+        }
+        None => warmed::<NoOperations>(sim, warm_up),
+        Some(clients) => {
+            let (launch, count) = (
+                Arc::new(Launch::new(clients.get_ref(), directory, &mut external)?),
+                clients.get_ref().count() as u64,
+            );
+            match manifest.model.as_ref().map_or(ModelName::Register, |model| *model.get_ref()) {
+                ModelName::Register => with_clients::<Registers>(sim, warm_up, count, launch),
+                ModelName::CasRegister => with_clients::<CasRegisters>(sim, warm_up, count, launch),
+                ModelName::List => with_clients::<Lists>(sim, warm_up, count, launch),
+                ModelName::ListAppend => {
+                    with_clients::<Transactions<Configured<ListAppend>>>(sim, warm_up, count, launch)
+                }
+                ModelName::RwRegister => {
+                    with_clients::<Transactions<Configured<RwRegister>>>(sim, warm_up, count, launch)
+                }
+            }
+        }
+    };
+    sim.kind.programs.external = Some(external);
+    Ok(sim.into())
+}
+
+fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
+    let config = &mut sim.config;
+    if manifest.protocol == Protocol::Maelstrom {
+        config.fault_patterns = Some(maelstrom::FAULTS.map(str::to_owned).into());
+    }
+    for (place, pattern) in manifest.faults.iter().flatten().enumerate() {
+        config.fault_patterns.take_if(|_| place == 0);
+        set(config, Some(pattern), |config, it| {
+            config.fault_patterns.get_or_insert_default().push(it.clone())
+        })?;
+    }
+    if manifest.faults.as_ref().is_some_and(Vec::is_empty) {
+        config.fault_patterns = Some(Vec::new());
+    }
+    config.actions = manifest.signals.iter().map(|signal| signal.name().to_owned()).collect();
+    set(config, manifest.operations.as_ref(), |config, count| config.operations_max = *count)?;
+    set(config, manifest.sector_size.as_ref(), |config, bytes| config.sector_bytes = Some(*bytes))?;
+    (config.fault_phase, config.calm) = (manifest.fault_phase.0, manifest.calm_phase.map(|it| it.0));
+    (config.timeout, config.latency_max) = (manifest.timeout.0, manifest.latency.0);
+    config.recovery = manifest.recovers_within.map(|it| it.0);
+    if let Some(name) = &manifest.consistency {
+        *lock(&CONSISTENCY) =
+            name.get_ref().parse().map_err(|error| Invalid::at(name, format!("{error}")))?;
+    }
+    if manifest.disk_model == manifest::Disk::Posix {
+        sim.kind.programs.disk_model = DiskModel::Posix;
+    }
+    Ok(())
+}
+
+/// Lets the programs start before the first fault and the first operation.
+fn warmed<W: Workload>(sim: Sim<Tokio>, duration: Duration) -> Sim<Tokio> {
+    if duration.is_zero() {
+        sim
+    } else {
+        sim.script(move |script: &mut Script<'_, W>| script.sleep(duration))
+    }
+}
+
+fn with_clients<M: Model>(sim: Sim<Tokio>, warm_up: Duration, count: u64, launch: Arc<Launch>) -> Sim<Tokio> {
+    warmed::<M>(sim, warm_up).clients(count, move |client| client::run::<M>(client, launch.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Rng;
+
+    const VALID: &str = r#"model = "list"
+faults = ["net.*", "node.kill"]
+fault_phase = "2s"
+signals = ["SIGHUP"]
+
+[[hosts]]
+name = "server"
+count = 3
+command = "sh -c 'echo {{host}}'"
+files."a.conf" = "port {{number}}"
+
+[clients]
+command = ["sh"]
+"#;
+
+    fn error(from: &str, to: &str) -> String {
+        let text = VALID.replacen(from, to, 1);
+        parse("t.toml", &text).err().map(|invalid| invalid.describe("t.toml", &text)).unwrap_or_default()
+    }
+
+    #[test]
+    fn invalid_file_is_reported_with_its_line_and_a_fix() {
+        assert_eq!(error("", ""), "");
+        for (from, to, line, fix) in [
+            ("\"list\"", "\"lists\"", 1, "`cas-register`"),
+            ("\"list\"", "\"list\"\nconsistency = \"serializable\"", 2, "`list-append`"),
+            ("\"list\"", "\"list-append\"\nconsistency = \"serial\"", 2, "snapshot-isolation"),
+            ("node.kill", "node.kil", 2, "use one of node.crash"),
+            ("\"2s\"", "2", 3, "such as \"5s\""),
+            ("\"2s\"", "\"0s\"", 3, "from 1 ms to one day"),
+            ("SIGHUP", "SIGSTOP", 4, "`SIGUSR1`"),
+            ("\"server\"", "\"Server\"", 6, "lower-case"),
+            ("name = \"server\"", "", 6, "add `name"),
+            ("count", "cuont", 8, "`count`"),
+            ("3", "0", 8, "1 to 64"),
+            ("sh -c", "no-such-program -c", 9, "install it"),
+            ("'echo", "echo", 9, "quote"),
+            ("sh -c", "sh > log", 9, "sh -c"),
+            ("{{number}}", "{{nunber}}", 10, "{{address}}"),
+            ("a.conf", "../a.conf", 10, "without `..`"),
+            ("command = [\"sh\"]", "command = [\"sh\"]\ncopy = [\"missing.py\"]", 14, "relative to"),
+            ("[clients]\ncommand = [\"sh\"]", "", 1, "add a [clients]"),
+        ] {
+            let error = error(from, to);
+            assert!(error.starts_with(&format!("t.toml:{line}:")) && error.contains(fix), "{to}: {error}");
+        }
+    }
+
+    #[test]
+    fn file_with_random_edits_is_rejected_or_usable() {
+        let (mut rng, mut accepted) = (Rng::new(1, "edits"), 0);
+        for _ in 0..2_000 {
+            let at = rng.below(VALID.len() as u64) as usize;
+            let edit = rng.pick(&["", "0", "-", "99999999999999999", "\"", "é", "{{", "\n", "\\u0000"]);
+            let text = [&VALID[..at], edit, &VALID[at + 1..]].concat();
+            match parse("t.toml", &text) {
+                Ok(test) => {
+                    assert_eq!(
+                        (test.config.validate(), test.case(1).plan.validate()),
+                        (Ok(()), Ok(())),
+                        "{text}"
+                    );
+                    accepted += 1;
+                }
+                Err(invalid) => assert!(invalid.describe("t.toml", &text).starts_with("t.toml:")),
+            }
+        }
+        assert!((50..1_500).contains(&accepted), "{accepted}");
+    }
+}

@@ -1,0 +1,68 @@
+//! Finds programs on the real machine, and chooses the real files that the hosts see.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use toml::Spanned;
+
+use super::manifest::Invalid;
+
+/// The system's programs and libraries. The rest of `/etc` describes the real machine.
+const SYSTEM: [&str; 10] = [
+    "/usr",
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/lib64",
+    "/etc/alternatives",
+    "/etc/ld.so.cache",
+    "/etc/protocols",
+    "/etc/services",
+    "/etc/ssl",
+];
+/// What belongs to a program in `PREFIX/bin`, such as one of a conda or Python environment.
+const INSTALLATION: [&str; 7] = ["bin", "conf", "lib", "lib64", "libexec", "share", "pyvenv.cfg"];
+/// The directories that must stay writable or simulated.
+const SIMULATED: [&str; 7] = ["/", "/data", "/dev", "/etc", "/proc", "/sys", "/tmp"];
+pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Returns the system's mounts, and those that the file in `directory` names.
+pub(super) fn mounts(named: &[Spanned<PathBuf>], directory: &Path) -> Result<Vec<PathBuf>, Invalid> {
+    let mut mounts: Vec<PathBuf> = SYSTEM.map(PathBuf::from).into();
+    for mount in named {
+        let path = directory.join(mount.get_ref());
+        let failed = |why: &dyn std::fmt::Display| {
+            Invalid::at(mount, format!("cannot mount {}: {why}", path.display()))
+        };
+        let canonical = path.canonicalize().map_err(|error| failed(&error))?;
+        let is_device = ["/dev", "/proc", "/sys"].iter().any(|it| canonical.starts_with(it));
+        if is_device || SIMULATED.iter().any(|it| canonical == Path::new(it)) {
+            return Err(failed(
+                &"the hosts have their own; name a file or directory in /etc or /tmp, or use `files`",
+            ));
+        }
+        mounts.push(std::path::absolute(&path).map_err(|error| failed(&error))?);
+    }
+    Ok(mounts)
+}
+
+/// Finds an executable by its name, or by its path relative to `directory`.
+pub(super) fn executable(name: &str, directory: &Path) -> Option<PathBuf> {
+    let path = format!("{}:{SYSTEM_PATH}", std::env::var("PATH").unwrap_or_default());
+    // The shims of pyenv and similar tools are scripts that need the user's home directory.
+    let directories = std::env::split_paths(&path).filter(|it| it.is_absolute() && !it.ends_with("shims"));
+    let directories = if name.contains('/') { vec![directory.to_owned()] } else { directories.collect() };
+    let is_executable =
+        |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+    std::path::absolute(directories.into_iter().map(|it| it.join(name)).find(is_executable)?).ok()
+}
+
+/// The mounts that an executable needs, besides those of the system.
+pub(super) fn installation(executable: &Path) -> Vec<PathBuf> {
+    let mut mounts = vec![executable.to_owned()];
+    for path in [executable.to_owned()].into_iter().chain(executable.canonicalize()) {
+        let prefix = path.parent().filter(|directory| directory.ends_with("bin")).and_then(Path::parent);
+        mounts.extend(prefix.into_iter().flat_map(|prefix| INSTALLATION.map(|name| prefix.join(name))));
+    }
+    mounts
+}
