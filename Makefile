@@ -10,7 +10,7 @@ PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test test-all drills fuzz fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
-.PHONY: bench-failover bench-search bench-testbed adapters compatibility fuzz-production
+.PHONY: bench-failover bench-search bench-testbed adapters compatibility fuzz-production programs
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -36,6 +36,7 @@ test-all: test ## run `make test`, the long tests, short campaigns, the mutants,
 	@scripts/timed "no mutants" scripts/no-mutants
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@SEEDS=30 scripts/timed "redb, power losses" scripts/compatibility redb
+	@PATH=$$PWD/target/debug:$$PATH scripts/timed "eraft as a program" testbed-programs fuzz examples/programs/eraft/cluster.toml --seeds 0..6
 	@scripts/timed "install, quick" scripts/install-check quick
 	@scripts/timed "deployment" scripts/deploy-check
 
@@ -98,6 +99,10 @@ fuzz-production: setup ## fuzz the production build on the testbed's simulated k
 
 adapters: ## find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters
+
+programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run their controls, and follow the tutorial
+	@scripts/programs
+	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md
 
 bench-search: ## compare guided and random search on the hard bugs that it was not tuned on
 	@scripts/bench-search
