@@ -51,7 +51,7 @@ function fillPanels(data, things, select) {
   byId('conflict').replaceChildren(...conflict.map((thing) => link(thing, `${thing.role}: ${seconds(thing.begin)} ${data.scene.lanes[thing.lane]}: ${thing.text}`, thing.role)));
   byId('order').hidden = conflict.length === 0;
   const placed = data.operations.filter((operation) => operation.place !== null).length;
-  if (isAboutIsolation()) byId('order').firstChild.textContent = 'Transactions of the anomaly';
+  if (isAboutIsolation(data)) byId('order').firstChild.textContent = 'Transactions of the anomaly';
   else byId('prefix').textContent = `The longest linearizable prefix holds ${placed} of ${count(data.operations.filter((operation) => operation.is_judged).length, 'operation')}.`;
   byId('counts').textContent = [count(data.isNode.filter(Boolean).length, 'node'), count(data.operations.length, 'operation'), count(data.scene.flights.length, 'message'), seconds(data.scene.end)].join(', ');
 }
@@ -97,7 +97,7 @@ function describe(data, thing) {
   parts.push(element('p', `${where ? `${where}: ` : ''}${thing.text}`, 'said'));
   const until = thing.end > thing.begin ? ` to ${thing.isOpen ? 'the end, without a response' : seconds(thing.end)}` : '';
   parts.push(element('p', `${thing.kind}, ${seconds(thing.begin)}${until}`, 'soft'));
-  if (thing.isJudged && isAboutIsolation()) parts.push(element('p', 'is part of the anomaly'));
+  if (thing.isJudged && isAboutIsolation(data)) parts.push(element('p', 'is part of the anomaly'));
   else if (thing.isJudged) {
     const place = thing.place === null ? 'not in the longest linearizable prefix' : `position ${thing.place + 1} in the linearization of its key`;
     const role = { unplaceable: 'no order of the operations on its key explains its result', conflict: 'conflicts with the operation that cannot be linearized' }[thing.role];
@@ -113,7 +113,7 @@ function describe(data, thing) {
 }
 
 // A violation of linearizability has one operation that cannot be placed. The transactions of an anomaly only conflict.
-function isAboutIsolation() {
+function isAboutIsolation(data) {
   const has = (role) => data.operations.some((operation) => operation.role === role);
   return has('conflict') && !has('unplaceable');
 }
