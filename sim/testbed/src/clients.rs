@@ -218,7 +218,7 @@ impl<W: Workload> Clients<W> {
         }
     }
 
-    /// Fails the run if the check of its history has.
+    /// Fails the run if the checker found a violation in its history, or could not decide.
     fn report(&self, findings: &Findings, observer: &mut Observer) {
         let request = |id: RequestId| {
             let call = self.calls.get(&id).map(|call| call.describe(observer));

@@ -83,7 +83,7 @@ pub(super) async fn run<M: Model>(client: Client<M>, launch: Arc<Launch>) -> Res
                 Ok(false) => "no operation with this ID waits for a result".to_owned(),
                 Err(error) => error.to_string(),
             };
-            let fix = r#"print one result such as {"id":7,"type":"ok","value":3} for each operation, and logs to standard error"#;
+            let fix = r#"print one result such as {"id":7,"type":"ok","value":3} for each operation, and write logs to standard error"#;
             return violate(
                 &reader,
                 "clients",

@@ -107,7 +107,7 @@ pub(super) async fn node(node: Node, launch: Arc<Launch>, services: Arc<Services
     for text in lines {
         let Message { dest, body } = serde_json::from_str(&text).map_err(|error| {
             format!(
-                "cannot use the line {}: {error}; print only messages, and logs to standard error",
+                "cannot use the line {}: {error}; print only messages, and write logs to standard error",
                 quote(&text)
             )
         })?;

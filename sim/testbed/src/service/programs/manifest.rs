@@ -224,7 +224,7 @@ impl Manifest {
         if let Some(consistency) = self.consistency.as_ref().filter(|_| !has_transactions) {
             return Err(Invalid::at(
                 consistency,
-                "this needs transactions; use the model `list-append` or `rw-register`",
+                "`consistency` needs transactions; use the model `list-append` or `rw-register`",
             ));
         }
         let is_like_host = |it: &Hosts| it.name.is_some() || !it.labels.is_empty() || it.restart || it.exempt;

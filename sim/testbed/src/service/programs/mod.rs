@@ -97,17 +97,15 @@ fn parse(path: &str, text: &str) -> Result<Test, Invalid> {
 
 fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
     let config = &mut sim.config;
-    if manifest.protocol == Protocol::Maelstrom {
+    if manifest.faults.is_some() {
+        config.fault_patterns = Some(Vec::new());
+    } else if manifest.protocol == Protocol::Maelstrom {
         config.fault_patterns = Some(maelstrom::FAULTS.map(str::to_owned).into());
     }
-    for (place, pattern) in manifest.faults.iter().flatten().enumerate() {
-        config.fault_patterns.take_if(|_| place == 0);
+    for pattern in manifest.faults.iter().flatten() {
         set(config, Some(pattern), |config, it| {
             config.fault_patterns.get_or_insert_default().push(it.clone())
         })?;
-    }
-    if manifest.faults.as_ref().is_some_and(Vec::is_empty) {
-        config.fault_patterns = Some(Vec::new());
     }
     config.actions = manifest.signals.iter().map(|signal| signal.name().to_owned()).collect();
     set(config, manifest.operations.as_ref(), |config, count| config.operations_max = *count)?;
