@@ -29,7 +29,9 @@ fn eraft_b17_nothing_is_written_when_nobody_uses_it() {
     let settled = wait_for("the state is flushed everywhere", || {
         let statuses: Option<Vec<_>> = (1..=3).map(|id| group.status(id)).collect();
         let statuses = statuses?;
-        let flushed = |status: &eraft::proto::admin::Status| status.durable_applied == statuses[0].commit;
+        // A follower learns of the last commit only with the next heartbeat.
+        let commit = statuses.iter().map(|status| status.commit).max()?;
+        let flushed = |status: &eraft::proto::admin::Status| status.durable_applied == commit;
         statuses.iter().all(flushed).then(|| (steps(), statuses[0].term))
     });
     let before = steps();
