@@ -203,10 +203,12 @@ fn does(service: &str, command: &[u8]) -> Option<String> {
         Operation::OpenSession(_) => return Some("open a session".to_owned()),
         Operation::CloseSession(_) => return Some("close a session".to_owned()),
         Operation::Expire(_) => return Some("expire idempotency records".to_owned()),
+        Operation::Step(step) => return Some(eraft_machine::txn::words_of(&step).to_owned()),
         Operation::Report(_) => return None,
         Operation::Execute(execute) => match execute.mutation?.operation? {
             Mutation::Put(put) => ("put", put.key),
             Mutation::PutBatch(batch) => return Some(format!("put {} keys", batch.puts.len())),
+            Mutation::Step(step) => return Some(eraft_machine::txn::words_of(&step).to_owned()),
             Mutation::Append(append) => ("append", append.key),
             Mutation::Delete(delete) => ("delete", delete.key),
             Mutation::Cas(cas) => ("cas", cas.key),

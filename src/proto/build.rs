@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/kv.proto",
         "proto/ctrler.proto",
         "proto/shardkv.proto",
+        "proto/txn.proto",
         "proto/admin.proto",
         "proto/backup.proto",
         "proto/api.proto",
@@ -29,6 +30,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .fold(tonic_build::configure(), |builder, name| builder.type_attribute(name, "#[derive(Eq, Hash)]"))
         .bytes(["."])
         .boxed(".eraft.kv.v1.Mutation.operation.write")
+        .boxed(".eraft.kv.v1.Mutation.operation.step")
+        .boxed(".eraft.kv.v1.Command.operation.step")
+        .boxed(".eraft.kv.v1.Request.operation.step")
+        .boxed(".eraft.kv.v1.MutationResult.result.step")
         .boxed(".eraft.shardkv.v1.Chunk.live")
         .file_descriptor_set_path(&path)
         .skip_protoc_run()

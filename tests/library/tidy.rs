@@ -331,7 +331,7 @@ const KNOWN_LOG: &str = "tests/data/log.txt";
 /// Returns the messages of `proto/` by their full names, each with its fields.
 fn messages() -> BTreeMap<String, Vec<String>> {
     let mut messages = BTreeMap::new();
-    for service in ["raft", "kv", "ctrler", "shardkv"] {
+    for service in ["raft", "kv", "ctrler", "shardkv", "txn"] {
         let text = fs::read_to_string(root().join(format!("proto/{service}.proto"))).expect("a file");
         let mut name = String::new();
         for line in text.lines().map(|line| line.split("//").next().unwrap_or_default()) {

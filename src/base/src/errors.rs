@@ -82,14 +82,24 @@ error_codes! {
     /// The request needs a feature that some node of the group does not have yet. Finish the rolling upgrade.
     UpgradeRequired = "upgrade_required",
 
+    // Transactions, leases and prefix watches.
+    /// A transaction across shards kept a key locked until the request's deadline. Nothing was written.
+    KeyLocked = "key_locked",
+    /// The lease has expired, was revoked, or never existed.
+    LeaseNotFound = "lease_not_found",
+    /// The shard has reached its limit of leases and keys with a time to live.
+    TooManyLeases = "too_many_leases",
+    /// Events after the watch's cursor are no longer available. Start a new watch, and read the keys again.
+    EventsGone = "events_gone",
+
     // Limits.
     /// The key exceeds the size limit.
     KeyTooLarge = "key_too_large",
     /// The value exceeds the size limit, or would exceed it after an append.
     ValueTooLarge = "value_too_large",
-    /// The request exceeds the size limit for messages or for the commands of a custom state machine.
+    /// The request exceeds the size limit for messages, for transactions, or for the commands of a custom state machine.
     RequestTooLarge = "request_too_large",
-    /// The reply of a custom state machine exceeds the size limit. Nothing was written.
+    /// The results of a transaction, or the reply of a custom state machine, exceed the size limit. Nothing was written.
     ReplyTooLarge = "reply_too_large",
     /// The group's data has reached its quota. Delete keys or raise `--quota`.
     QuotaExceeded = "quota_exceeded",

@@ -32,6 +32,10 @@ use eraft_env::random::{Draw, Site};
 use eraft_env::timers::{Clock, Moment};
 use eraft_env::trace::{TraceId, TraceParent};
 use eraft_proto::kv::{self as pb, RefusedReason, reply, request};
+use eraft_proto::txn::Form;
+
+/// The longest pause before a request to a locked key is repeated.
+const LOCK_PAUSE_MAX: Duration = Duration::from_millis(32);
 
 /// The state that all parts of a client share.
 pub(super) struct Context {
@@ -77,6 +81,15 @@ impl Context {
         self.options.backoff_ms.1.min(pause_ms.saturating_mul(2).max(1))
     }
 
+    /// Pauses before a request to a locked key is repeated. `pause` starts at zero and grows. Returns whether time is left.
+    pub(super) async fn wait_for_lock(&self, pause: &mut Duration, deadline: Moment) -> bool {
+        *pause = (*pause * 2).clamp(Duration::from_millis(1), LOCK_PAUSE_MAX);
+        let micros =
+            self.jitter.lock().expect("nothing panics while it draws").next().below(pause.as_micros() as u64);
+        self.clock().sleep(Duration::from_micros(micros).min(deadline.since(self.clock().now()))).await;
+        self.clock().now() < deadline
+    }
+
     /// The deadline of an operation that begins now.
     pub(super) fn deadline(&self) -> Moment {
         self.deadline_within(u64::MAX)
@@ -117,6 +130,7 @@ impl Request<'_> {
         Duration::from_millis(match &self.operation {
             request::Operation::Changes(poll) => poll.wait_ms,
             request::Operation::Members(poll) => poll.wait_ms,
+            request::Operation::Poll(poll) => poll.wait_ms,
             _ => 0,
         })
     }
@@ -129,6 +143,26 @@ impl Request<'_> {
             }
             operation => matches!(operation, request::Operation::Changes(_)),
         }
+    }
+
+    /// Whether nodes before log version 7 do not know the operation.
+    fn needs_versions(&self) -> bool {
+        use request::Operation::{Execute, Lookup, Poll, Step};
+        match &self.operation {
+            Execute(pb::Execute { mutation: Some(mutation), .. }) => {
+                matches!(mutation.operation, Some(pb::mutation::Operation::Step(_)))
+            }
+            operation => matches!(operation, Step(_) | Lookup(_) | Poll(_)),
+        }
+    }
+}
+
+/// Returns the request for `read` with values in the given `form`. Nodes of all versions understand the one for plain values.
+pub(super) fn read_operation(form: Form, read: pb::lookup::Read) -> request::Operation {
+    match (form, read) {
+        (Form::Values, pb::lookup::Read::Get(get)) => request::Operation::Get(get),
+        (Form::Values, pb::lookup::Read::Scan(scan)) => request::Operation::Scan(scan),
+        (form, read) => request::Operation::Lookup(pb::Lookup { read: Some(read), form: form.into() }),
     }
 }
 

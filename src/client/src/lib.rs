@@ -21,6 +21,10 @@
 //! | Read | [`Store::get`], [`Store::get_stale`], [`Store::scan`], [`Store::watch`] |
 //! | Write | [`Store::put`], [`Store::append`], [`Store::delete`] |
 //! | Write conditionally | [`Store::compare_and_set`], [`Store::put_if_absent`], [`Store::delete_if`] |
+//! | Read and compare versions | [`Store::get_item`], [`Store::scan_items`], [`Store::transact`] |
+//! | Change several keys atomically | [`Store::transact`] |
+//! | Let keys expire, lock, elect a leader | [`Store::grant`], [`Store::keep_alive`], [`Store::lock`] |
+//! | Receive every write under a prefix | [`Store::watch_prefix`] |
 //! | Find out whether a failed write may have taken effect | [`Error`] |
 //!
 //! # The lower-level client

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
-use super::group::{Request, Router};
+use super::group::{Request, Router, read_operation};
 use super::shards::Shards;
 use super::{Client, Outcome, Target, own, unexpected};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceParent;
-use eraft_proto::kv::{self as pb, done, request};
+use eraft_proto::kv::{self as pb, done};
+use eraft_proto::txn::Form;
 
 /// The most shards that one scan asks at the same time.
 const SHARDS_AT_ONCE: usize = 16;
@@ -46,6 +47,7 @@ struct Query {
     after: Option<Bytes>,
     pairs_max: usize,
     parent: Option<TraceParent>,
+    form: Form,
 }
 
 impl Client {
@@ -59,19 +61,20 @@ impl Client {
     /// of a scan always come from different points in time. No key is returned twice, and no key that existed
     /// throughout the scan is missed.
     pub async fn scan(&self, prefix: Bytes, after: Option<Bytes>, pairs_max: usize) -> Outcome<Page> {
-        self.scan_in(None, prefix, after, pairs_max, self.context.deadline()).await
+        self.scan_in(None, Form::Values, prefix, after, pairs_max, self.context.deadline()).await
     }
 
     /// Like [`Client::scan`], as a part of the span `parent`.
     pub(super) async fn scan_in(
         &self,
         parent: Option<TraceParent>,
+        form: Form,
         prefix: Bytes,
         after: Option<Bytes>,
         pairs_max: usize,
         deadline: Moment,
     ) -> Outcome<Page> {
-        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent };
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent, form };
         match &self.target {
             Target::Group(group, _) => {
                 let page = page(&**group, None, &query, deadline).await;
@@ -84,8 +87,13 @@ impl Client {
     /// Reads from one shard of each group concurrently, until one read succeeds.
     pub(super) async fn probe(&self, deadline: Moment) -> Outcome<()> {
         // Few keys have this prefix, so the scan is cheap.
-        let query =
-            Query { prefix: Bytes::from_static(&[0xff; 16]), after: None, pairs_max: 1, parent: None };
+        let query = Query {
+            prefix: Bytes::from_static(&[0xff; 16]),
+            after: None,
+            pairs_max: 1,
+            parent: None,
+            form: Form::Values,
+        };
         let mut shards = BTreeMap::from([(None, None)]);
         if let Target::Shards(router) = &self.target {
             shards = match router.recent_config(deadline).await {
@@ -126,7 +134,7 @@ impl Client {
         after: Option<Bytes>,
         pairs_max: usize,
     ) -> Outcome<Page> {
-        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent: None };
+        let query = Query { prefix, after, pairs_max: pairs_max.max(1), parent: None, form: Form::Values };
         let deadline = self.context.deadline();
         match &self.target {
             Target::Group(group, _) => page(&**group, part, &query, deadline).await,
@@ -197,7 +205,11 @@ async fn page(
         pairs_max: query.pairs_max as u64,
         stale: false,
     };
-    let request = Request { shard, parent: query.parent, ..Request::new(request::Operation::Scan(scan)) };
+    let request = Request {
+        shard,
+        parent: query.parent,
+        ..Request::new(read_operation(query.form, pb::lookup::Read::Scan(scan)))
+    };
     router.send(&request, deadline).await.and_then(|done| match done.result {
         Some(done::Result::Scan(result)) => {
             let pairs = result.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect();

@@ -35,6 +35,20 @@ impl Client {
         pairs_max: u64,
         live: Option<pb::LivePull>,
     ) -> Outcome<(pb::pulled::What, u64)> {
+        self.pull_as(false, shard, handover, after, pairs_max, live).await
+    }
+
+    /// Like [`Self::pull`], for a new owner that may support shards that keep versions.
+    #[doc(hidden)]
+    pub async fn pull_as(
+        &self,
+        supports_versions: bool,
+        shard: ShardId,
+        handover: Handover,
+        after: &[u8],
+        pairs_max: u64,
+        live: Option<pb::LivePull>,
+    ) -> Outcome<(pb::pulled::What, u64)> {
         let Handover { source, by, sender, expected } = handover;
         let pull = pb::Pull {
             shard: shard.0,
@@ -45,6 +59,7 @@ impl Client {
             sender: Some(sender),
             expected,
             live,
+            supports_versions,
         };
         self.ask_source(request::Operation::Pull(pull)).await.and_then(|done| match done.result {
             Some(done::Result::Pulled(pb::Pulled { what: Some(what), client_requests })) => {

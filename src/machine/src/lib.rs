@@ -24,6 +24,8 @@ mod error_code_tests;
 pub mod kv;
 pub mod session;
 pub mod shardkv;
+#[doc(hidden)] // shared with the client, the node and the operator tools
+pub mod txn;
 pub mod view;
 
 use std::fmt::Debug;

@@ -39,6 +39,10 @@ package!(
     shardkv = "eraft.shardkv.v1", crate::old_names
 );
 package!(
+    /// The commands and records of versions, transactions, leases and events.
+    txn = "eraft.txn.v1"
+);
+package!(
     /// The administration API of a node.
     admin = "eraft.admin.v1"
 );

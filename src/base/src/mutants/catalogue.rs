@@ -510,10 +510,47 @@ catalogue! {
         "A watch stays open and silent while its gateway cannot reach a leader.",
         seen in "this project: a watch on a fenced node never ended";
 
+    TxnLatePrepareKept = "txn"."late_prepare_kept", caught by "txn.locks_end" at [Simulation],
+        "A prepare that arrives after its rollback keeps its locks, because the primary has no record to answer with.",
+        seen in "tikv/tikv#1649";
+    TxnRollbackForgotten = "txn"."rollback_forgotten", caught by "txn.serializable" at [Simulation],
+        "The primary answers that a transaction is aborted without recording it, and later commits it.",
+        seen in "tikv/tikv#7364";
+    TxnCommitRemovedEarly = "txn"."commit_removed_early", caught by "txn.serializable" at [Simulation],
+        "The primary drops a commit before all shards have resolved it, and the missing record reads as an abort.",
+        seen in "cockroachdb/cockroach#104309";
+    LeaseDeposedLeaderClock = "lease"."deposed_leader_clock", caught by "lease.not_early" at [Simulation],
+        "The lease clock keeps running on the previous leader's readings, so a failover ends leases early.",
+        seen in "class of etcd-io/etcd#15247";
+    LeaseRenewedByFailover = "lease"."renewed_by_failover", caught by "lease.expires" at [Simulation],
+        "A new leader restarts the lease clock, which extends every lease.",
+        seen in "etcd-io/etcd#17132";
+    LeaseAttachAfterEnd = "lease"."attach_after_end", caught by "lease.expires" at [Simulation],
+        "A key, such as a lock, is attached to a lease that has already ended.",
+        seen in "etcd-io/etcd#11456";
+    LeaseDeletesNewOwner = "lease"."deletes_new_owner", caught by "lease.not_early" at [Simulation],
+        "An ended lease deletes a key that has since been overwritten by another owner.",
+        seen in "oxia-db/oxia#534";
+    LeaseCleanupMissesKey = "lease"."cleanup_misses_key", caught by "lease.expires" at [Simulation],
+        "The cleanup of an ended lease ignores a key that a committed transaction is still attaching.",
+        seen in "oxia-db/oxia#742";
+    WatchTrimDropsEvent = "watch"."trim_drops_event", caught by "watch.events" at [Simulation],
+        "A watch whose next event has just been trimmed continues without it, and without an error.",
+        seen in "etcd-io/etcd#18089";
+    WatchProgressOvertakes = "watch"."progress_overtakes", caught by "watch.events" at [Simulation],
+        "A reply advances the watch's cursor past events that did not fit into the reply.",
+        seen in "etcd-io/etcd#15220";
+    VersionRewinds = "version"."rewinds", caught by "version.rises" at [Simulation],
+        "Versions and event numbers only count writes, so a restore or a forced recovery reuses them.",
+        seen in "kubernetes/kubernetes#107457";
+
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",
         "A backup of another cluster becomes the latest incremental backup of a directory.",
         seen in "this project: restoring the directory then loaded no key, and succeeded";
+    BackupSplitsTransaction = "backup"."splits_transaction", found by "restore",
+        "A backup reads its groups one after another although transactions are running, and contains part of one.",
+        seen in "this project: backups were consistent only per group before transactions existed";
     BackupPruneUnverified = "backup"."prune_unverified", found by "prune",
         "Prune deletes an intact backup without verifying the newer backup that supersedes it.",
         seen in "this project: the only remaining backup was corrupt";

@@ -17,7 +17,7 @@ use eraft_env::frames::MESSAGE_BYTES_MAX;
 use eraft_env::names::written;
 use eraft_env::timers::Moment;
 use eraft_env::trace::{TraceContext, Traced};
-use eraft_proto::kv::{self as pb, RefusedReason, reply};
+use eraft_proto::kv::{self as pb, RefusedReason, reply, request::Operation};
 
 /// When the simulator forces a client to be hasty, it waits only for this fraction of the time for an answer.
 const HASTE: u32 = 32;
@@ -91,7 +91,19 @@ impl<'a> Attempts<'a> {
             return Attempt::Again(None);
         }
         let Some(connection) = group.connection(node) else { return Attempt::Again(None) };
-        let called = self.call(&connection).await;
+        let mut pause = Duration::ZERO;
+        let called = loop {
+            match self.call(&connection, !pause.is_zero()).await {
+                // Another node would not help, and most locks end within a commit.
+                Ok(pb::Reply { outcome: Some(reply::Outcome::Refused(refused)), .. }) if refused.locked => {
+                    self.note(format!("{}: {}", written(connection.address()), refused.detail));
+                    if !Box::pin(self.context.wait_for_lock(&mut pause, self.deadline)).await {
+                        return Attempt::Ended(self.refused(true));
+                    }
+                }
+                called => break called,
+            }
+        };
         let is_down = matches!(called, Err(Lost::NotSent(_) | Lost::Sent(_))) && connection.is_down();
         let is_repeated = is_down && self.failover.note_down(connection.address());
         let (attempt, detail) = match called {
@@ -153,17 +165,25 @@ impl<'a> Attempts<'a> {
             && (!self.has_met_other_cluster || group.latest_others().addresses.iter().all(is_barred))
     }
 
-    async fn call(&self, connection: &Connection) -> Result<pb::Reply, Lost> {
+    async fn call(&self, connection: &Connection, was_locked: bool) -> Result<pb::Reply, Lost> {
         let left = self.deadline.since(self.context.clock().now());
         let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms) + self.request.wait());
         if self.context.surroundings.buggify.forces(Point::HastyClient) {
             left /= HASTE;
         }
         let deadline_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
+        let operation = match self.request.operation.clone() {
+            // A stale read need not wait for a lock, but only a lookup can skip it.
+            Operation::Get(get) if get.stale && was_locked => Operation::Lookup(pb::Lookup {
+                read: Some(pb::lookup::Read::Get(get)),
+                ..pb::Lookup::default()
+            }),
+            operation => operation,
+        };
         let request = pb::Request {
             id: 0,
             deadline_ms,
-            operation: Some(self.request.operation.clone()),
+            operation: Some(operation),
             shard: self.request.shard.map(|shard| shard.0),
         };
         let trace = self
@@ -232,6 +252,12 @@ impl<'a> Attempts<'a> {
                 let detail = "conditional writes, idempotency keys and watches need a later version on this node; finish the \
                               rolling upgrade";
                 return (None, detail.to_owned());
+            }
+            RefusedReason::RefusedMalformed if self.request.needs_versions() => {
+                return (
+                    None,
+                    "this request needs a later version on this node; finish the rolling upgrade".to_owned(),
+                );
             }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
             RefusedReason::RefusedFull

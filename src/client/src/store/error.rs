@@ -65,6 +65,11 @@ impl Error {
         Self::NotExecuted { code, is_retryable: false, message: message.into() }
     }
 
+    /// Creates the error of a transaction or lease that exceeds a limit.
+    pub(super) fn invalid(invalid: eraft_machine::txn::Invalid) -> Self {
+        Self::permanent(invalid.code(), invalid.to_string())
+    }
+
     /// Converts the outcome of a write.
     pub(crate) fn of_write<T>(outcome: Outcome<T>) -> Result<T, Self> {
         match outcome {

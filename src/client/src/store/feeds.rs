@@ -29,14 +29,14 @@ use eraft_proto::kv::{self as pb, done, request};
 
 /// The duration of a long poll. An empty reply shows that the leader is still reachable, so this also bounds how long a silent
 /// failure of the leader delays a notification.
-const POLL: Duration = Duration::from_secs(5);
+pub(super) const POLL: Duration = Duration::from_secs(5);
 
 /// The time without an answer after which a watch fails. It leaves ten seconds for a failover after a whole poll.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// The number of feeds that share connections. It stays below the nodes' limit of in-flight requests per stream. Feeds do not
 /// use the connections of ordinary requests, where a long poll would delay the detection of a dead connection.
-const FEEDS_PER_LANE: u64 = 128;
+pub(super) const FEEDS_PER_LANE: u64 = 128;
 
 /// The maximum number of concurrent reads by the watchers of one shard, which all read their keys after a failover. Each shard has
 /// its own limit, so that the reads of an unavailable shard do not delay the others.

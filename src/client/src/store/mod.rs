@@ -2,13 +2,20 @@
 
 #[cfg(not(madsim))]
 mod builder;
+mod commit;
 mod error;
+mod events;
 mod feeds;
 mod into_bytes;
+mod items;
+mod leases;
+mod locks;
 mod operations;
 mod routing;
 mod sessions;
+mod steps;
 mod streams;
+mod transaction;
 mod watcher;
 
 use std::fmt;
@@ -17,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::group::{Request, Router as _};
+use crate::group::{Request, Router as _, read_operation};
 use crate::session::Session;
 use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};
 #[cfg(not(madsim))]
@@ -26,12 +33,18 @@ use eraft_env::names::written;
 use eraft_env::timers::{Clock, Moment};
 use eraft_env::trace::TraceParent;
 pub use eraft_machine::kv::ETag;
-use eraft_proto::kv::{self as pb, done, mutation, mutation_result, request};
+use eraft_proto::kv::{self as pb, done, mutation, mutation_result};
+use eraft_proto::txn::Form;
 pub use error::Error;
+use events::Polls;
+pub use events::{Cursor, Event, Events, PrefixWatch};
 use feeds::Feeds;
 pub use into_bytes::IntoBytes;
+pub use leases::LeaseId;
+pub use locks::Lock;
 use sessions::SessionPool;
 pub use streams::{Scan, Watch};
+pub use transaction::{Committed, Compare, Item, Op, Transaction};
 #[doc(hidden)]
 pub use watcher::Watcher;
 
@@ -50,6 +63,9 @@ struct Inner {
     client: Arc<Client>,
     sessions: SessionPool,
     feeds: Feeds,
+    polls: Polls,
+    /// Each running coordinator of a transaction holds a read lock.
+    coordinators: Arc<tokio::sync::RwLock<()>>,
 }
 
 /// The options of one operation.
@@ -79,8 +95,8 @@ pub enum Written {
 impl From<Client> for Store {
     /// Wraps `client`. Operations through the store are not added to the client's recorded history.
     fn from(client: Client) -> Self {
-        let (client, (sessions, feeds)) = (Arc::new(client), Default::default());
-        Self(Arc::new(Inner { client, sessions, feeds }))
+        let (client, (sessions, feeds, polls, coordinators)) = (Arc::new(client), Default::default());
+        Self(Arc::new(Inner { client, sessions, feeds, polls, coordinators }))
     }
 }
 
@@ -113,7 +129,8 @@ async fn close_sessions(client: &Client, sessions: &[Arc<Session>]) {
 }
 
 impl Store {
-    /// Closes the idle sessions. Waits at most one second. The handle remains usable.
+    /// Lets committed transactions release their locks, and closes the idle sessions. Waits at most one second for each. The
+    /// handle remains usable.
     ///
     /// The first write to a shard opens a session, which the cluster uses to deduplicate retries. Reads need none. Dropping the
     /// last handle closes the sessions in the background, but a program that exits does not wait for that. **Call `close` before
@@ -123,6 +140,9 @@ impl Store {
     /// session then fail with [`ErrorCode::TooManySessions`](crate::ErrorCode::TooManySessions), while open sessions keep
     /// working. The metric `eraft_session_active` shows the number of open sessions.
     pub async fn close(&self) {
+        if self.0.coordinators.try_write().is_err() {
+            self.clock().timeout(Duration::from_millis(CLOSE_MS), self.0.coordinators.write()).await;
+        }
         close_sessions(&self.0.client, &self.0.sessions.all()).await;
     }
 }
@@ -146,9 +166,19 @@ impl Store {
 
     /// Reads `key`. A `stale` read is answered by any replica, preferably by the node that the client runs in.
     pub async fn read(&self, key: Bytes, stale: bool, options: CallOptions) -> Result<Option<Bytes>, Error> {
+        self.read_as(Form::Values, key, stale, options).await
+    }
+
+    async fn read_as(
+        &self,
+        form: Form,
+        key: Bytes,
+        stale: bool,
+        options: CallOptions,
+    ) -> Result<Option<Bytes>, Error> {
         let (client, deadline) = (&*self.0.client, self.deadline(options));
         let get = |shard| {
-            let operation = request::Operation::Get(pb::Get { key: key.clone(), stale });
+            let operation = read_operation(form, pb::lookup::Read::Get(pb::Get { key: key.clone(), stale }));
             async move {
                 client
                     .send(&Request { shard, parent: options.parent, ..Request::new(operation) }, deadline)
@@ -194,9 +224,7 @@ impl Store {
         limit: usize,
         options: CallOptions,
     ) -> Result<Page, Error> {
-        Error::of_read(
-            self.0.client.scan_in(options.parent, prefix, after, limit, self.deadline(options)).await,
-        )
+        self.page_as(Form::Values, prefix, after, limit, options).await
     }
 
     /// Succeeds once the leader of some group has confirmed a read. One group is enough: otherwise the failure of a group

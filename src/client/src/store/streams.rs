@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 
 use super::{CallOptions, Error, IntoBytes, Store};
+use eraft_proto::txn::Form;
 
 /// The maximum number of pairs that a scan requests at a time.
 const PAGE_PAIRS_MAX: usize = 256;
@@ -30,7 +31,7 @@ impl Store {
     /// # }
     /// ```
     pub fn scan(&self, prefix: impl IntoBytes) -> Scan {
-        Scan::new(self.clone(), prefix.into_bytes())
+        Scan(pairs(self.clone(), prefix.into_bytes(), Form::Values))
     }
 
     /// Returns the current value of `key`, and then its new value whenever it has changed. `None` means that the key does not
@@ -61,23 +62,28 @@ impl Store {
 #[must_use = "streams do nothing unless polled"]
 pub struct Scan(BoxStream<'static, Result<(Bytes, Bytes), Error>>);
 
-impl Scan {
-    fn new(store: Store, prefix: Bytes) -> Self {
-        Self(Box::pin(async_stream::try_stream! {
-            let mut after = None;
-            loop {
-                let page = store.page(prefix.clone(), after, PAGE_PAIRS_MAX, CallOptions::default()).await?;
-                after = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
-                for pair in page.pairs {
-                    yield pair;
-                }
-                if after.is_none() {
-                    break;
-                }
+/// Reads the keys that start with `prefix` page by page, with their values in the given `form`.
+pub(super) fn pairs(
+    store: Store,
+    prefix: Bytes,
+    form: Form,
+) -> BoxStream<'static, Result<(Bytes, Bytes), Error>> {
+    Box::pin(async_stream::try_stream! {
+        let mut after = None;
+        loop {
+            let page = store.page_as(form, prefix.clone(), after, PAGE_PAIRS_MAX, CallOptions::default()).await?;
+            after = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
+            for pair in page.pairs {
+                yield pair;
             }
-        }))
-    }
+            if after.is_none() {
+                break;
+            }
+        }
+    })
+}
 
+impl Scan {
     /// Returns the next key and its value, or `None` at the end of the scan. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<(Bytes, Bytes), Error>> {
         self.0.next().await

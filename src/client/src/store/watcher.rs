@@ -8,7 +8,7 @@ use futures_util::Stream;
 
 use super::feeds::{SILENCE_MAX, Subscription};
 use super::{CallOptions, Error, Store};
-use crate::{ErrorCode, Outcome};
+use crate::ErrorCode;
 use eraft_env::timers::Moment;
 
 /// The pause before a failed read is repeated. The read itself has already been retried until its deadline.
@@ -91,8 +91,7 @@ impl Watcher {
     }
 
     async fn shard(&self, options: CallOptions) -> Result<Option<eraft_base::types::ShardId>, Error> {
-        let shard = self.store.0.client.shard_of(&self.key, self.store.deadline(options)).await;
-        Error::of_read(shard.map_or_else(Outcome::Refused, Outcome::Ok))
+        self.store.shard_of(&self.key, self.store.deadline(options)).await
     }
 
     /// Returns the generation at which the read began, and the value. After a notification, the watchers of one key share a

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use sha2::{Digest as _, Sha256};
 
-/// The SHA-256 hash of a value. Keys have no revision number, so equal values have equal tags.
+/// The SHA-256 hash of a value. Unlike versions, the tags of equal values are equal.
 ///
 /// A tag is displayed and parsed as 64 hexadecimal digits, as `sha256sum` prints it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,13 +2,18 @@
 
 use bytes::Bytes;
 
-use super::operation::{execute, user_key};
+use super::operation::{execute, is_append, keys_of, user_key};
 use super::{KvLimits, LimitError};
 use crate::StateMachine;
-use crate::session::{self, OWN_PREFIXES, Reply, SessionCommand, load_table};
+use crate::session::{self, Keyed, OWN_PREFIXES, Reply, SessionCommand, Sessions, load_table};
+use crate::txn::{self, Applied, Context, Edit};
 use crate::view::{Batch, KeyRange, PageLimit, Pair, View, ViewError, collect};
-use eraft_base::mutants::Mutants;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::Position;
+use eraft_proto::kv::MutationResult;
+use eraft_proto::kv::mutation::Operation;
+use eraft_proto::kv::mutation_result::Result as Did;
+use eraft_proto::txn::step::Kind;
 
 /// The key-value state machine. See [`super`] for its key layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -85,21 +90,72 @@ impl KvMachine {
         &self.limits
     }
 
-    /// As `apply`, for a command that is already parsed.
+    /// As `apply`, for a command that is already parsed. `data_epoch` is that of the shard, or 0 in an unsharded group.
     pub(crate) fn apply_parsed(
         &self,
         view: &dyn View,
         at: Position,
+        data_epoch: u64,
         command: SessionCommand,
     ) -> Result<(Batch, Reply), ViewError> {
         let limits = match command.limits_or(self.limits) {
             Ok(limits) => limits,
             Err(reply) => return Ok((Batch::new(), reply)),
         };
-        session::apply(view, &limits.sessions, self.mutants, at, command, |operation, batch| {
-            execute(view, &limits, operation, batch)
+        let mutants = self.mutants;
+        session::apply_with(view, &limits.sessions, mutants, at, command, |operation, sessions, batch| {
+            let context =
+                Context { limits, mutants, term: at.term.0, data_epoch, time_ms: sessions.time_ms() };
+            execute_unless_recorded(view, context, operation, sessions, batch)
         })
     }
+}
+
+/// Executes `operation`, unless its idempotency key already has a result or it has to wait for a lock.
+fn execute_unless_recorded(
+    view: &dyn View,
+    context: Context,
+    operation: Operation,
+    sessions: &mut Sessions<'_>,
+    batch: &mut Batch,
+) -> Result<Reply, ViewError> {
+    let keyed = mutate!(context.mutants, Keyed::of(&operation), GatewayIdempotencyKeyIgnored => None);
+    // A decision that comes too late must learn that it has lost, even if another attempt has committed since.
+    let is_decision =
+        matches!(&operation, Operation::Step(step) if matches!(step.kind, Some(Kind::Decide(_))));
+    if let Some(keyed) = keyed.as_ref().filter(|_| !is_decision)
+        && let Some(result) = sessions.replay(keyed)?
+    {
+        return Ok(Reply::Mutation(result));
+    }
+    let (did, is_final) = match operation {
+        Operation::Step(step) => {
+            let mut edit = Edit::new(view, context)?;
+            let Applied { result, is_final } = match edit.apply(*step)? {
+                Ok(applied) => applied,
+                Err(refusal) => return Ok(refusal),
+            };
+            *sessions.is_versioned() = edit.finish(batch);
+            (Did::Step(Box::new(result)), is_final)
+        }
+        operation if *sessions.is_versioned() => {
+            let (mut edit, mut writes) = (Edit::new(view, context)?, Batch::new());
+            if edit.is_locked(keys_of(&operation)) {
+                return Ok(txn::locked());
+            }
+            let is_append = is_append(&operation);
+            let did = execute(view, &context.limits, operation, &mut writes)?;
+            edit.adopt(writes, is_append)?;
+            edit.finish(batch);
+            (did, true)
+        }
+        operation => (execute(view, &context.limits, operation, batch)?, true),
+    };
+    let result = MutationResult { result: Some(did), index: sessions.index().0 };
+    if let Some(keyed) = keyed.filter(|_| is_final) {
+        sessions.record_result(keyed, &result, batch);
+    }
+    Ok(Reply::Mutation(result))
 }
 
 impl StateMachine for KvMachine {
@@ -109,7 +165,7 @@ impl StateMachine for KvMachine {
 
     fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, Reply), ViewError> {
         match SessionCommand::parse(command) {
-            Ok(command) => self.apply_parsed(view, at, command),
+            Ok(command) => self.apply_parsed(view, at, 0, command),
             Err(detail) => Ok((Batch::new(), Reply::malformed(detail))),
         }
     }

@@ -14,6 +14,7 @@
 //! | `t` | [`proto::kv::SessionTable`](eraft_proto::kv::SessionTable) |
 //! | `ti` 32-byte ID | [`proto::kv::IdempotencyRecord`](eraft_proto::kv::IdempotencyRecord) |
 //! | `tq` 8-byte number, big endian | [`proto::kv::IdempotencyExpiry`](eraft_proto::kv::IdempotencyExpiry) |
+//! | other keys that start with `t` | versions, transactions, leases and events; see `txn/mod.rs` |
 //!
 //! These key ranges are disjoint, whatever bytes a user key contains.
 //!

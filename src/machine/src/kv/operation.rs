@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use super::{ETag, KvLimits};
 use crate::session::SessionCommand;
+use crate::txn;
 use crate::view::{Batch, View, ViewError};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
@@ -66,7 +67,7 @@ pub(super) fn execute(
             }
             return execute(view, limits, unconditional(*write), batch);
         }
-        Operation::PutBatch(_) | Operation::Change(_) | Operation::Application(_) => {
+        Operation::PutBatch(_) | Operation::Step(_) | Operation::Change(_) | Operation::Application(_) => {
             unreachable!("it has no single key")
         }
     };
@@ -128,14 +129,23 @@ impl SessionCommand {
     }
 }
 
-/// All keys that an operation changes.
+pub(super) fn is_append(operation: &Operation) -> bool {
+    match operation {
+        Operation::Write(write) => write.kind() == WriteKind::WriteAppend,
+        other => matches!(other, Operation::Append(_)),
+    }
+}
+
+/// All keys that an operation names.
 #[doc(hidden)]
 pub fn keys_of(operation: &Operation) -> impl Iterator<Item = &[u8]> {
     let puts = if let Operation::PutBatch(batch) = operation { &batch.puts[..] } else { &[] };
-    key_of(operation).into_iter().chain(puts.iter().map(|put| &put.key[..]))
+    let transaction = if let Operation::Step(step) = operation { txn::transaction_of(step) } else { None };
+    let several = puts.iter().map(|put| &put.key[..]).chain(transaction.into_iter().flat_map(txn::keys_of));
+    key_of(operation).into_iter().chain(several)
 }
 
-/// The key that an operation changes; `None` if it is a batch or belongs to another service.
+/// The key that an operation changes; `None` if it is a batch or a step, or belongs to another service.
 #[doc(hidden)]
 pub fn key_of(operation: &Operation) -> Option<&[u8]> {
     match operation {
@@ -144,7 +154,9 @@ pub fn key_of(operation: &Operation) -> Option<&[u8]> {
         | Operation::Delete(Delete { key })
         | Operation::Cas(Cas { key, .. }) => Some(key),
         Operation::Write(write) => Some(&write.key),
-        Operation::PutBatch(_) | Operation::Change(_) | Operation::Application(_) => None,
+        Operation::PutBatch(_) | Operation::Step(_) | Operation::Change(_) | Operation::Application(_) => {
+            None
+        }
     }
 }
 

@@ -24,10 +24,12 @@ use sha2::{Digest as _, Sha256};
 use super::table::{damaged, load_table};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::types::{ConfigNum, Index, ShardId};
+use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{
     Idempotency, IdempotencyExpiry, IdempotencyRecord, MutationResult, SessionTable, Write,
 };
+use eraft_proto::txn;
 
 /// The minimum time for which a node keeps the idempotency records that it proposes, measured by the timestamps in the log.
 pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60_000;
@@ -65,7 +67,7 @@ const RECORD_PREFIX: &[u8] = b"ti";
 const QUEUE_PREFIX: &[u8] = b"tq";
 
 /// A write with an idempotency key.
-pub(super) struct Keyed {
+pub(crate) struct Keyed {
     id: [u8; 32],
     fingerprint: [u8; 32],
     keep_ms: u64,
@@ -73,8 +75,27 @@ pub(super) struct Keyed {
 }
 
 impl Keyed {
-    /// Returns `None` if `write` has no idempotency key. The hashes are replicated state and must never change.
-    pub(super) fn of(write: &Write) -> Option<Self> {
+    /// Returns `None` if `operation` has no idempotency key. The hashes are replicated state and must never change.
+    pub(crate) fn of(operation: &Operation) -> Option<Self> {
+        match operation {
+            Operation::Write(write) => Self::of_write(write),
+            Operation::Step(step) => step.idempotency.as_ref().map(Self::of_transaction),
+            _ => None,
+        }
+    }
+
+    fn of_transaction(idempotency: &txn::Idempotency) -> Self {
+        let txn::Idempotency { key, caller, keep_ms, keep_entries, scope, fingerprint } = idempotency;
+        // The fourth part keeps these IDs apart from those of writes.
+        let mut id = Sha256::new();
+        for part in [caller.as_bytes(), scope, key, b""] {
+            update_delimited(&mut id, part);
+        }
+        let (id, fingerprint) = (id.finalize().into(), Sha256::digest(fingerprint).into());
+        Self { id, fingerprint, keep_ms: *keep_ms, keep_entries: *keep_entries }
+    }
+
+    fn of_write(write: &Write) -> Option<Self> {
         let Idempotency { key, caller, keep_ms, keep_entries } = write.idempotency.as_ref()?;
         let mut id = Sha256::new();
         for part in [caller.as_bytes(), &write.key, key] {

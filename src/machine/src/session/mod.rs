@@ -22,14 +22,15 @@ use eraft_base::types::Position;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, command, mutation};
 
-use idempotency::Keyed;
+pub(crate) use idempotency::Keyed;
 #[doc(hidden)]
 pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue};
 pub use idempotency::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
-use table::{Number, Opening, Sessions, acknowledge, look_up, remember};
+use table::{Number, Opening, acknowledge, look_up, remember};
 #[doc(hidden)]
 pub use table::{OWN_PREFIXES, SESSION_PREFIX, count_open, load_table, table_of};
+pub(crate) use table::{Sessions, damaged};
 
 /// The upper bound for `session_window`. It is small because every mutation rewrites the whole session
 /// record.
@@ -103,6 +104,23 @@ pub(crate) fn apply(
     command: SessionCommand,
     execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
 ) -> Result<(Batch, Reply), ViewError> {
+    apply_with(view, limits, mutants, at, command, |operation, sessions, batch| {
+        Ok(Reply::Mutation(MutationResult {
+            result: Some(execute(operation, batch)?),
+            index: sessions.index().0,
+        }))
+    })
+}
+
+/// Like [`apply`], but `execute` may also refuse the mutation. The session does not remember that, so a retry is executed.
+pub(crate) fn apply_with(
+    view: &dyn View,
+    limits: &SessionLimits,
+    mutants: Mutants,
+    at: Position,
+    command: SessionCommand,
+    execute: impl FnOnce(mutation::Operation, &mut Sessions<'_>, &mut Batch) -> Result<Reply, ViewError>,
+) -> Result<(Batch, Reply), ViewError> {
     let mut batch = Batch::new();
     let mut sessions = Sessions::load(view, limits, at, command.time_ms)?;
     let reply = match command.kind {
@@ -122,6 +140,7 @@ pub(crate) fn apply(
             sessions.expire_below(below, &mut batch)?;
             Reply::SessionClosed
         }
+        Kind::Step(operation) => execute(operation, &mut sessions, &mut batch)?,
         Kind::Execute(request) => execute_once(limits, mutants, &mut sessions, request, &mut batch, execute)?,
     };
     sessions.finish(&mut batch)?;
@@ -135,7 +154,7 @@ fn execute_once(
     sessions: &mut Sessions<'_>,
     request: Request,
     batch: &mut Batch,
-    execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
+    execute: impl FnOnce(mutation::Operation, &mut Sessions<'_>, &mut Batch) -> Result<Reply, ViewError>,
 ) -> Result<Reply, ViewError> {
     let client = mutate!(mutants, request.client, KvDedupWithoutSession => ClientId::default());
     let found = mutate!(mutants, sessions.find(&client)?,
@@ -166,36 +185,16 @@ fn execute_once(
         ),
         Number::Known(kept) => Reply::Mutation(sessions.result(&client, &kept)?),
         Number::New => {
-            let result = execute_unless_recorded(mutants, sessions, request.operation, batch, execute)?;
-            mutate!(mutants, remember(&mut session, request.sequence, &result),
-                KvDedupNotReplicated if mutants.process() != 1 => ());
-            Reply::Mutation(result)
+            let reply = execute(request.operation, sessions, batch)?;
+            if let Reply::Mutation(result) = &reply {
+                mutate!(mutants, remember(&mut session, request.sequence, result),
+                    KvDedupNotReplicated if mutants.process() != 1 => ());
+            }
+            reply
         }
     };
     sessions.save(&client, session, batch);
     Ok(reply)
-}
-
-/// Executes `operation`, unless its idempotency key already has a result.
-fn execute_unless_recorded(
-    mutants: Mutants,
-    sessions: &mut Sessions<'_>,
-    operation: mutation::Operation,
-    batch: &mut Batch,
-    execute: impl FnOnce(mutation::Operation, &mut Batch) -> Result<Did, ViewError>,
-) -> Result<MutationResult, ViewError> {
-    let keyed = if let mutation::Operation::Write(write) = &operation { Keyed::of(write) } else { None };
-    let keyed = mutate!(mutants, keyed, GatewayIdempotencyKeyIgnored => None);
-    if let Some(keyed) = &keyed
-        && let Some(result) = sessions.replay(keyed)?
-    {
-        return Ok(result);
-    }
-    let result = MutationResult { result: Some(execute(operation, batch)?), index: sessions.index().0 };
-    if let Some(keyed) = keyed {
-        sessions.record_result(keyed, &result, batch);
-    }
-    Ok(result)
 }
 
 /// A session command whose required fields have been validated.
@@ -208,8 +207,12 @@ pub(crate) struct SessionCommand {
 enum Kind {
     Open(ClientId),
     Close(ClientId),
-    Expire { below: u64 },
+    Expire {
+        below: u64,
+    },
     Execute(Request),
+    /// A mutation that is harmless to repeat, and so needs no session.
+    Step(mutation::Operation),
 }
 
 struct Request {
@@ -247,6 +250,7 @@ impl SessionCommand {
                     .ok_or("the command holds no mutation")?,
             }),
             command::Operation::Expire(expire) => Kind::Expire { below: expire.below },
+            command::Operation::Step(step) => Kind::Step(mutation::Operation::Step(step)),
             command::Operation::Report(_) => return Err("the command is of another service"),
         };
         Ok(Self { time_ms: command.time_ms, limits: command.limits, kind })
@@ -261,7 +265,7 @@ impl SessionCommand {
     pub(crate) fn operation(&self) -> Option<&mutation::Operation> {
         match &self.kind {
             Kind::Open(_) | Kind::Close(_) | Kind::Expire { .. } => None,
-            Kind::Execute(request) => Some(&request.operation),
+            Kind::Execute(Request { operation, .. }) | Kind::Step(operation) => Some(operation),
         }
     }
 }

@@ -61,7 +61,7 @@ const TABLE_KEY: &[u8] = b"t";
 pub const OWN_PREFIXES: &[&[u8]] = &[SESSION_PREFIX, TABLE_KEY];
 
 /// The session table while one entry is being applied.
-pub(super) struct Sessions<'a> {
+pub(crate) struct Sessions<'a> {
     view: &'a dyn View,
     limits: &'a SessionLimits,
     at: Position,
@@ -95,8 +95,18 @@ pub(super) enum Opening {
 
 impl<'a> Sessions<'a> {
     /// The index of this entry in the log.
-    pub(super) fn index(&self) -> Index {
+    pub(crate) fn index(&self) -> Index {
         self.at.index
+    }
+
+    /// The log time, including this entry.
+    pub(crate) fn time_ms(&self) -> u64 {
+        self.table.time_ms
+    }
+
+    /// Whether the shard keeps versions. The table records this because every write reads it anyway.
+    pub(crate) fn is_versioned(&mut self) -> &mut bool {
+        &mut self.table.is_versioned
     }
 
     /// Reads the table, and moves its time forward to `time_ms`.
@@ -161,12 +171,12 @@ impl<'a> Sessions<'a> {
     }
 
     /// Returns the result for a write whose idempotency key has been used before.
-    pub(super) fn replay(&self, keyed: &Keyed) -> Result<Option<MutationResult>, ViewError> {
+    pub(crate) fn replay(&self, keyed: &Keyed) -> Result<Option<MutationResult>, ViewError> {
         keyed.replay(self.view, self.at.index)
     }
 
     /// Stores the result of a write under its idempotency key.
-    pub(super) fn record_result(&mut self, keyed: Keyed, result: &MutationResult, batch: &mut Batch) {
+    pub(crate) fn record_result(&mut self, keyed: Keyed, result: &MutationResult, batch: &mut Batch) {
         keyed.record(result, &mut self.table, batch);
     }
 
@@ -314,7 +324,7 @@ fn decode_session(key: &[u8], record: &[u8]) -> Result<Session, ViewError> {
     Ok(session)
 }
 
-pub(super) fn damaged(key: &[u8], reason: &str) -> ViewError {
+pub(crate) fn damaged(key: &[u8], reason: &str) -> ViewError {
     let key = key.escape_ascii();
     ViewError(format!(
         "the record at key `{key}` of the state store is corrupt: {reason}; rebuild this replica's state \

@@ -111,7 +111,7 @@ impl ShardMachine {
         let prefix = data_prefix(shard, born);
         let within = Within::new(view, &prefix);
         let place = Position { index: Index(position), term: at.term };
-        let (writes, reply) = self.kv.apply_parsed(&within, place, command)?;
+        let (writes, reply) = self.kv.apply_parsed(&within, place, born.0, command)?;
         let (delta, users) = (hash_delta(&within, &writes)?, users_delta(&within, &writes)?);
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.content = tenure.content.after(delta);

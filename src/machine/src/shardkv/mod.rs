@@ -72,4 +72,6 @@ pub use machine::{DELETE_BYTES_MAX, DELETE_PAIRS_MAX, ShardMachine, ShardReply};
 pub use migrate::{Next, NotServed, ShardState, Stage, Tenure, TenureId, Tenures};
 pub use query::{Held, Pulled, ShardAnswer, ShardQuery};
 pub use record::data_of_key;
+#[doc(hidden)]
+pub use record::shard_of_tenures_key;
 pub use task::{Answered, Question, Task, TaskId, Tasks, due, due_or_begun};

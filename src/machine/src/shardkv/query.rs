@@ -10,7 +10,7 @@ use crate::ctrler::{Config, shard_of};
 use crate::kv::{KvAnswer, KvQuery, USER_PREFIX};
 use crate::session::ExpiryQueue;
 use crate::view::{KeyRange, PageLimit, View, ViewError, Within, collect};
-use crate::{Content, StateMachine as _};
+use crate::{Content, StateMachine as _, txn};
 use eraft_base::mutants::mutate;
 use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_proto::shardkv::{self as pb, command::Operation};
@@ -183,8 +183,11 @@ impl ShardMachine {
                 match tenures.served(false, self.mutants) {
                     Ok(tenure) => {
                         let prefix = data_prefix(shard, tenure.born);
-                        let answer = self.kv.read(&Within::new(view, &prefix), query)?;
-                        Ok(ShardAnswer::Kv(answer, tenure.offset))
+                        let within = Within::new(view, &prefix);
+                        Ok(match txn::unlocked(&within, query, self.kv.read(&within, query)?)? {
+                            Some(answer) => ShardAnswer::Kv(answer, tenure.offset),
+                            None => ShardAnswer::Refused(txn::LOCKED.to_owned()),
+                        })
                     }
                     Err(why) => {
                         Ok(ShardAnswer::NotServed { why, config: tenures.reported_config(adopted.config) })
@@ -233,6 +236,25 @@ impl ShardMachine {
         let tenures = load_tenures(view, shard)?;
         let served = tenures.served(false, self.mutants).ok();
         Ok(served.map(|tenure| [&data_prefix(shard, tenure.born)[..], USER_PREFIX].concat()))
+    }
+
+    /// Returns the prefix of the keys of `shard` in `view` and their data epoch, or why the group does not serve the shard.
+    #[doc(hidden)]
+    #[expect(clippy::type_complexity, reason = "both pairs are taken apart by the only caller")]
+    pub fn locate(
+        &self,
+        view: &dyn View,
+        shard: ShardId,
+    ) -> Result<Result<(Vec<u8>, ConfigNum), (NotServed, ConfigNum)>, ViewError> {
+        let adopted = load_adopted(view)?;
+        let Some(shard) = known(shard.0, &adopted) else {
+            return Ok(Err((NotServed::Elsewhere, adopted.config)));
+        };
+        let tenures = load_tenures(view, shard)?;
+        Ok(match tenures.served(false, self.mutants) {
+            Ok(tenure) => Ok((data_prefix(shard, tenure.born), tenure.born)),
+            Err(why) => Err((why, tenures.reported_config(adopted.config))),
+        })
     }
 
     /// Returns the nonempty queues of idempotency records of the shards that the group serves in `view`.

@@ -102,9 +102,9 @@ pub(super) fn load_all_tenures(view: &dyn View) -> Result<Vec<(ShardId, Tenures)
     let limit = PageLimit { pairs_max: usize::MAX, bytes_max: usize::MAX };
     let (records, _) = collect(view, KeyRange::prefix(TENURES_PREFIX), limit)?;
     let of = |(key, record): Pair| {
-        let shard = key[TENURES_PREFIX.len()..].try_into().map(u16::from_be_bytes);
-        let shard = shard.map_err(|_| damaged(&key, "the key contains no valid shard ID"))?;
-        Ok((ShardId(shard.into()), decode_tenures(&key, &record)?))
+        let shard =
+            shard_of_tenures_key(&key).ok_or_else(|| damaged(&key, "the key contains no valid shard ID"))?;
+        Ok((shard, decode_tenures(&key, &record)?))
     };
     records.into_iter().map(of).collect()
 }
@@ -232,4 +232,10 @@ pub fn data_of_key(key: &[u8]) -> Option<(ShardId, ConfigNum, &[u8])> {
     let (shard, rest) = key.strip_prefix(DATA_PREFIX)?.split_first_chunk()?;
     let (born, rest) = rest.split_first_chunk()?;
     Some((ShardId(u16::from_be_bytes(*shard).into()), ConfigNum(u64::from_be_bytes(*born)), rest))
+}
+
+/// Returns the shard whose tenures are stored under `key`. They change with every write to the shard, and with its migration.
+#[doc(hidden)]
+pub fn shard_of_tenures_key(key: &[u8]) -> Option<ShardId> {
+    Some(ShardId(u16::from_be_bytes(key.strip_prefix(TENURES_PREFIX)?.try_into().ok()?).into()))
 }

@@ -1,9 +1,10 @@
 //! The status that a replica piggybacks on each batch of Raft messages to its peers.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::round_trips::RoundTrips;
+use eraft_env::timers::Moment;
 use eraft_proto::raft as pb;
 
 /// The reason why a group rejects all writes except those that free space.
@@ -13,6 +14,15 @@ pub struct Full {
     pub why: String,
     /// True if disks are low on space. Otherwise the state has reached its quota, which applies only to client writes.
     pub is_disk: bool,
+}
+
+/// What the node knows about the group's use of versions, transactions, leases and events.
+pub(crate) trait TxnMonitor: Send + Sync {
+    /// Whether the group is known to have applied such an entry, which shows that all its members can.
+    fn is_in_use(&self) -> bool;
+
+    /// Returns `None` unless they are in use.
+    fn status(&self, now: Moment) -> Option<eraft_proto::txn::Status>;
 }
 
 /// The condition of one replica, shared by its driver, streams and handles.
@@ -25,6 +35,7 @@ pub(super) struct Condition {
     concern: Mutex<String>,
     /// Whether the replica may still be replaying old shard configs after a loss of data.
     pub is_replaying: AtomicBool,
+    pub txn_monitor: OnceLock<Arc<dyn TxnMonitor>>,
     /// The probes for the round-trip times, which are piggybacked on the same batches.
     pub round_trips: RoundTrips,
 }

@@ -21,7 +21,8 @@ use eraft_proto::raft as pb;
 /// | 4 | live shard migration |
 /// | 5 | batches of puts, and rebalancing by load |
 /// | 6 | expiry of idempotency records by the leader |
-pub(super) const LOG_VERSION: u32 = 6;
+/// | 7 | versions, transactions, leases and events |
+pub(super) const LOG_VERSION: u32 = 7;
 
 /// The service that a Raft group provides. Groups in one cluster reuse node IDs, and the service distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

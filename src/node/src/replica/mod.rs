@@ -42,6 +42,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 // Re-exports under older paths, for users of the crate.
 pub use condition::Full;
+pub(crate) use condition::TxnMonitor;
 pub(crate) use driver::Recipient;
 pub use driver::{Decision, Denial, ReplicaError, TransferError};
 pub use eraft_env::{Surroundings, frames, link, names, timers};
@@ -472,6 +473,14 @@ impl<M: StateMachine> Handle<M> {
     /// node's status.
     pub(crate) fn set_concern(&self, concern: String) {
         self.context.condition.set_concern(concern);
+    }
+
+    pub(crate) fn set_txn_monitor(&self, monitor: Arc<dyn TxnMonitor>) {
+        self.context.condition.txn_monitor.get_or_init(|| monitor);
+    }
+
+    pub(crate) fn txn_monitor(&self) -> Option<&Arc<dyn TxnMonitor>> {
+        self.context.condition.txn_monitor.get()
     }
 
     /// Records whether this replica may still be replaying old shard configs after a loss of data. Those configs assign it

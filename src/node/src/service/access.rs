@@ -31,6 +31,13 @@ const METHODS: &[(&str, Needed)] = &[
     ("/eraft.api.v1.KeyValue/Delete", &[Client, Operator]),
     ("/eraft.api.v1.KeyValue/Scan", &[Client, Operator]),
     ("/eraft.api.v1.KeyValue/Watch", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/Transact", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/GetEntry", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/ScanEntries", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/Grant", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/Renew", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/Revoke", &[Client, Operator]),
+    ("/eraft.api.v1.Coordination/WatchPrefix", &[Client, Operator]),
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[Client, Operator]),
     ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", &[Client, Operator]),
     // What each request on a session needs is said below.
@@ -52,6 +59,9 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
         | request::Operation::Get(_)
         | request::Operation::Scan(_)
         | request::Operation::Changes(_)
+        | request::Operation::Step(_)
+        | request::Operation::Lookup(_)
+        | request::Operation::Poll(_)
         | request::Operation::Read(_) => &[Client, Operator],
         request::Operation::Execute(execute) => match placement_change(execute.mutation.as_ref()) {
             Some(_) => &[Operator],
@@ -73,11 +83,15 @@ pub(super) fn forwarded(operation: &request::Operation) -> Needed {
         | request::Operation::Get(_)
         | request::Operation::Scan(_)
         | request::Operation::Changes(_)
+        | request::Operation::Step(_)
+        | request::Operation::Lookup(_)
+        | request::Operation::Poll(_)
         | request::Operation::Members(_)
         | request::Operation::Query(_) => &[Peer],
         request::Operation::Execute(execute) => {
             let mutation = execute.mutation.as_ref().and_then(|mutation| mutation.operation.as_ref());
-            if mutation.and_then(eraft_machine::kv::key_of).is_some() { &[Peer] } else { &[] }
+            let is_step = matches!(mutation, Some(mutation::Operation::Step(_)));
+            if is_step || mutation.and_then(eraft_machine::kv::key_of).is_some() { &[Peer] } else { &[] }
         }
         request::Operation::Read(_)
         | request::Operation::Report(_)
@@ -128,6 +142,7 @@ mod tests {
             include_str!("../../../../proto/kv.proto"),
             include_str!("../../../../proto/raft.proto"),
             include_str!("../../../../proto/shardkv.proto"),
+            include_str!("../../../../proto/txn.proto"),
         ];
         let health = ["Check", "Watch"].map(|method| format!("/grpc.health.v1.Health/{method}"));
         let reflection = ["v1", "v1alpha"]

@@ -21,8 +21,10 @@ use eraft_env::Env;
 use eraft_env::observe::{Event, Observer};
 use eraft_env::random::Site;
 use eraft_env::timers::Moment;
-use eraft_machine::kv::{change_hash, keys_of};
-use eraft_proto::kv::{self as pb, command, done, reply, request};
+use eraft_machine::kv::{USER_PREFIX, change_hash};
+use eraft_machine::shardkv::data_of_key;
+use eraft_machine::view::Batch;
+use eraft_proto::kv::{self as pb, done, reply, request};
 use eraft_proto::shardkv;
 use eraft_raft::Payload;
 
@@ -106,7 +108,7 @@ impl ChangeLogs {
     }
 
     /// Starts a log for the shard if there is none. Returns the signal for its next change.
-    fn open(&self, shard: Option<ShardId>) -> Arc<Notify> {
+    pub(super) fn open(&self, shard: Option<ShardId>) -> Arc<Notify> {
         let State { logs, ids } = &mut *self.lock();
         self.is_active.store(true, Ordering::SeqCst);
         let new = || Log {
@@ -141,10 +143,12 @@ impl ChangeLogs {
 impl Observer for ChangeLogs {
     fn observe(&self, _: NodeId, event: &Event<'_>) {
         let change = match event {
-            Event::Applied { entry, .. } if self.is_active.load(Ordering::SeqCst) => match &entry.payload {
-                Payload::Command(command) => change_of(self.service, command.clone()),
-                Payload::Noop | Payload::Membership(_) => None,
-            },
+            Event::Applied { entry, batch, .. } if self.is_active.load(Ordering::SeqCst) => {
+                match &entry.payload {
+                    Payload::Command(command) => change_of(self.service, command.clone(), batch),
+                    Payload::Noop | Payload::Membership(_) => None,
+                }
+            }
             Event::Opened { .. } | Event::SnapshotInstalled { .. } | Event::Stopped { .. } => {
                 Some(Change::All)
             }
@@ -156,13 +160,13 @@ impl Observer for ChangeLogs {
     }
 }
 
-/// Returns the effect of a log entry of `service`.
-fn change_of(service: Service, entry: Bytes) -> Option<Change> {
+/// Returns the effect of a log entry of `service` that has written `batch`.
+fn change_of(service: Service, entry: Bytes, batch: &Batch) -> Option<Change> {
     use shardkv::command::Operation;
-    let (shard, command) = match service {
-        Service::Kv | Service::Ctrler => (None, entry),
+    let shard = match service {
+        Service::Kv | Service::Ctrler => None,
         Service::Shard(_) => match shardkv::Command::decode(entry).ok()?.operation? {
-            Operation::Client(client) => (Some(ShardId(client.shard)), client.command),
+            Operation::Client(client) => Some(ShardId(client.shard)),
             Operation::Adopt(_) => return Some(Change::All),
             Operation::Freeze(shardkv::Freeze { shard, .. })
             | Operation::Insert(shardkv::Insert { shard, .. }) => {
@@ -173,10 +177,9 @@ fn change_of(service: Service, entry: Bytes) -> Option<Change> {
             }
         },
     };
-    let command::Operation::Execute(execute) = pb::Command::decode(command).ok()?.operation? else {
-        return None;
-    };
-    let hashes: Vec<u64> = keys_of(&execute.mutation?.operation?).map(change_hash).collect();
+    // The command does not name the keys that expire, or that a transaction's decision writes.
+    let keys = batch.writes.iter().map(|(key, _)| data_of_key(key).map_or(&key[..], |(_, _, key)| key));
+    let hashes: Vec<u64> = keys.filter_map(|key| key.strip_prefix(USER_PREFIX)).map(change_hash).collect();
     (!hashes.is_empty()).then_some(Change::Keys(shard, hashes))
 }
 

@@ -45,6 +45,9 @@ impl Served for CtrlerMachine {
             | request::Operation::Scan(_)
             | request::Operation::Members(_)
             | request::Operation::Changes(_)
+            | request::Operation::Step(_)
+            | request::Operation::Lookup(_)
+            | request::Operation::Poll(_)
             | request::Operation::Read(_)
             | request::Operation::Pull(_)
             | request::Operation::Arrived(_) => Action::Refused(no_keys()),

@@ -30,7 +30,9 @@ fn key_of(shard: Option<ShardId>, command: &command::Operation) -> Option<Key> {
         command::Operation::OpenSession(open) => (open.client, What::Open),
         command::Operation::Execute(execute) => (execute.client, What::Execute(execute.sequence)),
         command::Operation::CloseSession(close) => (close.client, What::Close),
-        command::Operation::Report(_) | command::Operation::Expire(_) => return None,
+        command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_) => {
+            return None;
+        }
     };
     let client = client.unwrap_or_default();
     Some((shard, client.high, client.low, what))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::service::{Action, Refusal, Served, of_reply};
+use crate::service::{Action, Refusal, Served, of_reply, txn};
 use eraft_base::types::{Index, ShardId};
 use eraft_machine::kv::{KvAnswer, KvLimits, KvMachine, KvQuery, KvReply, USER_PREFIX, VALUE_BYTES_CEILING};
 use eraft_machine::session::ExpiryQueue;
@@ -10,20 +10,32 @@ use eraft_machine::view::{PageLimit, View, ViewError};
 use eraft_proto::admin;
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::{
-    Execute, GetResult, Limits, Pair, Put, RefusedReason, ScanResult, command, done, request,
+    Execute, GetResult, Limits, Pair, Put, RefusedReason, ScanResult, command, done, lookup, request,
 };
+use eraft_proto::txn::step::Kind;
 
 impl Served for KvMachine {
     fn take(&self, operation: request::Operation, _: Option<ShardId>) -> Action<KvQuery> {
         match operation {
-            request::Operation::Get(get) => {
-                Action::Query { query: KvQuery::Get { key: get.key }, stale: get.stale, wait: Duration::ZERO }
+            request::Operation::Get(get) => Action::Query {
+                stale: get.stale,
+                query: query_of(lookup::Read::Get(get)),
+                wait: Duration::ZERO,
+            },
+            request::Operation::Scan(scan) => Action::Query {
+                stale: scan.stale,
+                query: query_of(lookup::Read::Scan(scan)),
+                wait: Duration::ZERO,
+            },
+            request::Operation::Step(step)
+                if matches!(step.kind, Some(Kind::Execute(_) | Kind::Prepare(_) | Kind::Grant(_))) =>
+            {
+                Action::Refused(Refusal::not_served("this step must be sent in a session"))
             }
-            request::Operation::Scan(scan) => {
-                let limit = PageLimit { pairs_max: pairs_max(scan.pairs_max), ..SCAN_LIMIT };
-                let query = KvQuery::Scan { prefix: scan.prefix, after: scan.after, limit };
-                Action::Query { query, stale: scan.stale, wait: Duration::ZERO }
-            }
+            request::Operation::Step(step) => match txn::invalid(&step) {
+                Some(refusal) => Action::Refused(refusal),
+                None => Action::Command(command::Operation::Step(step)),
+            },
             request::Operation::OpenSession(open) => Action::Command(command::Operation::OpenSession(open)),
             request::Operation::CloseSession(close) => {
                 Action::Command(command::Operation::CloseSession(close))
@@ -35,7 +47,10 @@ impl Served for KvMachine {
             request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
                 Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
             ),
-            request::Operation::Changes(_) | request::Operation::Members(_) => {
+            request::Operation::Changes(_)
+            | request::Operation::Members(_)
+            | request::Operation::Lookup(_)
+            | request::Operation::Poll(_) => {
                 Action::Refused(Refusal::not_served("this node does not support watches"))
             }
             request::Operation::Read(_) => Action::Refused(no_application()),
@@ -81,6 +96,10 @@ impl Served for KvMachine {
         Ok(ExpiryQueue::of(view)?.into_iter().collect())
     }
 
+    fn locate(&self, _: &dyn View, _: Option<ShardId>) -> Result<Result<(Vec<u8>, u64), Refusal>, ViewError> {
+        Ok(Ok((Vec::new(), 0)))
+    }
+
     fn status_query() -> KvQuery {
         KvQuery::Status
     }
@@ -94,6 +113,16 @@ impl Served for KvMachine {
 
 /// The most that one page of a scan may hold, whatever a client asks for.
 const SCAN_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 512 << 10 };
+
+pub(super) fn query_of(read: lookup::Read) -> KvQuery {
+    match read {
+        lookup::Read::Get(get) => KvQuery::Get { key: get.key },
+        lookup::Read::Scan(scan) => {
+            let limit = PageLimit { pairs_max: pairs_max(scan.pairs_max), ..SCAN_LIMIT };
+            KvQuery::Scan { prefix: scan.prefix, after: scan.after, limit }
+        }
+    }
+}
 
 /// Returns how many pairs a page may hold if a client asks for `wanted`.
 fn pairs_max(wanted: u64) -> usize {
@@ -110,6 +139,7 @@ fn refuse_early(limits: &KvLimits, execute: &Execute) -> Option<Refusal> {
         None => return Some(Refusal::malformed("the request contains no mutation")),
         Some(Operation::Put(put)) => (&put.key, put.value.len()),
         Some(Operation::PutBatch(batch)) => return batch_too_large(limits, &batch.puts),
+        Some(Operation::Step(step)) => return txn::invalid(step),
         Some(Operation::Append(append)) => (&append.key, append.value.len()),
         Some(Operation::Delete(delete)) => (&delete.key, 0),
         Some(Operation::Cas(cas)) => (&cas.key, cas.new.len()),

@@ -11,7 +11,8 @@ use crate::replica::{Service, entry_trace};
 use eraft_env::trace::CommandId;
 #[cfg(not(madsim))]
 use eraft_proto::kv::{Command, command};
-use eraft_proto::kv::{RefusedReason, Reply, WriteKind, mutation, reply, request};
+use eraft_proto::kv::{Lookup, RefusedReason, Reply, WriteKind, lookup, mutation, reply, request};
+use eraft_proto::txn::{Step, step::Kind};
 
 /// Returns the ID of the client command in a log entry of `service`, or `None` if the entry is not a session command.
 #[cfg(not(madsim))]
@@ -30,6 +31,10 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
         Some(request::Operation::CloseSession(_)) => "close_session",
         Some(request::Operation::Get(_)) => "get",
         Some(request::Operation::Scan(_)) => "scan",
+        Some(request::Operation::Lookup(Lookup { read: Some(lookup::Read::Scan(_)), .. })) => "scan",
+        Some(request::Operation::Lookup(_)) => "get",
+        Some(request::Operation::Poll(_)) => "events",
+        Some(request::Operation::Step(asked)) => step(asked),
         Some(request::Operation::Changes(_)) => "changes",
         Some(request::Operation::Members(_)) => "members",
         Some(request::Operation::Query(_)) => "config",
@@ -50,10 +55,22 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
                     WriteKind::WriteAppend => "append",
                     WriteKind::WriteDelete => "delete",
                 },
+                Some(mutation::Operation::Step(asked)) => step(asked),
                 Some(mutation::Operation::Change(_)) => "change_config",
                 Some(mutation::Operation::Application(_)) => "apply",
             }
         }
+    }
+}
+
+fn step(step: &Step) -> &'static str {
+    match step.kind {
+        Some(Kind::Execute(_) | Kind::Prepare(_)) => "transaction",
+        Some(Kind::Decide(_) | Kind::Resolve(_) | Kind::Forget(_) | Kind::Hold(_)) => "commit",
+        Some(Kind::Grant(_) | Kind::Renew(_) | Kind::Revoke(_) | Kind::Release(_) | Kind::Remove(_)) => {
+            "lease"
+        }
+        Some(Kind::Track(_) | Kind::Tick(_)) | None => "track",
     }
 }
 
@@ -62,6 +79,7 @@ pub(super) fn is_failure(reply: &Reply) -> bool {
     match &reply.outcome {
         Some(reply::Outcome::Done(_)) => false,
         Some(reply::Outcome::Unknown(_)) | None => true,
+        Some(reply::Outcome::Refused(refused)) if refused.locked => false,
         Some(reply::Outcome::Refused(refused)) => matches!(
             refused.reason(),
             RefusedReason::RefusedOverloaded
@@ -79,6 +97,8 @@ pub(super) fn code(reply: &Reply) -> &'static str {
         Some(reply::Outcome::Done(_)) => "ok",
         Some(reply::Outcome::Unknown(_)) | None => "unknown",
         Some(reply::Outcome::Refused(refused)) => match refused.reason() {
+            _ if refused.locked => "locked",
+            RefusedReason::RefusedLocked => "locked",
             RefusedReason::RefusedUnspecified => "refused",
             RefusedReason::RefusedNotLeader => "not_leader",
             RefusedReason::RefusedOverloaded => "overloaded",

@@ -8,6 +8,7 @@
 //! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | implementations of that trait for each state machine |
 //! | `writes.rs`, `changes.rs` | prepare conditional and idempotent writes; report changed keys to watchers |
 //! | `room.rs`, `expiry.rs` | admit writes to a full group; expire idempotency records |
+//! | `txn/` | the leader's part of versions, transactions, leases and events |
 //! | `members.rs` | reports changes of the members to long-lived clients |
 //! | `unsent.rs` | limits the memory of responses that clients have not read |
 //! | `gateway/` | the HTTP and typed gRPC APIs, which forward requests to the right group and leader |
@@ -56,6 +57,7 @@ mod stamps;
 #[doc(hidden)] // shared with the command line
 pub mod standalone;
 mod streams;
+mod txn;
 mod unsent;
 mod writes;
 

@@ -19,6 +19,7 @@ use super::changes::ChangeLogs;
 use super::gateway::grpc::KeyValueService;
 use super::gateway::{Gateway, GatewayOptions};
 use super::listen::{for_clients, for_operators, for_peers, listen, serve_router, server};
+use super::txn::{Monitor, Worker};
 #[cfg(not(madsim))]
 use crate::replica::inspect::{self, Inspection};
 use crate::replica::{FORMAT_VERSION, Handle, Identity, LOG_STORE, Options, Replica, ReplicaError, Setup};
@@ -35,7 +36,7 @@ use eraft_env::{Surroundings, spawn};
 use eraft_machine::kv::LimitError;
 use eraft_proto::admin::admin_server::AdminServer;
 #[cfg(madsim)]
-use eraft_proto::api::key_value_server::KeyValueServer;
+use eraft_proto::api::{coordination_server::CoordinationServer, key_value_server::KeyValueServer};
 use eraft_proto::backup::backup_server::BackupServer;
 use eraft_proto::kv::kv_server::KvServer;
 use eraft_proto::raft as pb;
@@ -201,13 +202,14 @@ pub async fn serve_with<M: Served>(
     let store = check_identity(&*volume, &identity, &surroundings, raft.mutants).await?;
 
     let change_logs = Arc::new(ChangeLogs::new(identity.service, identity.id, &surroundings));
+    let monitor = Arc::new(Monitor::default());
     let setup = Setup {
         machine: machine.clone(),
         config: raft,
         identity: identity.clone(),
         options: replica_options,
         surroundings: surroundings.clone(),
-        observer: Arc::new(Both(observer.clone(), change_logs.clone())),
+        observer: Arc::new(Both(observer.clone(), Arc::new(Both(change_logs.clone(), monitor.clone())))),
         volume,
     };
     let replica = match asked.joins {
@@ -222,17 +224,20 @@ pub async fn serve_with<M: Served>(
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     let (id, clock) = (identity.id, surroundings.clock.clone());
     let expiry = super::expiry::run(machine.clone(), handle.clone(), clock.clone());
-    let service = ClientService::new(machine, handle.clone(), identity, surroundings);
+    let service = ClientService::new(machine.clone(), handle.clone(), identity, surroundings);
     let service = service
         .observed_by(observer)
         .following(ctrlers)
         .controlled_by(asked.controls)
         .migrating(asked.live_migration)
         .with_change_logs(change_logs)
+        .monitored_by(monitor.clone())
         .rate_limited_by(asked.rate_limiter.clone());
     // The gateway holds only a weak reference, so that open connections do not keep the data directory locked.
     let shared = Arc::new(service.clone());
     let gateway = Gateway::of_node(&shared, address, asked.gateway, asked.rate_limiter);
+    let store = gateway.store().clone();
+    let worker = Worker { machine, handle: handle.clone(), clock: clock.clone(), store, monitor };
     let kv_server = KvServer::new(service.clone())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -258,6 +263,11 @@ pub async fn serve_with<M: Served>(
         KeyValueServer::new(KeyValueService::new(gateway.clone()))
             .max_decoding_message_size(gateway.message_bytes_max()),
     ));
+    #[cfg(madsim)]
+    let router = router.add_service(for_clients(
+        CoordinationServer::new(KeyValueService::new(gateway.clone()))
+            .max_decoding_message_size(gateway.transaction_bytes_max()),
+    ));
     let stopped = async move {
         let _ = stopped.await;
     };
@@ -266,7 +276,7 @@ pub async fn serve_with<M: Served>(
     #[cfg(madsim)]
     let serving = serve_router(router, listener, id, clock, stopped);
     let server = spawn(serving);
-    let upkeep = spawn(futures_util::future::join(handle.clone().adopt_identity(), expiry));
+    let upkeep = spawn(futures_util::future::join3(handle.clone().adopt_identity(), expiry, worker.run()));
     let work = beside(handle.clone()).map(tokio::spawn);
     if let Some(ready) = ready {
         let _ = ready.send(handle);

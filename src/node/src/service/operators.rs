@@ -26,6 +26,7 @@ pub async fn status<M: Served>(handle: &Handle<M>, clock: &Clock) -> Option<admi
     if let Decision::Done(answer, _) = handle.query(M::status_query(), true, soon).await {
         M::add_status(answer, &mut status);
     }
+    status.txn = handle.txn_monitor().and_then(|monitor| monitor.status(clock.now()));
     status.disk_bytes = handle.disk_bytes().await.unwrap_or_default();
     Some(status)
 }

@@ -19,7 +19,11 @@ pub(super) fn refusal(id: u64, reason: RefusedReason, detail: impl Into<String>,
 }
 
 pub(super) fn refusal_of(id: u64, Refusal { reason, detail, config }: Refusal) -> pb::Reply {
-    let refused = pb::Refused { reason: reason.into(), detail, config: config.0, ..Default::default() };
+    // Clients of all releases retry a request that was rejected as overloaded.
+    let locked = reason == RefusedReason::RefusedLocked;
+    let reason = if locked { RefusedReason::RefusedOverloaded } else { reason };
+    let refused =
+        pb::Refused { reason: reason.into(), detail, config: config.0, locked, ..Default::default() };
     pb::Reply { id, outcome: Some(reply::Outcome::Refused(refused)), cluster: 0 }
 }
 

@@ -17,12 +17,12 @@ use super::backup::COPIES_MAX;
 use super::changes::ChangeLogs;
 use super::in_flight::{Entry, First, InFlight};
 use super::node::Ctrlers;
-use super::replies::{decided, denied, read, refusal, refusal_of, unknown};
+use super::replies::{accepted, decided, denied, read, refusal, refusal_of, unknown};
 use super::shardkv::LiveMigration;
 use super::stamps::Stamps;
 use super::unsent::Unsent;
-use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, writes};
-use crate::replica::{Decision, Denial, Handle, Identity, Service, entry_trace};
+use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, txn, writes};
+use crate::replica::{Decision, Denial, Handle, Identity, Service, TxnMonitor as _, entry_trace};
 use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_client::Client;
 use eraft_env::buggify::Point;
@@ -61,6 +61,8 @@ pub(super) struct Begun {
     pub span: Option<Box<ActiveSpan>>,
     /// The context of `span` or, without one, the caller's span if that is sampled. It is passed on in the log entry.
     pub parent: Option<TraceParent>,
+    /// Whether the request is a pull by a group that may not support versions.
+    pub is_old_pull: bool,
 }
 
 /// The remaining work for a request that the replica's loop does not answer directly.
@@ -94,6 +96,7 @@ pub struct ClientService<M: Served> {
     rate_limiter: Option<Arc<RateLimiter>>,
     /// `None` unless the logs observe the replica.
     pub(super) change_logs: Option<Arc<ChangeLogs>>,
+    pub(super) monitor: Arc<txn::Monitor>,
     live_migration: Arc<LiveMigration>,
 }
 
@@ -121,6 +124,7 @@ impl<M: Served> ClientService<M> {
             ctrlers_client: None,
             rate_limiter: None,
             change_logs: None,
+            monitor: Arc::default(),
             live_migration: Arc::default(),
         }
     }
@@ -224,6 +228,7 @@ impl<M: Served> ClientService<M> {
             watched: slow_after.map(watched),
             span,
             parent: trace.and_then(TraceContext::parent).filter(|parent| parent.is_sampled),
+            is_old_pull: matches!(&request.operation, Some(request::Operation::Pull(pull)) if !pull.supports_versions),
         };
         let responder = Responder::new(begun, answered.clone());
         if let Some(operation) = &mut request.operation {
@@ -263,7 +268,10 @@ impl<M: Served> ClientService<M> {
 
     /// Reports the `reply` to the audit log and the observer, and adds the addresses that the client may need.
     pub(super) fn end(&self, begun: Begun, reply: &mut pb::Reply) {
-        let Begun { id: _, operation, shard, placement, at, watched, span, parent: _ } = begun;
+        let Begun { id: _, operation, shard, placement, at, watched, span, parent: _, is_old_pull } = begun;
+        if is_old_pull {
+            txn::withhold_state(reply);
+        }
         if let Some(mut active) = span {
             (active.span.code, active.span.is_error) =
                 (Some(measured::code(reply)), measured::is_failure(reply));
@@ -382,6 +390,12 @@ impl<M: Served> ClientService<M> {
             return None;
         }
         if let request::Operation::Pull(pull) = &mut operation {
+            // Refusing the first pull keeps the shard in service here.
+            if !pull.supports_versions && self.monitor.is_in_use() {
+                let pulled = eraft_proto::shardkv::Pulled { what: Some(txn::withheld()), client_requests: 0 };
+                responder.respond(accepted(id, pb::done::Result::Pulled(pulled), 0));
+                return None;
+            }
             self.live_migration.admit_pull(pull, &self.handle, &self.surroundings);
         }
         match operation {
@@ -396,6 +410,19 @@ impl<M: Served> ClientService<M> {
                 let (service, shard) = (self.clone(), request.shard.map(ShardId));
                 Some(Box::pin(async move {
                     responder.respond(service.poll_changes(id, poll, shard, deadline).await)
+                }))
+            }
+            request::Operation::Lookup(lookup) => {
+                let (service, shard) = (self.clone(), request.shard.map(ShardId));
+                Some(Box::pin(
+                    async move { responder.respond(service.lookup(id, lookup, shard, deadline).await) },
+                ))
+            }
+            request::Operation::Poll(poll) => {
+                responder.exclude_from_metrics();
+                let (service, shard) = (self.clone(), request.shard.map(ShardId));
+                Some(Box::pin(async move {
+                    responder.respond(service.poll_events(id, poll, shard, deadline).await)
                 }))
             }
             request::Operation::Members(poll) => {
@@ -508,7 +535,7 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Proposes a command, with what it needs to have the same effect on every replica.
-    async fn execute(
+    pub(super) async fn execute(
         &self,
         id: u64,
         operation: command::Operation,
@@ -560,7 +587,7 @@ impl<M: Served> ClientService<M> {
     /// reason why the group cannot accept it.
     fn entry(
         &self,
-        operation: command::Operation,
+        mut operation: command::Operation,
         shard: Option<ShardId>,
         parent: Option<TraceParent>,
     ) -> Result<Bytes, Refusal> {
@@ -568,6 +595,9 @@ impl<M: Served> ClientService<M> {
             return Err(refusal);
         }
         let clock = &self.surroundings.clock;
+        if let Some(step) = writes::step_of(&mut operation) {
+            step.stamp = Some(txn::stamp(&self.handle, clock)?);
+        }
         let command = pb::Command {
             time_ms: self.stamps.next(shard, clock.wall_ms(), clock.now()),
             limits: self.machine.limits(),

@@ -8,8 +8,10 @@ use super::{ClientService, Served};
 use crate::replica::{Decision, Denial, Full};
 use eraft_base::types::{Index, Position, ShardId, Term};
 use eraft_env::timers::Moment;
-use eraft_proto::kv::mutation::Operation::{Append, Cas, Put, PutBatch, Write};
+use eraft_machine::txn::{operations_of, transaction_of};
+use eraft_proto::kv::mutation::Operation::{Append, Cas, Put, PutBatch, Step, Write};
 use eraft_proto::kv::{self as pb, RefusedReason, WriteKind, command, done, mutation_result};
+use eraft_proto::txn::{Action, step::Kind};
 
 /// The index of a dry run. A result that was recorded earlier has less than half of it, in any shard.
 const DRY_RUN: Index = Index(1 << 62);
@@ -19,6 +21,11 @@ const DRY_RUN: Index = Index(1 << 62);
 fn needs_room(command: &command::Operation) -> bool {
     match mutation_of(command) {
         Some(Write(write)) => write.kind() != WriteKind::WriteDelete,
+        Some(Step(step)) => {
+            let mut operations = transaction_of(step).into_iter().flat_map(operations_of);
+            matches!(step.kind, Some(Kind::Grant(_)))
+                || operations.any(|it| matches!(it.action(), Action::Put | Action::Append))
+        }
         other => matches!(other, Some(Put(_) | PutBatch(_) | Append(_) | Cas(_))),
     }
 }
@@ -33,8 +40,10 @@ impl<M: Served> ClientService<M> {
     /// Returns `None` if the group has the space for `command`, or the command needs none.
     pub(super) fn blocked(&self, command: &command::Operation) -> Option<Blocked> {
         let full = needs_room(command).then(|| self.handle.full())??;
-        let has_idempotency_key =
-            matches!(mutation_of(command), Some(Write(write)) if write.idempotency.is_some());
+        let has_idempotency_key = match mutation_of(command) {
+            Some(Step(step)) => step.idempotency.is_some(),
+            other => matches!(other, Some(Write(write)) if write.idempotency.is_some()),
+        };
         Some(Blocked { full, has_idempotency_key })
     }
 

@@ -69,6 +69,16 @@ pub trait Served: StateMachine<Query: Clone + Sync> {
         Ok(Vec::new())
     }
 
+    /// Returns the prefix of the keys of `shard` in `view` and their data epoch, or why they are not served.
+    #[doc(hidden)]
+    fn locate(
+        &self,
+        _view: &dyn View,
+        _shard: Option<ShardId>,
+    ) -> Result<Result<(Vec<u8>, u64), Refusal>, ViewError> {
+        Ok(Err(Refusal::not_served("this node does not store keys")))
+    }
+
     /// The query for the machine's part of the status.
     fn status_query() -> Self::Query;
 
@@ -116,6 +126,11 @@ impl Refusal {
     /// A refusal of a malformed request.
     pub fn malformed(detail: impl Into<String>) -> Self {
         Self::new(RefusedReason::RefusedMalformed, detail)
+    }
+
+    /// The refusal of a read that has to wait for a transaction.
+    pub(super) fn locked() -> Self {
+        Self::new(RefusedReason::RefusedLocked, eraft_machine::txn::LOCKED)
     }
 
     /// A refusal of a request for another service.

@@ -79,9 +79,11 @@ impl<M: Served> ClientService<M> {
     /// Prepares `reply` for a client on the network: names the cluster if the hello could not be verified, and rejects a read
     /// whose result does not fit into the memory for unsent responses.
     fn finish(&self, reply: &mut pb::Reply, unverified: &mut Option<u64>) {
-        use pb::done::Result::{Get, Read, Scan};
-        if let Some(reply::Outcome::Done(pb::Done { result: Some(Get(_) | Scan(_) | Read(_)), .. })) =
-            reply.outcome
+        use pb::done::Result::{Events, Get, Read, Scan};
+        if let Some(reply::Outcome::Done(pb::Done {
+            result: Some(Get(_) | Scan(_) | Read(_) | Events(_)),
+            ..
+        })) = reply.outcome
             && !self.unsent.make_room(reply.encoded_len())
         {
             *reply = refusal(reply.id, RefusedReason::RefusedOverloaded, NO_ROOM, 0);

@@ -22,14 +22,27 @@ pub(super) fn scope_idempotency<M: StateMachine>(
     caller: &Caller,
     handle: &Handle<M>,
 ) {
-    if let request::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) = operation
-        && let Some(mutation::Operation::Write(write)) = &mut mutation.operation
-        && let Some(idempotency) = &mut write.idempotency
-    {
-        if !caller.forwards() {
-            caller.idempotency_scope().clone_into(&mut idempotency.caller);
+    let mutation = match operation {
+        request::Operation::Execute(pb::Execute { mutation: Some(mutation), .. }) => {
+            mutation.operation.as_mut()
         }
-        (idempotency.keep_ms, idempotency.keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::kept_entries(handle));
+        request::Operation::Step(step) => return step.idempotency = None,
+        _ => None,
+    };
+    let fields = match mutation {
+        Some(mutation::Operation::Write(write)) => {
+            write.idempotency.as_mut().map(|it| (&mut it.caller, &mut it.keep_ms, &mut it.keep_entries))
+        }
+        Some(mutation::Operation::Step(step)) => {
+            step.idempotency.as_mut().map(|it| (&mut it.caller, &mut it.keep_ms, &mut it.keep_entries))
+        }
+        _ => None,
+    };
+    if let Some((scope, keep_ms, keep_entries)) = fields {
+        if !caller.forwards() {
+            caller.idempotency_scope().clone_into(scope);
+        }
+        (*keep_ms, *keep_entries) = (IDEMPOTENCY_KEPT_MS, expiry::kept_entries(handle));
     }
 }
 
@@ -59,6 +72,18 @@ pub(super) fn mutation_of(command: &command::Operation) -> Option<&mutation::Ope
     execute.mutation.as_ref()?.operation.as_ref()
 }
 
+/// The step in `command`, whether that has a session or not.
+pub(super) fn step_of(command: &mut command::Operation) -> Option<&mut eraft_proto::txn::Step> {
+    match command {
+        command::Operation::Step(step)
+        | command::Operation::Execute(pb::Execute {
+            mutation: Some(pb::Mutation { operation: Some(mutation::Operation::Step(step)) }),
+            ..
+        }) => Some(step),
+        _ => None,
+    }
+}
+
 /// The number of keys that `command` writes, and at least 1.
 pub(super) fn weight(command: &command::Operation) -> u32 {
     let keys = mutation_of(command).map_or(0, |mutation| keys_of(mutation).count());
@@ -72,24 +97,31 @@ pub(super) fn unsupported<M: StateMachine>(
 ) -> Option<Refusal> {
     const LOG_VERSION_BATCHES: u32 = 5;
     let is_supported = || handle.all_apply(LOG_VERSION_BATCHES);
-    let detail = match mutation_of(command)? {
+    let refusal = match mutation_of(command)? {
         mutation::Operation::Write(_) if !handle.accepts_conditional_writes() => {
-            "conditional writes, idempotency keys and watches need a later version on some members of the group; finish the \
-             rolling upgrade"
+            let detail = "conditional writes, idempotency keys and watches need a later version on some members of the group; \
+                          finish the rolling upgrade";
+            Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
         }
         mutation::Operation::PutBatch(_)
         | mutation::Operation::Change(Change { change: Some(change::Change::Reassign(_)) })
             if !is_supported() =>
         {
-            "this request needs a later version on some members of the group, or a member has been down since the leader \
-             started; finish the rolling upgrade and start all members"
+            not_upgraded()
         }
         _ => return None,
     };
     // A follower may not have heard from the other members. It must refuse too, because it may lead by the time its loop
     // handles the proposal.
     Some(match handle.leadership().term() {
-        Some(_) => Refusal::new(RefusedReason::RefusedNotUpgraded, detail),
+        Some(_) => refusal,
         None => Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()),
     })
+}
+
+/// The refusal of a command whose log version some member may not know.
+pub(super) fn not_upgraded() -> Refusal {
+    let detail = "this request needs a later version on some members of the group, or a member has been down since the leader \
+                  started; finish the rolling upgrade and start all members";
+    Refusal::new(RefusedReason::RefusedNotUpgraded, detail)
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::service::{Action, Refusal, Served, of_reply};
+use eraft_base::errors::ErrorCode;
 use eraft_base::types::{ConfigNum, GroupId, Index, ShardId};
 use eraft_machine::kv::KvMachine;
 use eraft_machine::session::ExpiryQueue;
@@ -74,11 +75,7 @@ impl Served for ShardMachine {
                 let action = self.kv.take(of_clients, shard);
                 match (action, shard) {
                     (Action::Refused(refusal), _) => Action::Refused(refusal),
-                    (_, None) => Action::Refused(Refusal::not_served(&format!(
-                        "this node belongs to group {} of a sharded cluster; connect through the controllers \
-                         with --ctrlers",
-                        self.group
-                    ))),
+                    (_, None) => Action::Refused(no_shard(self.group)),
                     (Action::Command(command), Some(_)) => Action::Command(command),
                     (Action::Entry(entry), Some(_)) => Action::Entry(entry),
                     (Action::Query { query, stale, wait }, Some(shard)) => {
@@ -129,6 +126,12 @@ impl Served for ShardMachine {
                 let answer = ctrlerpb::Answer { config, latest: num, oldest: num, ..Default::default() };
                 Ok((done::Result::Query(answer), index.0))
             }
+            // The enum is released, so it has no variant for this.
+            ShardAnswer::Refused(detail)
+                if ErrorCode::from_message(&detail) == Some(ErrorCode::KeyLocked) =>
+            {
+                Err(Refusal::locked())
+            }
             ShardAnswer::Refused(detail) => Err(Refusal::malformed(detail)),
             ShardAnswer::Chores(_)
             | ShardAnswer::Held(_)
@@ -160,6 +163,16 @@ impl Served for ShardMachine {
 
     fn expiry_queues(&self, view: &dyn View) -> Result<Vec<ExpiryQueue>, ViewError> {
         ShardMachine::expiry_queues(self, view)
+    }
+
+    fn locate(
+        &self,
+        view: &dyn View,
+        shard: Option<ShardId>,
+    ) -> Result<Result<(Vec<u8>, u64), Refusal>, ViewError> {
+        let Some(shard) = shard else { return Ok(Err(no_shard(self.group))) };
+        let located = ShardMachine::locate(self, view, shard)?;
+        Ok(located.map(|(prefix, born)| (prefix, born.0)).map_err(|(why, config)| not_served(why, config)))
     }
 
     fn status_query() -> ShardQuery {
@@ -219,6 +232,12 @@ fn limit_of(pairs_max: u64) -> PageLimit {
 /// Encodes an entry of the group's log.
 pub(super) fn entry(operation: command::Operation) -> Bytes {
     pb::Command { operation: Some(operation) }.encode_to_vec().into()
+}
+
+fn no_shard(group: GroupId) -> Refusal {
+    Refusal::not_served(&format!(
+        "this node belongs to group {group} of a sharded cluster; connect through the controllers with --ctrlers"
+    ))
 }
 
 fn not_served(why: NotServed, config: ConfigNum) -> Refusal {

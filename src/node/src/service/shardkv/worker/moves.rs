@@ -18,6 +18,7 @@ use super::concerns::{Concerns, TOLD_AFTER_FAILURES, Topic};
 use super::registration::explain;
 use super::sources::{Source, Turn};
 use super::{Failed, Worker};
+use crate::service::txn;
 use eraft_base::addresses::Addresses;
 use eraft_base::mutants::mutate;
 use eraft_base::types::{GroupId, ShardId};
@@ -405,7 +406,9 @@ impl Worker {
         let is_short = !is_behind && self.surroundings.buggify.forces(Point::ShortPull);
         let pairs_max = if is_short { 1 } else { limits.pairs_max() };
         let asked = clock.now();
-        let answer = client.pull(shard, handover, &after, pairs_max, live).await.into_result();
+        let supports_versions = txn::is_supported(&self.handle);
+        let answer =
+            client.pull_as(supports_versions, shard, handover, &after, pairs_max, live).await.into_result();
         let now = clock.now();
         match &answer {
             Ok(_) => source.answered(limits, now.since(asked)),
@@ -450,8 +453,12 @@ impl Worker {
         handover: Handover,
         live: Option<pb::LivePull>,
     ) -> Result<Content, Failed> {
-        let (answer, _) =
-            source.for_small().pull(shard, handover, BEHIND_ALL, 1, live).await.into_result()?;
+        let supports_versions = txn::is_supported(&self.handle);
+        let (answer, _) = source
+            .for_small()
+            .pull_as(supports_versions, shard, handover, BEHIND_ALL, 1, live)
+            .await
+            .into_result()?;
         let whole = if let pulled::What::Chunk(chunk) = &answer { chunk.whole } else { None };
         let size: Content = whole.and_then(|whole| whole.content).unwrap_or_default().into();
         source.is_there(size);

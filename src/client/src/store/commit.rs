@@ -1,0 +1,335 @@
+//! The coordinator of a transaction. `docs/internals/DESIGN_TRANSACTIONS.md` describes the protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use prost::Message as _;
+use tokio::sync::oneshot;
+
+use super::{CallOptions, Committed, ETag, Error, Item, Store, Transaction};
+use crate::ErrorCode;
+use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
+use eraft_machine::txn::{self, EXPIRING_MAX, RESULT_BYTES_MAX, keys_of};
+use eraft_proto::txn::{self as pb, Action, Decision, Failure, step::Kind};
+
+/// The part of a transaction on one shard.
+#[derive(Default)]
+struct Part {
+    shard: Option<ShardId>,
+    transaction: pb::Transaction,
+    /// The position in the whole transaction of each operation, for `then` and for `otherwise`. Attachments come last and have none.
+    places: [Vec<usize>; 2],
+}
+
+/// One transaction across shards, over all its attempts.
+struct Coordinator {
+    store: Store,
+    /// The primary comes first.
+    parts: Vec<Part>,
+    idempotency: Option<pb::Idempotency>,
+    options: CallOptions,
+    deadline: Moment,
+}
+
+/// The end of an attempt.
+enum Attempted {
+    /// Another transaction or a backup was in the way, and the attempt has no effect.
+    Conflict,
+    Ended(Result<pb::Outcome, Error>),
+}
+
+impl Store {
+    /// Executes `transaction` for a caller whose idempotency keys have the scope `caller`.
+    #[doc(hidden)]
+    pub async fn transact_as(
+        &self,
+        caller: &str,
+        Transaction { whole, idempotency_key }: Transaction,
+        options: CallOptions,
+    ) -> Result<Committed, Error> {
+        txn::check(&whole).map_err(Error::invalid)?;
+        let idempotency = idempotency_key.map(|key| idempotency(key, caller, &whole)).transpose()?;
+        let deadline = self.deadline(options);
+        let mut parts = self.split(whole, deadline).await?;
+        let outcome = if parts.len() > 1 {
+            // The task finishes the protocol even if the caller goes away, so that no lock is left behind.
+            let (reply, outcome) = oneshot::channel();
+            let running = self.0.coordinators.clone().try_read_owned();
+            let coordinator = Coordinator { store: self.clone(), parts, idempotency, options, deadline };
+            eraft_env::spawn(async move {
+                coordinator.run(reply).await;
+                drop(running);
+            });
+            outcome
+                .await
+                .map_err(|_| Error::Unknown { message: "the runtime is shutting down".to_owned() })??
+        } else {
+            let Some(Part { shard, transaction, places }) = parts.pop() else {
+                return Ok(Committed { succeeded: true, results: Vec::new() });
+            };
+            let step = pb::Step { stamp: None, idempotency, kind: Some(Kind::Execute(transaction)) };
+            let mut outcome =
+                self.step_once(shard, step, options, deadline).await?.outcome.unwrap_or_default();
+            outcome.results.truncate(places[usize::from(!outcome.succeeded)].len());
+            outcome
+        };
+        check_failure(outcome.failure())?;
+        Ok(Committed {
+            succeeded: outcome.succeeded,
+            results: outcome.results.into_iter().map(Item::of).collect(),
+        })
+    }
+
+    /// Splits a transaction by shard, in the order in which the parts are locked.
+    async fn split(&self, whole: pb::Transaction, deadline: Moment) -> Result<Vec<Part>, Error> {
+        let mut parts: BTreeMap<Option<ShardId>, Part> = BTreeMap::new();
+        for compare in whole.compares {
+            let shard = self.shard_of(&compare.key, deadline).await?;
+            parts.entry(shard).or_default().transaction.compares.push(compare);
+        }
+        for (branch, operations) in [whole.then, whole.otherwise].into_iter().enumerate() {
+            let mut attachments = BTreeSet::new();
+            for (place, operation) in operations.into_iter().enumerate() {
+                let shard = self.shard_of(&operation.key, deadline).await?;
+                attachments.extend((operation.lease != 0).then_some((operation.lease, shard)));
+                let part = parts.entry(shard).or_default();
+                part.places[branch].push(place);
+                part.branch(branch).push(operation);
+            }
+            for (lease, shard) in attachments {
+                let (action, shard) = (Action::Attach.into(), shard.unwrap_or_default().0);
+                let part = parts.entry(self.shard_of(&lease.to_be_bytes(), deadline).await?).or_default();
+                part.branch(branch).push(pb::Operation { action, lease, shard, ..Default::default() });
+            }
+        }
+        let mut parts: Vec<Part> = parts.into_iter().map(|(shard, part)| Part { shard, ..part }).collect();
+        // The primary needs a key: its lock is what keeps two attempts with one idempotency key apart.
+        parts.sort_by_key(|part| keys_of(&part.transaction).next().is_none());
+        Ok(parts)
+    }
+
+    /// Applies the primary's `decision` at the `others`. Once all have applied a commit, lets the primary forget it.
+    pub(super) async fn resolve(
+        &self,
+        id: pb::TransactionId,
+        decision: Decision,
+        primary: Option<ShardId>,
+        others: impl Iterator<Item = Option<ShardId>>,
+    ) -> Result<(), Error> {
+        let deadline = self.deadline(CallOptions::default());
+        let resolved =
+            join_all(others.map(|shard| self.step(shard, Kind::Resolve(decide(id, decision)), deadline)));
+        resolved.await.into_iter().try_for_each(|result| result.map(drop))?;
+        if decision != Decision::Abort {
+            self.step(primary, Kind::Forget(id), deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends a transaction whose coordinator has left `claim` behind at `shard`.
+    #[doc(hidden)]
+    pub async fn recover(&self, shard: Option<ShardId>, claim: pb::Claim) -> Result<(), Error> {
+        let (id, primary) = (claim.id.unwrap_or_default(), Some(ShardId(claim.primary)));
+        let deadline = self.deadline(CallOptions::default());
+        let decision =
+            self.step(primary, Kind::Decide(decide(id, Decision::Abort)), deadline).await?.decision();
+        if shard == primary {
+            self.resolve(id, decision, primary, claim.others.into_iter().map(|other| Some(ShardId(other))))
+                .await
+        } else {
+            self.step(shard, Kind::Resolve(decide(id, decision)), deadline).await.map(drop)
+        }
+    }
+}
+
+impl Part {
+    fn branch(&mut self, branch: usize) -> &mut Vec<pb::Operation> {
+        if branch == 0 { &mut self.transaction.then } else { &mut self.transaction.otherwise }
+    }
+
+    fn number(&self) -> u64 {
+        self.shard.unwrap_or_default().0
+    }
+}
+
+impl Coordinator {
+    async fn run(self, reply: oneshot::Sender<Result<pb::Outcome, Error>>) {
+        let (store, primary) = (&self.store, self.parts[0].shard);
+        let others = || self.parts[1..].iter().map(|part| part.shard);
+        let mut is_ordered = false;
+        loop {
+            let mut draw = store.0.client.context.draw_id();
+            let id = pb::TransactionId { high: draw.bits(), low: draw.bits() };
+            let (attempted, decision) = self.attempt(id, is_ordered).await;
+            let finish = async {
+                // Only the primary knows whether a decision whose reply was lost has taken effect.
+                let decision = match decision {
+                    Some(decision) => decision,
+                    None => {
+                        let deadline = store.deadline(CallOptions::default());
+                        store
+                            .step(primary, Kind::Decide(decide(id, Decision::Abort)), deadline)
+                            .await?
+                            .decision()
+                    }
+                };
+                store.resolve(id, decision, primary, others()).await
+            };
+            // If finishing fails, the leaders of the shards do it.
+            match attempted {
+                Attempted::Conflict => {
+                    let left = self.deadline.since(store.clock().now());
+                    if left.is_zero() {
+                        drop(reply.send(Err(locked())));
+                        return drop(finish.await);
+                    }
+                    store.clock().timeout(left, finish).await;
+                    is_ordered = true;
+                }
+                Attempted::Ended(outcome) => {
+                    drop(reply.send(outcome));
+                    return drop(finish.await);
+                }
+            }
+        }
+    }
+
+    /// Makes one attempt. Also returns the primary's decision, if it is known.
+    ///
+    /// An attempt that holds locks waits for further ones only if it takes them in the order of the shards, which rules out deadlocks.
+    async fn attempt(&self, id: pb::TransactionId, is_ordered: bool) -> (Attempted, Option<Decision>) {
+        let mut results = vec![self.prepare(id, 0, true).await];
+        let has_vote =
+            |result: &Result<pb::StepResult, Error>| result.as_ref().is_ok_and(|it| it.vote.is_some());
+        if !is_ordered && has_vote(&results[0]) {
+            results.extend(join_all((1..self.parts.len()).map(|nth| self.prepare(id, nth, false))).await);
+        }
+        while results.len() < self.parts.len() && results.iter().all(has_vote) {
+            results.push(self.prepare(id, results.len(), true).await);
+        }
+        let mut votes = Vec::new();
+        for result in results {
+            match result {
+                Ok(pb::StepResult { vote: Some(vote), .. }) => votes.push(vote),
+                Ok(pb::StepResult { outcome: Some(recorded), .. }) => {
+                    return (Attempted::Ended(Ok(recorded)), None);
+                }
+                Ok(_) => return (Attempted::Conflict, None),
+                // Whatever has happened to the prepare, this attempt never commits.
+                Err(Error::Unknown { message }) => {
+                    let message =
+                        format!("the transaction was aborted, because a shard did not answer ({message})");
+                    let error =
+                        Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message };
+                    return (Attempted::Ended(Err(error)), None);
+                }
+                Err(error) => return (Attempted::Ended(Err(error)), None),
+            }
+        }
+        let outcome = self.combine(votes);
+        let decision = match outcome.succeeded {
+            _ if outcome.failure() != Failure::None => Decision::Abort,
+            true => Decision::Then,
+            false => Decision::Otherwise,
+        };
+        let recorded = self.idempotency.as_ref().map(|_| outcome.clone());
+        let kind = Some(Kind::Decide(pb::Decide { outcome: recorded, ..decide(id, decision) }));
+        let step = pb::Step { stamp: None, idempotency: self.idempotency.clone(), kind };
+        match self.store.step_once(self.parts[0].shard, step, self.options, self.deadline).await {
+            Ok(result) if result.decision() == decision => (Attempted::Ended(Ok(outcome)), Some(decision)),
+            // A leader has lost its patience, and has aborted the attempt.
+            Ok(result) => (Attempted::Conflict, Some(result.decision())),
+            Err(error) => (Attempted::Ended(Err(error)), None),
+        }
+    }
+
+    /// Prepares one part. With `waits`, repeats that while its keys are locked, until the deadline.
+    async fn prepare(&self, id: pb::TransactionId, nth: usize, waits: bool) -> Result<pb::StepResult, Error> {
+        let (part, is_primary) = (&self.parts[nth], nth == 0);
+        let prepare = pb::Prepare {
+            id: Some(id),
+            part: Some(part.transaction.clone()),
+            primary: self.parts[0].number(),
+            others: self.parts[1..].iter().filter(|_| is_primary).map(Part::number).collect(),
+        };
+        let idempotency = self.idempotency.clone().filter(|_| is_primary);
+        let step = pb::Step { stamp: None, idempotency, kind: Some(Kind::Prepare(prepare)) };
+        let mut pause = Duration::ZERO;
+        loop {
+            let result = self.store.step_once(part.shard, step.clone(), self.options, self.deadline).await?;
+            if !waits || result.vote.is_some() || result.outcome.is_some() {
+                return Ok(result);
+            }
+            if !self.store.0.client.context.wait_for_lock(&mut pause, self.deadline).await {
+                return Err(locked());
+            }
+        }
+    }
+
+    /// Returns the outcome of the whole transaction.
+    fn combine(&self, votes: Vec<pb::Vote>) -> pb::Outcome {
+        let succeeded = votes.iter().all(|vote| vote.holds);
+        let failed =
+            |failure: Failure| pb::Outcome { succeeded, results: Vec::new(), failure: failure.into() };
+        let mut results = BTreeMap::new();
+        for (part, vote) in self.parts.iter().zip(votes) {
+            let branch = if succeeded { vote.then } else { vote.otherwise }.unwrap_or_default();
+            if branch.failure() != Failure::None {
+                return failed(branch.failure());
+            }
+            results.extend(part.places[usize::from(!succeeded)].iter().zip(branch.results));
+        }
+        if results.values().map(|item| item.value.len()).sum::<usize>() > RESULT_BYTES_MAX {
+            return failed(Failure::ResultsTooLarge);
+        }
+        pb::Outcome { succeeded, results: results.into_values().collect(), failure: Failure::None.into() }
+    }
+}
+
+fn decide(id: pb::TransactionId, decision: Decision) -> pb::Decide {
+    pb::Decide { id: Some(id), decision: decision.into(), outcome: None }
+}
+
+fn idempotency(key: Bytes, caller: &str, whole: &pb::Transaction) -> Result<pb::Idempotency, Error> {
+    txn::check_idempotency_key(&key).map_err(Error::invalid)?;
+    let hash = |bytes: &[u8]| Bytes::copy_from_slice(ETag::of(bytes).as_bytes());
+    let keys: BTreeSet<&[u8]> = keys_of(whole).collect();
+    let scope = hash(&keys.into_iter().map(hash).collect::<Vec<_>>().concat());
+    let fingerprint = hash(&whole.encode_to_vec());
+    Ok(pb::Idempotency { key, caller: caller.to_owned(), scope, fingerprint, ..Default::default() })
+}
+
+fn locked() -> Error {
+    let message = "a transaction has locked the key until the deadline; retry later".to_owned();
+    Error::NotExecuted { code: ErrorCode::KeyLocked, is_retryable: true, message }
+}
+
+/// Returns the error for a `failure`.
+pub(super) fn check_failure(failure: Failure) -> Result<(), Error> {
+    let (code, message) = match failure {
+        Failure::None => return Ok(()),
+        Failure::KeyTooLarge => {
+            (ErrorCode::KeyTooLarge, "a key exceeds the size limit (--key-bytes-max)".to_owned())
+        }
+        Failure::ValueTooLarge => {
+            (ErrorCode::ValueTooLarge, "a value would exceed the size limit (--value-bytes-max)".to_owned())
+        }
+        Failure::ResultsTooLarge => (
+            ErrorCode::ReplyTooLarge,
+            format!(
+                "the transaction reads more than {RESULT_BYTES_MAX} bytes; read large values separately, and compare their versions"
+            ),
+        ),
+        Failure::LeaseNotFound => {
+            (ErrorCode::LeaseNotFound, "the lease has ended or never existed; grant a new one".to_owned())
+        }
+        Failure::TooManyLeases => (
+            ErrorCode::TooManyLeases,
+            format!("the shard has reached its limit of {EXPIRING_MAX} leases and keys with a time to live"),
+        ),
+    };
+    Err(Error::permanent(code, message))
+}

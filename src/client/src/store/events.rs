@@ -1,0 +1,315 @@
+//! Prefix watches.
+//!
+//! Each shard keeps its latest events, and a watch is only a cursor into each of these queues. The watches of one client that
+//! have the same cursor in a shard share one long poll, whatever their prefixes. A slow watch falls behind and polls on its own,
+//! so it costs no memory and delays no other.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::str::FromStr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, Shared};
+use futures_util::stream::{self, BoxStream, FuturesUnordered, Stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+
+use super::feeds::{FEEDS_PER_LANE, POLL, SILENCE_MAX};
+use super::{CallOptions, Error, IntoBytes, Store};
+use crate::group::{Request, Router as _};
+use crate::{Client, ErrorCode, Outcome, unexpected};
+use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
+use eraft_machine::kv::change_hash;
+use eraft_proto::kv::{done, request};
+use eraft_proto::txn as pb;
+
+/// The number of shards on which a watch starts concurrently.
+const STARTS_MAX: usize = 16;
+
+/// A write to a watched key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Event {
+    /// The key.
+    pub key: Bytes,
+    /// The new value, or `None` if the key was deleted or has expired.
+    pub value: Option<Bytes>,
+    /// The [version](super::Item::version) of the write. A deletion has one too.
+    pub version: u64,
+}
+
+/// The next events of a prefix watch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Events {
+    /// The events, in order for each key. There may be none.
+    pub events: Vec<Event>,
+    /// The position after these events.
+    pub cursor: Cursor,
+}
+
+/// A position in the events of a prefix. It is valid at every node, and can be stored as text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cursor {
+    /// A hash of the prefix.
+    prefix: u32,
+    /// The number of the next event and the checksum of the earlier ones, for each shard.
+    shards: Vec<(u64, u32)>,
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.prefix)?;
+        self.shards.iter().try_for_each(|(number, checksum)| write!(f, "-{checksum:08x}{number:x}"))
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let shard = |part: &str| {
+            let (checksum, number) = part.split_at_checked(8)?;
+            Some((u64::from_str_radix(number, 16).ok()?, u32::from_str_radix(checksum, 16).ok()?))
+        };
+        let cursor = text.trim().split_once('-').and_then(|(prefix, shards)| {
+            let shards = shards.split('-').map(shard).collect::<Option<_>>()?;
+            Some(Self { prefix: u32::from_str_radix(prefix, 16).ok()?, shards })
+        });
+        let message = "invalid cursor: expected the unchanged cursor of an earlier watch";
+        cursor.ok_or_else(|| Error::permanent(ErrorCode::InvalidRequest, message))
+    }
+}
+
+/// A stream of the writes under a prefix. Created by [`Store::watch_prefix`]. Dropping the stream ends the watch.
+#[must_use = "streams do nothing unless polled"]
+pub struct PrefixWatch(BoxStream<'static, Result<Events, Error>>);
+
+impl PrefixWatch {
+    /// Waits for the next events. Returns `None` only after an error has been returned. Cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Events, Error>> {
+        self.0.next().await
+    }
+}
+
+impl Stream for PrefixWatch {
+    type Item = Result<Events, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
+impl fmt::Debug for PrefixWatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PrefixWatch").finish_non_exhaustive()
+    }
+}
+
+type SharedPoll = Shared<BoxFuture<'static, Result<Arc<pb::Events>, Error>>>;
+
+/// The long polls of one client.
+#[derive(Clone, Default)]
+pub(super) struct Polls(Arc<Mutex<PollsInFlight>>);
+
+#[derive(Default)]
+struct PollsInFlight {
+    polls: BTreeMap<(Option<ShardId>, (u64, u32)), SharedPoll>,
+    /// Long polls have their own connections, for the reasons given at [`FEEDS_PER_LANE`].
+    lanes: BTreeMap<u64, Arc<Client>>,
+}
+
+impl Polls {
+    /// Returns the next events of `shard` after the cursor `at`.
+    fn after(&self, client: &Client, shard: Option<ShardId>, at: (u64, u32)) -> SharedPoll {
+        let PollsInFlight { polls, lanes } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = || {
+            let lane = lanes.entry(shard.unwrap_or_default().0 / FEEDS_PER_LANE);
+            let (client, all) = (lane.or_insert_with(|| Arc::new(client.sibling())).clone(), self.clone());
+            // The poll is a task, so that its deadline does not depend on how fast a watch is consumed.
+            let task = eraft_env::spawn(async move {
+                let after = Some(pb::Cursor { number: at.0, checksum: at.1 });
+                let poll = pb::Poll { after, prefix: Bytes::new(), wait_ms: POLL.as_millis() as u64 };
+                let events =
+                    send(&client, shard, poll, client.context.clock().now().after(SILENCE_MAX)).await;
+                all.0.lock().unwrap_or_else(PoisonError::into_inner).polls.remove(&(shard, at));
+                events.map(Arc::new)
+            });
+            let stopped = |_| Err(Error::permanent(ErrorCode::Unavailable, "the runtime is shutting down"));
+            task.map(move |events| events.unwrap_or_else(stopped)).boxed().shared()
+        };
+        polls.entry((shard, at)).or_insert_with(start).clone()
+    }
+}
+
+async fn send(
+    client: &Client,
+    shard: Option<ShardId>,
+    poll: pb::Poll,
+    deadline: Moment,
+) -> Result<pb::Events, Error> {
+    let outcome =
+        client.send(&Request { shard, ..Request::new(request::Operation::Poll(poll)) }, deadline).await;
+    Error::of_read(outcome.and_then(|done| match done.result {
+        Some(done::Result::Events(events)) => Outcome::Ok(events),
+        other => unexpected(&other),
+    }))
+}
+
+fn position(events: &pb::Events) -> Result<(u64, u32), Error> {
+    events.next.map(|next| (next.number, next.checksum)).ok_or_else(gone)
+}
+
+fn gone() -> Error {
+    let message = "events after the cursor are gone, because the watch fell too far behind or the cluster was restored; \
+                   start a watch without a cursor, and read the keys again";
+    Error::permanent(ErrorCode::EventsGone, message)
+}
+
+impl Store {
+    /// Returns every write to a key that starts with `prefix`, once and in order for each key. The watch starts `after` a cursor
+    /// of an earlier watch of the same prefix, or else now. It continues across failovers and shard migrations.
+    ///
+    /// The first item has no events and shows that the watch has started. To build a copy of the keys, wait for that item, read
+    /// them with [`Self::scan_items`], and skip events that are not newer than the copy. Further items without events
+    /// only advance the cursor.
+    ///
+    /// The stream ends after an error. [`ErrorCode::EventsGone`] means that events were lost. After a
+    /// [retryable](Error::is_retryable) error, which an outage causes within 20 seconds, continue from the last cursor.
+    ///
+    /// ```no_run
+    /// # async fn example(store: eraft_client::Store) -> Result<(), eraft_client::Error> {
+    /// let mut services = store.watch_prefix("services/", None);
+    /// while let Some(batch) = services.next().await {
+    ///     for event in batch?.events {
+    ///         println!("{:?} is now {:?}", event.key, event.value);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn watch_prefix(&self, prefix: impl IntoBytes, after: Option<Cursor>) -> PrefixWatch {
+        let (store, prefix) = (self.clone(), prefix.into_bytes());
+        PrefixWatch(Box::pin(async_stream::try_stream! {
+            let shards = store.shards().await?;
+            let mut cursor = Box::pin(store.start_watch(&prefix, &shards, after)).await?;
+            let poll = |nth: usize, at| store.0.polls.after(&store.0.client, shards[nth], at).map(move |events| (nth, events));
+            let mut polls: FuturesUnordered<_> = cursor.shards.iter().enumerate().map(|(nth, at)| poll(nth, *at)).collect();
+            yield Events { events: Vec::new(), cursor: cursor.clone() };
+            let (mut reported, mut has_advanced) = (store.clock().now(), false);
+            while let Some((nth, polled)) = polls.next().await {
+                let polled = polled?;
+                let at = position(&polled)?;
+                has_advanced |= std::mem::replace(&mut cursor.shards[nth], at) != at;
+                polls.push(poll(nth, at));
+                let wanted = polled.events.iter().filter(|event| event.key.starts_with(&prefix));
+                let events: Vec<Event> =
+                    wanted.map(|it| Event { key: it.key.clone(), value: it.value.clone(), version: it.version }).collect();
+                let now = store.clock().now();
+                if !events.is_empty() || (has_advanced && now.since(reported) >= PROGRESS_INTERVAL) {
+                    (reported, has_advanced) = (now, false);
+                    yield Events { events, cursor: cursor.clone() };
+                }
+            }
+        }))
+    }
+
+    /// One long poll of a prefix watch, for callers that keep only the cursor. Returns once there are events, or after `wait`.
+    /// Without a cursor, returns the current one.
+    #[doc(hidden)]
+    pub async fn poll_prefix(
+        &self,
+        prefix: Bytes,
+        after: Option<Cursor>,
+        wait: Duration,
+    ) -> Result<Events, Error> {
+        let (clock, is_start, shards) = (self.clock(), after.is_none(), self.shards().await?);
+        let (mut cursor, mut events) =
+            (Box::pin(self.start_watch(&prefix, &shards, after)).await?, Vec::new());
+        if is_start {
+            return Ok(Events { events, cursor });
+        }
+        let poll = |nth: usize, at| {
+            self.0.polls.after(&self.0.client, shards[nth], at).map(move |events| (nth, events))
+        };
+        let mut polls: FuturesUnordered<_> =
+            cursor.shards.iter().enumerate().map(|(nth, at)| poll(nth, *at)).collect();
+        let (start, mut bytes) = (clock.now(), 0);
+        while bytes < POLLED_BYTES_ENOUGH {
+            let until = start.after(if events.is_empty() { wait.max(GATHER) } else { GATHER });
+            let Some(Some((nth, polled))) = clock.within(until.since(clock.now()), polls.next()).await else {
+                break;
+            };
+            let polled = polled?;
+            cursor.shards[nth] = position(&polled)?;
+            polls.push(poll(nth, cursor.shards[nth]));
+            for it in polled.events.iter().filter(|event| event.key.starts_with(&prefix)) {
+                bytes += size_of::<Event>() + it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
+                events.push(Event { key: it.key.clone(), value: it.value.clone(), version: it.version });
+            }
+        }
+        Ok(Events { events, cursor })
+    }
+
+    /// Checks the cursor from which a watch continues, or returns the current one.
+    async fn start_watch(
+        &self,
+        prefix: &Bytes,
+        shards: &[Option<ShardId>],
+        after: Option<Cursor>,
+    ) -> Result<Cursor, Error> {
+        let hash = change_hash(prefix) as u32;
+        match after {
+            Some(cursor) if cursor.prefix != hash => {
+                let message =
+                    "the cursor belongs to a watch of another prefix; pass the same prefix as before";
+                Err(Error::permanent(ErrorCode::InvalidRequest, message))
+            }
+            Some(cursor) if cursor.shards.len() != shards.len() => Err(gone()),
+            Some(cursor) => Ok(cursor),
+            None => {
+                let (client, deadline) = (&*self.0.client, self.deadline(CallOptions::default()));
+                let poll = || pb::Poll { after: None, prefix: prefix.clone(), wait_ms: 0 };
+                let starts: Vec<_> =
+                    shards.iter().map(|shard| send(client, *shard, poll(), deadline)).collect();
+                let started: Vec<pb::Events> =
+                    stream::iter(starts).buffered(STARTS_MAX).try_collect().await?;
+                Ok(Cursor { prefix: hash, shards: started.iter().map(position).collect::<Result<_, _>>()? })
+            }
+        }
+    }
+}
+
+/// The shortest duration of [`Store::poll_prefix`]. If it returned with the first reply, a busy shard nearby would always win,
+/// and the cursor of a distant one would fall behind until its events are gone.
+const GATHER: Duration = Duration::from_millis(25);
+
+/// [`Store::poll_prefix`] accepts no further reply once its events have this size.
+const POLLED_BYTES_ENOUGH: usize = 2 << 20;
+
+/// The shortest time between two items that only advance the cursor.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn cursor_parses_its_own_text(prefix: u32, shards in proptest::collection::vec(any::<(u64, u32)>(), 1..5)) {
+            let cursor = Cursor { prefix, shards };
+            prop_assert_eq!(cursor.to_string().parse(), Ok(cursor));
+        }
+
+        #[test]
+        fn cursor_parser_never_panics(text in "[0-9a-gé+-]{0,30}") {
+            prop_assert!(text.parse::<Cursor>().is_err() || text.contains('-'));
+        }
+    }
+}

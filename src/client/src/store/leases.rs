@@ -1,0 +1,177 @@
+//! Leases, which delete their keys unless a client keeps renewing them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::num::NonZeroU64;
+use std::str::FromStr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::commit::check_failure;
+use super::transaction::ttl_ms;
+use super::{CallOptions, Error, Store};
+use crate::ErrorCode;
+use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
+use eraft_machine::txn::check_ttl;
+use eraft_proto::txn::{self as pb, step::Kind};
+
+/// Identifies a lease. It is displayed and parsed as hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LeaseId(NonZeroU64);
+
+impl LeaseId {
+    pub(super) fn new(id: u64) -> Option<Self> {
+        NonZeroU64::new(id).map(Self)
+    }
+
+    pub(super) fn get(self) -> u64 {
+        self.0.get()
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for LeaseId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        u64::from_str_radix(text, 16).ok().and_then(Self::new).ok_or_else(|| {
+            let message = "invalid lease ID: expected the 16 hexadecimal digits that the grant returned";
+            Error::permanent(ErrorCode::InvalidRequest, message)
+        })
+    }
+}
+
+impl Store {
+    /// Creates a lease. It ends, and its keys are deleted, once it has not been renewed for `ttl`. That never happens earlier, but
+    /// failovers can delay it. Attach keys with [`Op::put_with_lease`](super::Op::put_with_lease).
+    pub async fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
+        self.grant_with(ttl, CallOptions::default()).await
+    }
+
+    /// Restarts the lease's time to live, and returns it. Fails with [`ErrorCode::LeaseNotFound`] if the lease has ended.
+    pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {
+        self.renew_with(lease, CallOptions::default()).await
+    }
+
+    /// Ends the lease and deletes its keys. Succeeds also if the lease has already ended, so it is safe to repeat.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        self.revoke_with(lease, CallOptions::default()).await
+    }
+
+    /// Renews the lease three times per time to live, for as long as this future is polled. Completes once the lease has ended, or
+    /// shortly before it could end because no renewal has been acknowledged.
+    pub async fn keep_alive(&self, lease: LeaseId) -> Error {
+        let sent = self.clock().now();
+        match self.renew(lease).await {
+            Ok(ttl) => self.keep_alive_from(lease, ttl, sent).await,
+            Err(error) => error,
+        }
+    }
+
+    /// Like [`Self::keep_alive`], after a grant or renewal that was `sent` at the given time.
+    pub(super) async fn keep_alive_from(&self, lease: LeaseId, ttl: Duration, mut sent: Moment) -> Error {
+        let clock = self.clock();
+        // A tenth of the time is a margin for clock drift, and for the caller to stop its work.
+        let trusted = ttl - ttl / 10;
+        loop {
+            clock.sleep_until(sent.after(ttl / 3)).await;
+            let (now, until) = (clock.now(), sent.after(trusted));
+            let options = CallOptions { timeout: Some(until.since(now)), parent: None };
+            match self.renew_with(lease, options).await {
+                Ok(_) => sent = now,
+                Err(error) if error.code() == ErrorCode::LeaseNotFound => return error,
+                Err(_) if clock.now() < until => clock.sleep((ttl / 30).min(until.since(clock.now()))).await,
+                Err(error) => {
+                    let message = format!(
+                        "lease {lease} may end, because it was not renewed in time ({})",
+                        error.message()
+                    );
+                    return Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message };
+                }
+            }
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Store {
+    pub async fn grant_with(&self, ttl: Duration, options: CallOptions) -> Result<LeaseId, Error> {
+        let (ttl_ms, deadline) = (ttl_ms(ttl), self.deadline(options));
+        check_ttl(ttl_ms).map_err(Error::invalid)?;
+        let id = LeaseId(NonZeroU64::new(self.0.client.context.draw_id().bits()).unwrap_or(NonZeroU64::MAX));
+        let step =
+            pb::Step { kind: Some(Kind::Grant(pb::Grant { lease: id.get(), ttl_ms })), ..Default::default() };
+        let result = self.step_once(self.home_of(id, deadline).await?, step, options, deadline).await?;
+        check_failure(result.outcome.unwrap_or_default().failure()).map(|()| id)
+    }
+
+    pub async fn renew_with(&self, lease: LeaseId, options: CallOptions) -> Result<Duration, Error> {
+        let deadline = self.deadline(options);
+        let result =
+            self.step(self.home_of(lease, deadline).await?, Kind::Renew(lease.get()), deadline).await?;
+        result.leases.first().map(|renewed| Duration::from_millis(renewed.ttl_ms)).ok_or_else(|| {
+            Error::permanent(
+                ErrorCode::LeaseNotFound,
+                format!("lease {lease} has ended or never existed; grant a new one"),
+            )
+        })
+    }
+
+    pub async fn revoke_with(&self, lease: LeaseId, options: CallOptions) -> Result<(), Error> {
+        let deadline = self.deadline(options);
+        let home = self.home_of(lease, deadline).await?;
+        let revoked = async {
+            let ended = self.step(home, Kind::Revoke(lease.get()), deadline).await?.leases;
+            self.release(home, ended, deadline).await
+        };
+        revoked.await.map_err(|error| match error.is_retryable() {
+            true => Error::Unknown { message: format!("{}; repeat the revocation", error.message()) },
+            false => error,
+        })
+    }
+
+    /// Deletes the keys of leases that have `ended` at the shard `home`, and then the leases themselves.
+    pub async fn release(
+        &self,
+        home: Option<ShardId>,
+        ended: Vec<pb::Lease>,
+        deadline: Moment,
+    ) -> Result<(), Error> {
+        let mut by_shard: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        for lease in &ended {
+            lease.shards.iter().for_each(|shard| by_shard.entry(*shard).or_default().push(lease.id));
+        }
+        let release = async |(shard, leases): (u64, Vec<u64>)| {
+            let (kind, mut pause) = (Kind::Release(pb::Leases { leases }), Duration::ZERO);
+            loop {
+                match self.step(home.map(|_| ShardId(shard)), kind.clone(), deadline).await {
+                    Ok(result) if !result.has_more => return Ok(()),
+                    Ok(_) => drop(self.0.client.context.wait_for_lock(&mut pause, deadline).await),
+                    Err(error) => return Err((shard, error)),
+                }
+            }
+        };
+        let released = join_all(by_shard.into_iter().map(release)).await;
+        let failed: BTreeMap<u64, Error> = released.into_iter().filter_map(Result::err).collect();
+        let is_released = |lease: &&pb::Lease| !lease.shards.iter().any(|shard| failed.contains_key(shard));
+        let leases: Vec<u64> = ended.iter().filter(is_released).map(|lease| lease.id).collect();
+        if !leases.is_empty() {
+            // The keys are gone, and the leader removes the leases if this fails.
+            let _ = self
+                .step(home, Kind::Remove(pb::Leases { leases }), self.0.client.context.deadline_within(500))
+                .await;
+        }
+        failed.into_values().next().map_or(Ok(()), Err)
+    }
+
+    async fn home_of(&self, lease: LeaseId, deadline: Moment) -> Result<Option<ShardId>, Error> {
+        self.shard_of(&lease.get().to_be_bytes(), deadline).await
+    }
+}

@@ -1,0 +1,215 @@
+//! The changes that one entry makes to a shard's keys and to their records.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use prost::Message;
+
+use crate::kv::{KvLimits, USER_PREFIX, change_hash};
+use crate::session::damaged;
+use crate::view::{Batch, View, ViewError};
+use eraft_base::mutants::{Mutants, mutate};
+use eraft_proto::txn::{self as pb, KeyRecord};
+
+/// The key of a shard's [`pb::State`].
+pub const STATE_KEY: &[u8] = b"tz";
+const PENDING_KEY: &[u8] = b"tx";
+const RECORD_PREFIX: &[u8] = b"tm";
+const MEMBER_PREFIX: &[u8] = b"to";
+
+/// The highest version that a clock or a restore can ask for. It leaves space for counting below 2^53, the limit of JSON numbers.
+const VERSION_JUMP_MAX: u64 = 1 << 52;
+
+/// What an entry depends on, besides the state and its command.
+#[derive(Clone, Copy)]
+pub(crate) struct Context {
+    pub limits: KvLimits,
+    pub mutants: Mutants,
+    pub term: u64,
+    /// The config that brought the shard to this group; 0 in an unsharded group.
+    pub data_epoch: u64,
+    /// The log time.
+    pub time_ms: u64,
+}
+
+/// A shard while one entry is applied.
+pub(crate) struct Edit<'a> {
+    pub(super) view: &'a dyn View,
+    pub(super) context: Context,
+    pub(super) state: pb::State,
+    pub(super) pending: pb::Pending,
+    pub(super) is_pending_changed: bool,
+    writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+}
+
+pub(super) fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
+    decode(key, view.peek(key)?)
+}
+
+fn decode<M: Message + Default>(key: &[u8], record: Option<Cow<'_, [u8]>>) -> Result<Option<M>, ViewError> {
+    record.map(|bytes| M::decode(&*bytes).map_err(|error| damaged(key, &error.to_string()))).transpose()
+}
+
+/// Reads the state of the shard in `view`, if it has one.
+pub fn load_state(view: &dyn View) -> Result<Option<pb::State>, ViewError> {
+    load(view, STATE_KEY)
+}
+
+/// Reads the transactions that are pending at the shard in `view`.
+pub fn load_pending(view: &dyn View) -> Result<pb::Pending, ViewError> {
+    Ok(load(view, PENDING_KEY)?.unwrap_or_default())
+}
+
+pub(super) fn record_key(key: &[u8]) -> Vec<u8> {
+    [RECORD_PREFIX, key].concat()
+}
+
+pub(super) fn member_key(lease: u64, key: &[u8]) -> Vec<u8> {
+    [MEMBER_PREFIX, &lease.to_be_bytes(), key].concat()
+}
+
+/// Returns the record of a key that exists, given the `stored` one.
+pub(super) fn record_or_first(stored: Option<KeyRecord>, state: &pb::State) -> KeyRecord {
+    let first =
+        KeyRecord { version: state.first_version, created: state.first_version, ..KeyRecord::default() };
+    stored.filter(|record| record.version >= state.first_version).unwrap_or(first)
+}
+
+/// Returns the state of a key as clients see it, without its value.
+pub(super) fn item(record: &KeyRecord, state: &pb::State) -> pb::Item {
+    let ttl_ms =
+        if record.deadline_ms == 0 { 0 } else { record.deadline_ms.saturating_sub(state.clock_ms).max(1) };
+    pb::Item {
+        version: record.version,
+        created: record.created,
+        lease: record.lease,
+        ttl_ms,
+        ..Default::default()
+    }
+}
+
+impl<'a> Edit<'a> {
+    pub fn new(view: &'a dyn View, context: Context) -> Result<Self, ViewError> {
+        let state = load_state(view)?.unwrap_or_default();
+        let pending = if state.prepares == 0 && state.version != 0 {
+            pb::Pending::default()
+        } else {
+            load_pending(view)?
+        };
+        Ok(Self { view, context, state, pending, is_pending_changed: false, writes: BTreeMap::new() })
+    }
+
+    /// Adds all changes to `batch`, with each key once. Returns whether the shard keeps versions.
+    pub fn finish(mut self, batch: &mut Batch) -> bool {
+        let stored = |record: Vec<u8>| Some(record).filter(|record| !record.is_empty());
+        if self.is_pending_changed {
+            self.writes.insert(PENDING_KEY.to_vec(), stored(self.pending.encode_to_vec()));
+        }
+        batch.writes.extend(self.writes);
+        batch.writes.push((STATE_KEY.to_vec(), stored(self.state.encode_to_vec())));
+        self.state.first_version != 0
+    }
+
+    pub(super) fn peek(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, ViewError> {
+        match self.writes.get(key) {
+            Some(written) => Ok(written.as_deref().map(Cow::Borrowed)),
+            None => self.view.peek(key),
+        }
+    }
+
+    pub(super) fn load<M: Message + Default>(&self, key: &[u8]) -> Result<Option<M>, ViewError> {
+        decode(key, self.peek(key)?)
+    }
+
+    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.writes.insert(key, Some(value));
+    }
+
+    pub(super) fn delete(&mut self, key: Vec<u8>) {
+        self.writes.insert(key, None);
+    }
+
+    /// Whether a prepared transaction has locked one of `keys`.
+    pub fn is_locked<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        let claims = &self.pending.claims;
+        let is_claimed =
+            |hash| claims.iter().any(|claim| claim.written.contains(&hash) || claim.read.contains(&hash));
+        !claims.is_empty() && keys.any(|key| is_claimed(change_hash(key)))
+    }
+
+    pub(super) fn start_versions(&mut self) {
+        if self.state.first_version == 0 {
+            self.state.first_version = self.next_version();
+            self.start_events();
+        }
+    }
+
+    /// Returns a version above all earlier ones.
+    pub(super) fn next_version(&mut self) -> u64 {
+        self.lift_versions(self.context.time_ms.saturating_mul(1_000));
+        self.state.version += 1;
+        self.state.version
+    }
+
+    pub(super) fn lift_versions(&mut self, version: u64) {
+        mutate!(self.context.mutants, (), VersionRewinds => return);
+        self.state.version = self.state.version.max(version.min(VERSION_JUMP_MAX));
+    }
+
+    /// Returns the value and the record of a user's key.
+    pub(super) fn read(&self, key: &[u8]) -> Result<Option<Stored<'_>>, ViewError> {
+        let Some(value) = self.peek(&[USER_PREFIX, key].concat())? else { return Ok(None) };
+        Ok(Some(Stored { value, record: record_or_first(self.load(&record_key(key))?, &self.state) }))
+    }
+
+    /// Replaces or deletes a user's key whose record is `old`, and updates everything that refers to it.
+    pub(super) fn write(
+        &mut self,
+        key: &[u8],
+        old: Option<KeyRecord>,
+        new: Option<(Vec<u8>, KeyRecord)>,
+        version: u64,
+    ) -> Result<(), ViewError> {
+        if old.is_none() && new.is_none() {
+            return Ok(());
+        }
+        let (value, record) = new.unzip();
+        let (old, mut record) = (old.unwrap_or_default(), record.unwrap_or_default());
+        if old.lease != record.lease {
+            if old.lease != 0 {
+                mutate!(self.context.mutants, self.delete(member_key(old.lease, key)),
+                    LeaseDeletesNewOwner if value.is_some() => ());
+                self.state.leased_keys = self.state.leased_keys.saturating_sub(1);
+            }
+            if record.lease != 0 {
+                self.put(member_key(record.lease, key), Vec::new());
+                self.state.leased_keys += 1;
+            }
+        }
+        record.queued_ms = self.reschedule_key(key, &old, record.deadline_ms);
+        self.add_event(key, value.as_deref(), version)?;
+        self.writes.insert(record_key(key), value.is_some().then(|| record.encode_to_vec()));
+        self.writes.insert([USER_PREFIX, key].concat(), value);
+        Ok(())
+    }
+
+    /// Gives versions to the `writes` of a plain mutation. A key keeps its lease and its time to live only after an append.
+    pub fn adopt(&mut self, writes: Batch, is_append: bool) -> Result<(), ViewError> {
+        self.start_versions();
+        let version = self.next_version();
+        for (key, value) in writes.writes {
+            let key = &key[USER_PREFIX.len()..];
+            let old = self.read(key)?.map(|stored| stored.record);
+            let kept = old.filter(|_| is_append).unwrap_or_default();
+            let record = KeyRecord { version, created: old.map_or(version, |old| old.created), ..kept };
+            self.write(key, old, value.map(|value| (value, record)), version)?;
+        }
+        Ok(())
+    }
+}
+
+/// A user's key that exists.
+pub(super) struct Stored<'a> {
+    pub value: Cow<'a, [u8]>,
+    pub record: KeyRecord,
+}

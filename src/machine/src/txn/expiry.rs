@@ -1,0 +1,239 @@
+//! Leases, and the queue through which leases and keys expire.
+//!
+//! Invariants:
+//! - Every lease and every key with a deadline has exactly one entry in the queue. Unless the entry waits for a lock, it is not
+//!   later than the deadline.
+//! - Something expires only once the lease clock is past its deadline. Stamps are rounded down, so reaching it is not enough.
+//! - A lease does not end while a prepared transaction may attach a key to it, and is removed only after all its keys.
+
+use prost::Message as _;
+
+use super::edit::{Edit, member_key, record_key};
+use super::{EXPIRED_MAX, EXPIRING_MAX};
+use crate::view::{KeyRange, PageLimit, ViewError, collect};
+use eraft_base::mutants::mutate;
+use eraft_proto::txn::{self as pb, Failure, KeyRecord};
+
+/// The longest time between two ticks. A failover forgets the time since the last one.
+const TICK_MS: u64 = 500;
+
+/// The delay for a key or lease that is due but locked.
+const LOCKED_MS: u64 = 20;
+
+/// The time after which the cleanup of an ended lease is repeated.
+const CLEANUP_MS: u64 = 1_000;
+
+/// The work of one entry. The bytes also limit the values that it deletes.
+const BUDGET: PageLimit = PageLimit { pairs_max: EXPIRED_MAX, bytes_max: 4 << 20 };
+
+const KEY: u8 = b'k';
+const LEASE: u8 = b'l';
+
+fn queue_start(time_ms: u64) -> Vec<u8> {
+    [b"td", &time_ms.to_be_bytes()[..]].concat()
+}
+
+fn queue_key(time_ms: u64, kind: u8, name: &[u8]) -> Vec<u8> {
+    [b"td", &time_ms.to_be_bytes()[..], &[kind], name].concat()
+}
+
+/// The inverse of [`queue_key`].
+fn queued(key: &[u8]) -> Option<(u64, u8, &[u8])> {
+    let (time_ms, rest) = key.get(2..)?.split_first_chunk()?;
+    let (kind, name) = rest.split_first()?;
+    Some((u64::from_be_bytes(*time_ms), *kind, name))
+}
+
+fn lease_key(id: u64) -> Vec<u8> {
+    [b"tl", &id.to_be_bytes()[..]].concat()
+}
+
+impl Edit<'_> {
+    /// Moves an entry of the queue. The time 0 stands for no entry.
+    fn requeue(&mut self, kind: u8, name: &[u8], from_ms: u64, to_ms: u64) {
+        if from_ms != 0 {
+            self.delete(queue_key(from_ms, kind, name));
+        }
+        if to_ms != 0 {
+            self.put(queue_key(to_ms, kind, name), Vec::new());
+            self.state.due_ms = self.state.due_ms.min(to_ms);
+        }
+    }
+
+    /// Updates the queue for a key whose deadline becomes `deadline_ms`. Returns the time of its entry.
+    pub(super) fn reschedule_key(&mut self, key: &[u8], old: &KeyRecord, deadline_ms: u64) -> u64 {
+        let expiring = self.state.expiring_keys + u64::from(deadline_ms != 0);
+        self.state.expiring_keys = expiring.saturating_sub(u64::from(old.deadline_ms != 0));
+        if deadline_ms == old.deadline_ms || (1..=deadline_ms).contains(&old.queued_ms) {
+            return old.queued_ms;
+        }
+        self.requeue(KEY, key, old.queued_ms, deadline_ms);
+        deadline_ms
+    }
+
+    /// Stores `lease` with its entry at `queued_ms`, or removes it if that is 0.
+    fn save_lease(&mut self, lease: &mut pb::Lease, queued_ms: u64) {
+        if queued_ms != lease.queued_ms {
+            self.requeue(
+                LEASE,
+                &lease.id.to_be_bytes(),
+                std::mem::replace(&mut lease.queued_ms, queued_ms),
+                queued_ms,
+            );
+        }
+        if queued_ms == 0 {
+            self.delete(lease_key(lease.id));
+            self.state.leases = self.state.leases.saturating_sub(1);
+        } else {
+            self.put(lease_key(lease.id), lease.encode_to_vec());
+        }
+    }
+
+    fn lease(&self, id: u64) -> Result<Option<pb::Lease>, ViewError> {
+        self.load(&lease_key(id))
+    }
+
+    /// Returns the lease unless it has ended or is due. Otherwise a stream of attachments could keep it from ending.
+    pub(super) fn live_lease(&self, id: u64) -> Result<Option<pb::Lease>, ViewError> {
+        Ok(self.lease(id)?.filter(|lease| !lease.has_ended && lease.deadline_ms >= self.state.clock_ms))
+    }
+
+    pub(super) fn grant(
+        &mut self,
+        pb::Grant { lease: id, ttl_ms }: pb::Grant,
+    ) -> Result<pb::StepResult, ViewError> {
+        let mut result = pb::StepResult::default();
+        let failure = if self.state.leases + self.state.expiring_keys >= EXPIRING_MAX {
+            Failure::TooManyLeases
+        } else if id == 0 || self.lease(id)?.is_some() {
+            Failure::LeaseNotFound
+        } else {
+            let deadline_ms = self.state.clock_ms + ttl_ms;
+            let mut lease = pb::Lease { id, ttl_ms, deadline_ms, ..Default::default() };
+            self.state.leases += 1;
+            self.save_lease(&mut lease, deadline_ms);
+            result.leases.push(lease);
+            return Ok(result);
+        };
+        result.outcome = Some(pb::Outcome { failure: failure.into(), ..Default::default() });
+        Ok(result)
+    }
+
+    pub(super) fn renew(&mut self, id: u64) -> Result<Option<pb::Lease>, ViewError> {
+        let Some(mut lease) = self.live_lease(id)? else { return Ok(None) };
+        lease.deadline_ms = self.state.clock_ms + lease.ttl_ms;
+        self.put(lease_key(id), lease.encode_to_vec());
+        Ok(Some(lease))
+    }
+
+    pub(super) fn attach(&mut self, id: u64, shard: u64) -> Result<(), ViewError> {
+        if let Some(mut lease) = self.lease(id)?.filter(|lease| !lease.shards.contains(&shard)) {
+            lease.shards.push(shard);
+            self.put(lease_key(id), lease.encode_to_vec());
+        }
+        Ok(())
+    }
+
+    /// Ends a lease. Returns it if its keys still have to be released.
+    pub(super) fn revoke(&mut self, id: u64) -> Result<Option<pb::Lease>, ViewError> {
+        let Some(mut lease) = self.lease(id)? else { return Ok(None) };
+        let has_keys = !lease.shards.is_empty();
+        lease.has_ended = true;
+        self.save_lease(&mut lease, if has_keys { self.state.clock_ms + CLEANUP_MS } else { 0 });
+        Ok(has_keys.then_some(lease))
+    }
+
+    /// Deletes keys of the ended `leases`. Returns whether any are left, or may still be attached.
+    pub(super) fn release(&mut self, leases: &[u64]) -> Result<bool, ViewError> {
+        let (mut pairs, mut bytes, mut has_more, version) = (0, 0, false, self.next_version());
+        for lease in leases {
+            has_more |=
+                mutate!(self.context.mutants, self.is_attaching(*lease), LeaseCleanupMissesKey => false);
+            let prefix = member_key(*lease, b"");
+            let (members, is_all) = collect(self.view, KeyRange::prefix(&prefix), BUDGET)?;
+            has_more |= !is_all;
+            for (member, _) in members {
+                let key = &member[prefix.len()..];
+                if !BUDGET.has_room(pairs, bytes) {
+                    return Ok(true);
+                } else if self.is_locked([key].into_iter()) {
+                    has_more = true;
+                    continue;
+                }
+                let (size, old) = self.read(key)?.map(|stored| (stored.value.len(), stored.record)).unzip();
+                (pairs, bytes) = (pairs + 1, bytes + size.unwrap_or_default());
+                let is_member = |old: &KeyRecord| mutate!(self.context.mutants, old.lease == *lease, LeaseDeletesNewOwner => true);
+                let old = old.filter(is_member);
+                self.write(key, old, None, version)?;
+                self.delete(member);
+            }
+        }
+        Ok(has_more)
+    }
+
+    pub(super) fn remove(&mut self, leases: &[u64]) -> Result<(), ViewError> {
+        for id in leases {
+            if let Some(mut lease) = self.lease(*id)?.filter(|lease| lease.has_ended) {
+                self.save_lease(&mut lease, 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the entries of the queue that are due.
+    pub(super) fn expire(&mut self) -> Result<pb::StepResult, ViewError> {
+        let (now_ms, version) = (self.state.clock_ms, self.next_version());
+        // The start skips the tombstones of earlier entries, and the end those of later ones.
+        let range =
+            KeyRange { start: queue_start(self.state.due_ms), end: Some(queue_start(now_ms + TICK_MS)) };
+        let (entries, is_all) = collect(self.view, range, BUDGET)?;
+        let last = entries.last().filter(|_| !is_all).and_then(|(key, _)| queued(key));
+        self.state.due_ms = last.map_or(now_ms + TICK_MS, |(time_ms, ..)| time_ms);
+        let (mut result, mut bytes) = (pb::StepResult::default(), 0);
+        for (time_ms, kind, name) in entries.iter().filter_map(|(key, _)| queued(key)) {
+            if time_ms >= now_ms || bytes >= BUDGET.bytes_max {
+                self.state.due_ms = self.state.due_ms.min(time_ms);
+                break;
+            }
+            self.delete(queue_key(time_ms, kind, name));
+            match name.try_into() {
+                Ok(id) if kind == LEASE => result.leases.extend(self.expire_lease(u64::from_be_bytes(id))?),
+                _ => bytes += self.expire_key(name, time_ms, version)?,
+            }
+        }
+        result.has_more = self.state.due_ms < now_ms;
+        Ok(result)
+    }
+
+    /// Deletes a key, or queues it again. Returns the size of its value.
+    fn expire_key(&mut self, key: &[u8], queued_ms: u64, version: u64) -> Result<usize, ViewError> {
+        let stored = self.read(key)?.filter(|stored| stored.record.queued_ms == queued_ms);
+        let Some((size, record)) = stored.map(|stored| (stored.value.len(), stored.record)) else {
+            return Ok(0);
+        };
+        match self.postponed(record.deadline_ms, self.is_locked([key].into_iter())) {
+            Some(queued_ms) => {
+                self.requeue(KEY, key, 0, queued_ms);
+                self.put(record_key(key), KeyRecord { queued_ms, ..record }.encode_to_vec());
+            }
+            None => self.write(key, Some(record), None, version)?,
+        }
+        Ok(size)
+    }
+
+    /// Ends a lease, or queues it again. Returns it if its keys have to be released.
+    fn expire_lease(&mut self, id: u64) -> Result<Option<pb::Lease>, ViewError> {
+        let Some(mut lease) = self.lease(id)? else { return Ok(None) };
+        match self.postponed(lease.deadline_ms, self.is_attaching(id)).filter(|_| !lease.has_ended) {
+            Some(queued_ms) => self.save_lease(&mut lease, queued_ms),
+            None => return self.revoke(id),
+        }
+        Ok(None)
+    }
+
+    /// Returns when to look again at something that must not expire now.
+    fn postponed(&self, deadline_ms: u64, is_locked: bool) -> Option<u64> {
+        let now_ms = self.state.clock_ms;
+        if deadline_ms >= now_ms { Some(deadline_ms) } else { is_locked.then_some(now_ms + LOCKED_MS) }
+    }
+}

@@ -1,0 +1,283 @@
+//! Versions, transactions, leases and events within one shard. `docs/internals/DESIGN_TRANSACTIONS.md` explains the protocols,
+//! and `proto/txn.proto` the messages.
+//!
+//! | Key | Value |
+//! |---|---|
+//! | `td` time, then `k` user key or `l` lease | empty: an entry of the expiry queue |
+//! | `te` slot | [`pb::Event`] |
+//! | `tl` lease | [`pb::Lease`] |
+//! | `tm` user key | [`pb::KeyRecord`] |
+//! | `to` lease, user key | empty: the key belongs to the lease |
+//! | `tp` slot | [`pb::Prepared`] |
+//! | `tx` | [`pb::Pending`] |
+//! | `tz` | [`pb::State`] |
+//!
+//! Numbers are big endian. A shard whose source lost its data during a migration keeps only some of these records, so a missing
+//! record is never an error. The state sorts last, and is then missing too, which invalidates the key records.
+
+mod clock;
+mod commit;
+mod edit;
+mod evaluate;
+mod events;
+mod expiry;
+mod read;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+
+use crate::kv::VALUE_BYTES_CEILING;
+use crate::session::Reply;
+use crate::view::ViewError;
+use eraft_base::errors::ErrorCode;
+use eraft_proto::kv::RefusedReason;
+use eraft_proto::txn::{self as pb, Action, step::Kind};
+
+pub use clock::needs_tick;
+pub(crate) use edit::{Context, Edit};
+pub use edit::{STATE_KEY, load_pending, load_state};
+pub use events::{covers, events_after};
+pub use read::{Expiring, activity, describe, unlocked};
+
+/// The maximum number of different keys in a transaction.
+pub const KEYS_MAX: usize = 64;
+
+/// The maximum number of comparisons in a transaction, and of operations in each branch.
+pub const OPERATIONS_MAX: usize = 128;
+
+/// The maximum encoded size of a transaction.
+pub const TRANSACTION_BYTES_MAX: usize = VALUE_BYTES_CEILING + (1 << 20);
+
+/// The maximum total size of the values that a branch reads. Sessions store them.
+pub const RESULT_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum time to live: ten years.
+pub const TTL_MS_MAX: u64 = 3_650 * 24 * 3_600_000;
+
+/// The maximum number of leases and keys with a time to live in a shard.
+pub const EXPIRING_MAX: u64 = 1_000_000;
+
+/// The number of events that a shard keeps.
+pub const EVENTS_MAX: u64 = 8 << 10;
+
+/// The total size of the events that a shard keeps.
+pub const EVENT_BYTES_MAX: u64 = 16 << 20;
+
+/// The maximum number of transactions that are prepared at a shard. Further ones wait.
+pub const PREPARED_MAX: usize = 256;
+
+/// The maximum number of keys and leases that one entry expires or releases.
+pub const EXPIRED_MAX: usize = 256;
+
+/// The maximum size of an idempotency key.
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+
+/// The message of a request that has met a lock.
+pub const LOCKED: &str = "a transaction has locked the key";
+
+/// The reason why a request is invalid in every state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Invalid {
+    /// Too many keys.
+    #[error("the transaction has {0} keys; at most {KEYS_MAX} are allowed")]
+    Keys(usize),
+    /// Too many comparisons or operations.
+    #[error(
+        "the transaction has a list of {0} comparisons or operations; at most {OPERATIONS_MAX} are allowed"
+    )]
+    Operations(usize),
+    /// Too large.
+    #[error("the transaction has {0} bytes; at most {TRANSACTION_BYTES_MAX} are allowed")]
+    Bytes(usize),
+    /// A time to live is out of range.
+    #[error("the time to live must be between 1 ms and 10 years")]
+    Ttl,
+    /// The idempotency key is empty or too long.
+    #[error("the idempotency key has {0} bytes; it must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX}")]
+    IdempotencyKey(usize),
+    /// A part is missing, or this version does not know it.
+    #[error("the request is incomplete, or needs a later version")]
+    Malformed,
+}
+
+impl Invalid {
+    /// Returns the machine-readable cause.
+    pub fn code(self) -> ErrorCode {
+        match self {
+            Self::Keys(_) | Self::Operations(_) | Self::Bytes(_) => ErrorCode::RequestTooLarge,
+            Self::Ttl | Self::IdempotencyKey(_) | Self::Malformed => ErrorCode::InvalidRequest,
+        }
+    }
+}
+
+/// Checks a time to live.
+pub fn check_ttl(ttl_ms: u64) -> Result<(), Invalid> {
+    (1..=TTL_MS_MAX).contains(&ttl_ms).then_some(()).ok_or(Invalid::Ttl)
+}
+
+/// Checks the size of an idempotency key.
+pub fn check_idempotency_key(key: &[u8]) -> Result<(), Invalid> {
+    (1..=IDEMPOTENCY_KEY_BYTES_MAX)
+        .contains(&key.len())
+        .then_some(())
+        .ok_or(Invalid::IdempotencyKey(key.len()))
+}
+
+/// Checks a transaction, or a part of one, against the fixed limits.
+pub fn check(transaction: &pb::Transaction) -> Result<(), Invalid> {
+    let pb::Transaction { compares, then, otherwise } = transaction;
+    // The coordinator adds at most one attachment for each put.
+    let count = |branch: &[pb::Operation]| {
+        let attachments = branch.iter().filter(|operation| operation.action() == Action::Attach).count();
+        attachments.max(branch.len() - attachments)
+    };
+    let longest = compares.len().max(count(then)).max(count(otherwise));
+    if longest > OPERATIONS_MAX {
+        return Err(Invalid::Operations(longest));
+    }
+    let keys = if longest * 3 > KEYS_MAX { keys_of(transaction).collect::<BTreeSet<_>>().len() } else { 0 };
+    if keys > KEYS_MAX {
+        return Err(Invalid::Keys(keys));
+    }
+    if transaction.encoded_len() > TRANSACTION_BYTES_MAX {
+        return Err(Invalid::Bytes(transaction.encoded_len()));
+    }
+    if compares.iter().any(|compare| compare.expected.is_none())
+        || operations_of(transaction)
+            .any(|it| Action::try_from(it.action).is_err() || (it.lease != 0 && it.ttl_ms != 0))
+    {
+        return Err(Invalid::Malformed);
+    }
+    operations_of(transaction).filter(|it| it.ttl_ms != 0).try_for_each(|it| check_ttl(it.ttl_ms))
+}
+
+/// Checks a step against the fixed limits.
+pub fn check_step(step: &pb::Step) -> Result<(), Invalid> {
+    step.idempotency.iter().try_for_each(|idempotency| check_idempotency_key(&idempotency.key))?;
+    match step.kind.as_ref().ok_or(Invalid::Malformed)? {
+        Kind::Grant(grant) => check_ttl(grant.ttl_ms),
+        Kind::Prepare(prepare) if prepare.others.len() > KEYS_MAX + 2 * OPERATIONS_MAX => {
+            Err(Invalid::Malformed)
+        }
+        Kind::Release(ended) | Kind::Remove(ended) if ended.leases.len() > EXPIRED_MAX => {
+            Err(Invalid::Malformed)
+        }
+        Kind::Decide(decide) if decide.encoded_len() > 2 * RESULT_BYTES_MAX => Err(Invalid::Malformed),
+        _ => transaction_of(step).map_or(Ok(()), check),
+    }
+}
+
+/// The transaction or part that `step` executes or prepares.
+pub fn transaction_of(step: &pb::Step) -> Option<&pb::Transaction> {
+    match step.kind.as_ref()? {
+        Kind::Execute(transaction) => Some(transaction),
+        Kind::Prepare(prepare) => prepare.part.as_ref(),
+        _ => None,
+    }
+}
+
+/// Says what `step` does, for listings of a log.
+pub fn words_of(step: &pb::Step) -> &'static str {
+    match step.kind {
+        Some(Kind::Execute(_)) => "execute a transaction",
+        Some(Kind::Prepare(_)) => "prepare a transaction",
+        Some(Kind::Decide(_)) => "decide a transaction",
+        Some(Kind::Resolve(_)) => "resolve a transaction",
+        Some(Kind::Forget(_)) => "forget a transaction",
+        Some(Kind::Grant(_)) => "grant a lease",
+        Some(Kind::Renew(_)) => "renew a lease",
+        Some(Kind::Revoke(_)) => "revoke a lease",
+        Some(Kind::Release(_)) => "delete the keys of ended leases",
+        Some(Kind::Remove(_)) => "remove ended leases",
+        Some(Kind::Track(_)) => "keep versions or events",
+        Some(Kind::Hold(_)) => "start or end a backup's hold",
+        Some(Kind::Tick(_)) => "advance the lease clock",
+        None => "an unknown step",
+    }
+}
+
+/// The operations of both branches.
+pub fn operations_of(transaction: &pb::Transaction) -> impl Iterator<Item = &pb::Operation> {
+    transaction.then.iter().chain(&transaction.otherwise)
+}
+
+/// All keys that a transaction names, with repetitions.
+pub fn keys_of(transaction: &pb::Transaction) -> impl Iterator<Item = &[u8]> {
+    let operations = operations_of(transaction).filter(|operation| operation.action() != Action::Attach);
+    transaction
+        .compares
+        .iter()
+        .map(|compare| &compare.key[..])
+        .chain(operations.map(|operation| &operation.key[..]))
+}
+
+/// The keys that a branch of the transaction writes.
+fn written_keys(transaction: &pb::Transaction) -> impl Iterator<Item = &[u8]> {
+    let writes = operations_of(transaction).filter(|it| !matches!(it.action(), Action::Get | Action::Attach));
+    writes.map(|operation| &operation.key[..])
+}
+
+/// The refusal of a command that has to wait for a lock. Sessions do not cache it.
+pub(crate) fn locked() -> Reply {
+    Reply::refused(RefusedReason::RefusedLocked, LOCKED)
+}
+
+/// A step that was applied.
+pub(crate) struct Applied {
+    pub result: pb::StepResult,
+    /// Whether the result is the transaction's final one, which belongs into its idempotency record.
+    pub is_final: bool,
+}
+
+impl Edit<'_> {
+    /// Applies `step`, or returns its refusal. After a refusal, the edit must be dropped.
+    pub(crate) fn apply(&mut self, step: pb::Step) -> Result<Result<Applied, Reply>, ViewError> {
+        if check_step(&step).is_err() {
+            return Ok(Err(Reply::malformed("the step is invalid")));
+        }
+        let (Some(stamp), Some(kind)) =
+            (step.stamp.filter(|stamp| stamp.term == self.context.term), step.kind)
+        else {
+            return Ok(Err(Reply::refused(RefusedReason::RefusedNotLeader, "this node is not the leader")));
+        };
+        if !matches!(kind, Kind::Hold(_)) {
+            self.start_versions();
+            self.advance_clock(
+                stamp,
+                matches!(kind, Kind::Tick(tick) if tick.data_epoch == self.context.data_epoch),
+            );
+        }
+        let (mut result, mut is_final) = (pb::StepResult::default(), false);
+        match kind {
+            Kind::Execute(transaction) => {
+                if self.is_locked(keys_of(&transaction)) {
+                    return Ok(Err(locked()));
+                }
+                (result.outcome, is_final) = (Some(self.execute(&transaction)?), true);
+            }
+            Kind::Prepare(prepare) => result.vote = self.prepare(prepare)?,
+            Kind::Decide(decide) => {
+                let (decision, is_first) = self.decide(&decide)?;
+                result.set_decision(decision);
+                result.outcome = decide.outcome.filter(|_| is_first);
+                is_final = result.outcome.is_some();
+            }
+            Kind::Resolve(decide) => self.resolve(&decide)?,
+            Kind::Forget(id) => self.forget(id),
+            Kind::Grant(grant) => result = self.grant(grant)?,
+            Kind::Renew(id) => result.leases.extend(self.renew(id)?),
+            Kind::Revoke(id) if self.is_attaching(id) => return Ok(Err(locked())),
+            Kind::Revoke(id) => result.leases.extend(self.revoke(id)?),
+            Kind::Release(ended) => result.has_more = self.release(&ended.leases)?,
+            Kind::Remove(ended) => self.remove(&ended.leases)?,
+            Kind::Track(track) => self.track(track),
+            Kind::Hold(hold) => result.activity = Some(self.hold(hold)),
+            Kind::Tick(_) => result = self.expire()?,
+        }
+        Ok(Ok(Applied { result, is_final }))
+    }
+}

@@ -1,0 +1,83 @@
+//! The node's part of versions, transactions, leases and events. The state machine's part is `eraft_machine::txn`.
+//!
+//! | file | responsibility |
+//! |---|---|
+//! | `monitor.rs` | notices which shards may need the leader's work, and collects the status |
+//! | `worker.rs` | does that work: ticks, the cleanup of leases, and the recovery of abandoned transactions |
+//! | `reads.rs` | reads of versions and events |
+
+mod monitor;
+mod reads;
+mod worker;
+
+use super::{ClientService, Refusal, Served};
+use crate::replica::{Denial, Handle};
+use eraft_env::timers::Clock;
+use eraft_machine::StateMachine;
+use eraft_machine::txn::{STATE_KEY, check_step};
+use eraft_proto::kv::{self, RefusedReason, done, reply};
+use eraft_proto::shardkv::pulled;
+use eraft_proto::txn::{self as pb, step::Kind};
+
+pub(super) use monitor::Monitor;
+pub(super) use worker::Worker;
+
+/// The first log version with steps.
+const LOG_VERSION_STEPS: u32 = 7;
+
+/// Whether all members of the group can apply steps. A group that has applied one need not hear from every member again.
+pub(super) fn is_supported<M: StateMachine>(handle: &Handle<M>) -> bool {
+    handle.txn_monitor().is_some_and(|monitor| monitor.is_in_use()) || handle.all_apply(LOG_VERSION_STEPS)
+}
+
+/// Returns the reason why a client's `step` must not enter the log.
+pub(super) fn invalid(step: &pb::Step) -> Option<Refusal> {
+    let detail = match check_step(step) {
+        Err(invalid) => invalid.to_string(),
+        Ok(()) if matches!(step.kind, Some(Kind::Tick(_))) => "only the leader may propose a tick".to_owned(),
+        Ok(()) => return None,
+    };
+    // A client takes "malformed" to mean that the node is too old to decode the step.
+    Some(Refusal::new(RefusedReason::RefusedTooLarge, detail))
+}
+
+/// Returns the stamp for a step that this node proposes now, or the reason why it must not propose one.
+pub(super) fn stamp<M: StateMachine>(handle: &Handle<M>, clock: &Clock) -> Result<pb::Stamp, Refusal> {
+    match (handle.leadership().term(), is_supported(handle)) {
+        // Without a term, the replica refuses the step and names the leader.
+        (term, true) => {
+            Ok(pb::Stamp { term: term.unwrap_or_default().0, monotonic_ms: clock.now().0.as_millis() as u64 })
+        }
+        (Some(_), false) => Err(super::writes::not_upgraded()),
+        (None, false) => {
+            Err(Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()))
+        }
+    }
+}
+
+/// The answer to a pull by a group that would ignore the locks of a shard.
+pub(super) fn withheld() -> pulled::What {
+    let reason = "the source group keeps versions, but a member of the new owner runs an earlier version or has been down since \
+                  its leader started; finish the rolling upgrade and start all members";
+    pulled::What::NotYet(reason.to_owned())
+}
+
+/// Withholds a chunk with a shard's state, for a shard that has started to keep versions while it was being pulled.
+pub(super) fn withhold_state(reply: &mut kv::Reply) {
+    if let Some(reply::Outcome::Done(kv::Done { result: Some(done::Result::Pulled(pulled)), .. })) =
+        &mut reply.outcome
+        && let Some(pulled::What::Chunk(chunk)) = &pulled.what
+        && chunk.pairs.iter().any(|pair| pair.key == STATE_KEY)
+    {
+        pulled.what = Some(withheld());
+    }
+}
+
+impl<M: Served> ClientService<M> {
+    /// Enables the leader's work and its status. `monitor` must observe the replica.
+    pub(super) fn monitored_by(mut self, monitor: std::sync::Arc<Monitor>) -> Self {
+        self.handle.set_txn_monitor(monitor.clone());
+        self.monitor = monitor;
+        self
+    }
+}

@@ -1,0 +1,234 @@
+//! The leader's background work. Every step is safe for any node to take at any time, except that only the leader can tick.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+
+use super::{Monitor, stamp};
+use crate::replica::{Decision, Handle};
+use crate::service::Served;
+use eraft_base::types::ShardId;
+use eraft_client::Store;
+use eraft_env::timers::{Clock, Moment};
+use eraft_machine::shardkv::data_of_key;
+use eraft_machine::txn::{STATE_KEY, load_pending, load_state, needs_tick};
+use eraft_machine::view::{View, ViewError, Within};
+use eraft_proto::kv::{self, command, done, mutation_result};
+use eraft_proto::txn::{self as pb, step::Kind};
+
+/// The time between two looks at the shards that have work.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// The time that a coordinator has to finish its transaction.
+const LOCK_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The time that a backup has to open its snapshots.
+const HOLD_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The timeout of a tick, and of the cleanup after it, which delays the shard's next tick.
+const TICK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A piece of work in a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Tick,
+    EndHold(u64),
+    /// The recovery of the transaction with this ID.
+    Recover(u64, u64),
+}
+
+type TaskId = (Option<ShardId>, Task);
+
+/// A shard that the group serves, and that keeps versions.
+struct Seen {
+    shard: Option<ShardId>,
+    data_epoch: u64,
+    state: pb::State,
+    pending: pb::Pending,
+}
+
+pub(in crate::service) struct Worker<M: Served> {
+    pub machine: M,
+    pub handle: Handle<M>,
+    pub clock: Clock,
+    /// A client of the whole cluster.
+    pub store: Store,
+    pub monitor: Arc<Monitor>,
+}
+
+/// The tasks of one leadership.
+#[derive(Default)]
+struct Tasks<'a> {
+    /// Since when each task has been necessary, as of the last look and of the present one.
+    since: [BTreeMap<TaskId, Moment>; 2],
+    started: BTreeSet<TaskId>,
+    running: FuturesUnordered<BoxFuture<'a, TaskId>>,
+}
+
+impl<'a> Tasks<'a> {
+    /// Starts a task that has been necessary for `patience`, unless it is running. Returns for how long it has been necessary.
+    fn want<F: Future + Send + 'a>(
+        &mut self,
+        id: TaskId,
+        now: Moment,
+        patience: Duration,
+        run: impl FnOnce() -> F,
+    ) -> Duration {
+        let since = self.since[0].get(&id).copied().unwrap_or(now);
+        self.since[1].insert(id, since);
+        if now.since(since) >= patience && self.started.insert(id) {
+            let task = run();
+            self.running.push(Box::pin(async move {
+                task.await;
+                id
+            }));
+        }
+        now.since(since)
+    }
+}
+
+impl<M: Served> Worker<M> {
+    /// Runs until it is dropped.
+    pub(in crate::service) async fn run(self) {
+        loop {
+            let term = self.handle.leadership().begin().await;
+            tokio::select! {
+                biased;
+                () = self.handle.leadership().end(term) => {}
+                () = self.lead() => self.handle.leadership().end(term).await,
+            }
+            self.monitor.lock().shards.clear();
+        }
+    }
+
+    /// Returns only if the replica stops.
+    async fn lead(&self) {
+        let Some(shards) = self.handle.inspect(versioned_shards::<M>).await else { return };
+        shards.into_iter().for_each(|shard| self.monitor.mark(shard));
+        let mut tasks = Tasks::default();
+        loop {
+            if tasks.running.is_empty() {
+                self.monitor.wait().await;
+            }
+            let (machine, marked) = (self.machine.clone(), self.monitor.take_marked());
+            let asked = marked.clone();
+            let Some(seen) = self.handle.inspect(move |view| look(&machine, view, asked)).await else {
+                return;
+            };
+            let statuses: Vec<_> =
+                seen.into_iter().map(|seen| (seen.shard, self.plan(seen, &mut tasks))).collect();
+            {
+                let shards = &mut self.monitor.lock().shards;
+                shards.retain(|shard, _| !marked.contains(shard));
+                shards.extend(statuses);
+            }
+            tasks.since = [std::mem::take(&mut tasks.since[1]), BTreeMap::new()];
+            let mut pause = std::pin::pin!(self.clock.sleep(INTERVAL));
+            loop {
+                tokio::select! {
+                    biased;
+                    () = &mut pause => break,
+                    Some(id) = tasks.running.next() => drop(tasks.started.remove(&id)),
+                }
+            }
+        }
+    }
+
+    /// Starts the tasks that are due in a shard, and returns its status.
+    fn plan<'a>(
+        &'a self,
+        Seen { shard, data_epoch, state, pending }: Seen,
+        tasks: &mut Tasks<'a>,
+    ) -> pb::Status {
+        let (now, can_expire) = (self.clock.now(), state.leases + state.expiring_keys > 0);
+        if can_expire || state.hold != 0 || !pending.claims.is_empty() {
+            self.monitor.mark(shard);
+        }
+        if can_expire
+            && stamp(&self.handle, &self.clock).is_ok_and(|stamp| needs_tick(&state, stamp, data_epoch))
+        {
+            tasks.want((shard, Task::Tick), now, Duration::ZERO, || self.expire(shard, data_epoch));
+        }
+        if state.hold != 0 {
+            let end = Kind::Hold(pb::Hold { id: state.hold, ends: true });
+            let step = || self.store.step(shard, end, now.after(HOLD_PATIENCE));
+            tasks.want((shard, Task::EndHold(state.hold)), now, HOLD_PATIENCE, step);
+        }
+        let mut status = pb::Status {
+            leases: state.leases,
+            expiring_keys: state.expiring_keys + state.leased_keys,
+            events: state.next_event.unwrap_or_default().number - state.first_event,
+            ..pb::Status::default()
+        };
+        for claim in pending.claims {
+            let (pb::TransactionId { high, low }, is_decided) =
+                (claim.id.unwrap_or_default(), claim.decision != 0);
+            let age = tasks.want((shard, Task::Recover(high, low)), now, LOCK_PATIENCE, || {
+                self.store.recover(shard, claim)
+            });
+            if !is_decided {
+                status.prepared += 1;
+                status.oldest_prepared_ms = status.oldest_prepared_ms.max(age.as_millis() as u64);
+            }
+        }
+        status
+    }
+
+    /// Ticks until nothing is due. Whatever fails here comes up again in a later tick.
+    async fn expire(&self, shard: Option<ShardId>, data_epoch: u64) {
+        while let Some(result) = self.tick(shard, data_epoch).await {
+            let _ = self.store.release(shard, result.leases, self.clock.now().after(TICK_TIMEOUT)).await;
+            if !result.has_more {
+                break;
+            }
+        }
+    }
+
+    async fn tick(&self, shard: Option<ShardId>, data_epoch: u64) -> Option<pb::StepResult> {
+        let stamp = Some(stamp(&self.handle, &self.clock).ok()?);
+        let step = pb::Step { stamp, idempotency: None, kind: Some(Kind::Tick(pb::Tick { data_epoch })) };
+        let operation = Some(command::Operation::Step(Box::new(step)));
+        let command = kv::Command { time_ms: self.clock.wall_ms(), limits: self.machine.limits(), operation };
+        let proposed =
+            self.handle.propose(self.machine.entry(command, shard), self.clock.now().after(TICK_TIMEOUT));
+        let Decision::Done(reply, _) = proposed.await else { return None };
+        match M::told(reply).ok()? {
+            done::Result::Mutation(kv::MutationResult {
+                result: Some(mutation_result::Result::Step(result)),
+                ..
+            }) => Some(*result),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the shards that keep versions, whether the group serves them or not.
+fn versioned_shards<M: Served>(view: &dyn View) -> Result<Vec<Option<ShardId>>, ViewError> {
+    let mut shards = Vec::new();
+    // The state is under the prefix of each shard's session table.
+    for table in M::own_prefixes_in(view)? {
+        let Some(data) = table.strip_suffix(&STATE_KEY[..1]) else { continue };
+        if load_state(&Within::new(view, data))?.is_some() {
+            shards.push(data_of_key(&table).map(|(shard, ..)| shard));
+        }
+    }
+    Ok(shards)
+}
+
+fn look<M: Served>(
+    machine: &M,
+    view: &dyn View,
+    shards: BTreeSet<Option<ShardId>>,
+) -> Result<Vec<Seen>, ViewError> {
+    let mut seen = Vec::new();
+    for shard in shards {
+        let Ok((prefix, data_epoch)) = machine.locate(view, shard)? else { continue };
+        let within = Within::new(view, &prefix);
+        let (state, pending) = (load_state(&within)?.unwrap_or_default(), load_pending(&within)?);
+        seen.push(Seen { shard, data_epoch, state, pending });
+    }
+    Ok(seen)
+}
