@@ -2,12 +2,16 @@
 
 import random
 import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 class NotExecuted(Exception):
     """eraft returned an error code that proves that the request changed nothing."""
 
-    def __init__(self, code, detail, temporary):
+    def __init__(self, code: str, detail: str, temporary: bool) -> None:
         super().__init__(f"{code}: {detail}")
         self.code = code
         self.temporary = temporary
@@ -17,7 +21,7 @@ class Unknown(Exception):
     """The request may have taken effect, or may still take effect."""
 
 
-def retry(attempt, seconds):
+def retry(attempt: Callable[[], T], seconds: float) -> T:
     """Calls `attempt` until it returns, fails permanently, or `seconds` have passed.
 
     All attempts of a write must have the same idempotency key, and `seconds` must be well below 10 minutes.

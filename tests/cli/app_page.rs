@@ -60,5 +60,5 @@ fn application_page_code_blocks_print_the_output_shown() {
             assert_eq!((said.code, said.text()), (Some(0), expected), "{code}\n{}", said.err);
         }
     }
-    assert_eq!(programs, 7, "the number of programs on the page");
+    assert_eq!(programs, 9, "the number of programs on the page");
 }

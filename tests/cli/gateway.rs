@@ -109,7 +109,10 @@ fn reflection_lists_only_the_typed_api() {
             grpc.ready().await.unwrap();
             let codec = tonic_prost::ProstCodec::<ListServices, Services>::default();
             let services = grpc.unary(request, path.parse().unwrap(), codec).await.unwrap().into_inner();
-            assert_eq!(services.encoded, "\n\x17\n\x15eraft.api.v1.KeyValue");
+            assert_eq!(
+                services.encoded,
+                "\n\x17\n\x15eraft.api.v1.KeyValue\n\x1b\n\x19eraft.api.v1.Coordination"
+            );
         }
     });
 }

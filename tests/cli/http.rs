@@ -32,11 +32,11 @@ pub struct Reply {
 }
 
 impl Reply {
-    fn header(&self, name: &str) -> &str {
+    pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).unwrap_or_else(|| panic!("no {name}: {self:?}"))
     }
 
-    fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
@@ -342,11 +342,23 @@ fn openapi_document_lists_exactly_the_methods_of_each_route() {
     let node = Single::start(db.path());
     let document = call(node.port, "GET /v1/openapi.json", &[], "").json();
     let paths = document["paths"].as_object().unwrap();
-    let routes =
-        ["/v1/append/{key}", "/v1/health", "/v1/kv", "/v1/kv/{key}", "/v1/openapi.json", "/v1/ready"];
+    let routes = [
+        "/v1/append/{key}",
+        "/v1/health",
+        "/v1/kv",
+        "/v1/kv/{key}",
+        "/v1/leases",
+        "/v1/leases/{id}",
+        "/v1/leases/{id}/renew",
+        "/v1/openapi.json",
+        "/v1/ready",
+        "/v1/txn",
+        "/v1/watch",
+    ];
     assert_eq!(paths.keys().map(String::as_str).collect::<BTreeSet<_>>(), routes.into());
     for (path, item) in paths {
-        let reply = call(node.port, &format!("PATCH {}", path.replace("{key}", "a/b")), &[], "");
+        let reply =
+            call(node.port, &format!("PATCH {}", path.replace("{key}", "a/b").replace("{id}", "1")), &[], "");
         let allowed = reply.is_problem(405, "method_not_allowed").header("allow").to_lowercase();
         let mut listed: BTreeSet<_> = item.as_object().unwrap().keys().map(String::as_str).collect();
         listed.remove("parameters");

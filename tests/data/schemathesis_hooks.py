@@ -5,7 +5,7 @@ import re
 
 import schemathesis
 
-requests = itertools.count()
+requests, queries = itertools.count(), itertools.count()
 
 
 @schemathesis.hook
@@ -17,6 +17,11 @@ def before_call(context, case, kwargs):
     if case.headers and case.meta.generation.mode.is_positive and next(requests) % 2:
         for name in ("If-Match", "If-None-Match", "Idempotency-Key"):
             case.headers.pop(name, None)
+    if case.query and case.meta.generation.mode.is_positive and next(queries) % 2:
+        for name in ("if_version", "lease", "versions", "cursor"):
+            case.query.pop(name, None)
+        if "ttl" in case.query:
+            case.query["ttl"] = "1h"
 
 
 @schemathesis.hook

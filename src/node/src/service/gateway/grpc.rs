@@ -1,22 +1,29 @@
 //! The typed gRPC API of `proto/api.proto`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status};
 
+use super::coordination::{compare, etag, extend, operation};
 use super::{Admitted, Change, Class, ETag, Gateway, Problem, Tags, Write};
-use eraft_client::store::CallOptions;
+use eraft_base::errors::ErrorCode;
+use eraft_client::store::{CallOptions, Event, Item, Transaction};
 use eraft_env::caller::Caller;
 use eraft_env::trace::TraceParent;
+use eraft_proto::api::coordination_server::Coordination;
 use eraft_proto::api::key_value_server::KeyValue;
+use eraft_proto::api::scan_entries_request::Fields;
 use eraft_proto::api::{self as pb, condition};
+use eraft_proto::txn::Form;
 
 /// The metadata key for the error code. Its presence shows that eraft itself returned the error.
 pub const CODE_KEY: &str = "eraft-code";
 
-/// Serves `eraft.api.v1.KeyValue`.
+/// Serves `eraft.api.v1.KeyValue` and `eraft.api.v1.Coordination`.
 #[derive(Clone)]
 pub struct KeyValueService {
     gateway: Gateway,
@@ -42,6 +49,8 @@ impl KeyValueService {
 impl From<Problem> for Status {
     fn from(problem: Problem) -> Self {
         let code = match problem.class {
+            _ if problem.code == ErrorCode::LeaseNotFound => Code::NotFound,
+            _ if problem.code == ErrorCode::EventsGone => Code::Aborted,
             Class::Invalid | Class::TooLarge | Class::IdempotencyKeyReused => Code::InvalidArgument,
             Class::Forbidden => Code::PermissionDenied,
             Class::ConditionFailed => Code::FailedPrecondition,
@@ -68,12 +77,7 @@ fn write(
         Some(Some(condition::Kind::Exists(true))) => write.if_match = Some(Tags::Any),
         Some(Some(condition::Kind::Exists(false))) => write.if_none_match = Some(Tags::Any),
         Some(Some(condition::Kind::Etag(text))) => {
-            // An ETag that was copied from an HTTP header has quotes.
-            let tag = text
-                .trim_matches('"')
-                .parse()
-                .map_err(|error| Problem::invalid(format!("condition.etag: {error}")))?;
-            write.if_match = Some(Tags::OneOf(vec![tag]));
+            write.if_match = Some(Tags::OneOf(vec![etag("condition.etag", &text)?]));
         }
     }
     write.idempotency_key = Some(idempotency_key).filter(|key| !key.is_empty()).map(Bytes::from);
@@ -147,6 +151,115 @@ impl KeyValue for KeyValueService {
         let responses = admitted.watch(Bytes::copy_from_slice(&watch.key))?.map(|value| {
             let (found, value, etag) = state(value?);
             Ok(pb::WatchResponse { found, value, etag })
+        });
+        Ok(Response::new(responses.boxed()))
+    }
+}
+
+fn transaction(request: pb::TransactRequest) -> Result<Transaction, Problem> {
+    let transaction = extend(Transaction::new(), ("compare", request.compare), compare, Transaction::when)?;
+    let transaction = extend(transaction, ("then", request.then), operation, Transaction::then)?;
+    let transaction =
+        extend(transaction, ("otherwise", request.otherwise), operation, Transaction::otherwise)?;
+    Ok(match request.idempotency_key {
+        key if key.is_empty() => transaction,
+        key => transaction.idempotency_key(key),
+    })
+}
+
+fn entry(item: Option<Item>) -> pb::Entry {
+    item.map_or_else(pb::Entry::default, |Item { value, version, created, lease, ttl, .. }| pb::Entry {
+        key: Bytes::new(),
+        value,
+        version,
+        created,
+        lease: lease.map(|lease| lease.to_string()).unwrap_or_default(),
+        ttl_ms: ttl.map_or(0, |ttl| ttl.as_millis() as u64),
+    })
+}
+
+fn event(Event { key, value, version, .. }: Event) -> pb::Event {
+    pb::Event { key, deleted: value.is_none(), value: value.unwrap_or_default(), version }
+}
+
+#[tonic::async_trait]
+impl Coordination for KeyValueService {
+    type WatchPrefixStream = BoxStream<'static, Result<pb::WatchPrefixResponse, Status>>;
+
+    async fn transact(
+        &self,
+        request: Request<pb::TransactRequest>,
+    ) -> Result<Response<pb::TransactResponse>, Status> {
+        let (admitted, request) = self.admit("transact", request)?;
+        let committed = admitted.transact(transaction(request)?).await?;
+        let results = committed.results.into_iter().map(entry).collect();
+        Ok(Response::new(pb::TransactResponse { succeeded: committed.succeeded, results }))
+    }
+
+    async fn get_entry(
+        &self,
+        request: Request<pb::GetEntryRequest>,
+    ) -> Result<Response<pb::GetEntryResponse>, Status> {
+        let (admitted, get) = self.admit("get", request)?;
+        Ok(Response::new(pb::GetEntryResponse { entry: Some(entry(admitted.get_item(get.key).await?)) }))
+    }
+
+    async fn scan_entries(
+        &self,
+        request: Request<pb::ScanEntriesRequest>,
+    ) -> Result<Response<pb::ScanEntriesResponse>, Status> {
+        let (admitted, scan) = self.admit("scan", request)?;
+        let form = match Fields::try_from(scan.fields) {
+            Ok(Fields::All) => Form::Items,
+            Ok(Fields::WithoutValues) => Form::Versions,
+            Ok(Fields::KeysOnly) => Form::Keys,
+            Err(_) => {
+                return Err(Problem::invalid("fields: expected ALL, WITHOUT_VALUES or KEYS_ONLY").into());
+            }
+        };
+        let limit = (scan.limit != 0).then_some(scan.limit as usize);
+        let page = admitted.scan_as(form, scan.prefix, scan.after, limit).await?;
+        let entries = page.items.into_iter().map(|(key, value)| {
+            let item = (form != Form::Keys).then(|| Item::decode(value)).transpose()?;
+            Ok(pb::Entry { key, ..entry(item) })
+        });
+        let entries = entries.collect::<Result<_, Problem>>()?;
+        Ok(Response::new(pb::ScanEntriesResponse { entries, next: page.next }))
+    }
+
+    async fn grant(&self, request: Request<pb::GrantRequest>) -> Result<Response<pb::GrantResponse>, Status> {
+        let (admitted, grant) = self.admit("grant", request)?;
+        let lease = admitted.grant(Duration::from_millis(grant.ttl_ms)).await?;
+        Ok(Response::new(pb::GrantResponse { lease: lease.to_string() }))
+    }
+
+    async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
+        let (admitted, renew) = self.admit("renew", request)?;
+        let ttl = admitted.renew(renew.lease.parse().map_err(Problem::from)?).await?;
+        Ok(Response::new(pb::RenewResponse { ttl_ms: ttl.as_millis() as u64 }))
+    }
+
+    async fn revoke(
+        &self,
+        request: Request<pb::RevokeRequest>,
+    ) -> Result<Response<pb::RevokeResponse>, Status> {
+        let (admitted, revoke) = self.admit("revoke", request)?;
+        admitted.revoke(revoke.lease.parse().map_err(Problem::from)?).await?;
+        Ok(Response::new(pb::RevokeResponse {}))
+    }
+
+    async fn watch_prefix(
+        &self,
+        request: Request<pb::WatchPrefixRequest>,
+    ) -> Result<Response<Self::WatchPrefixStream>, Status> {
+        let (admitted, watch) = self.admit("watch", request)?;
+        let after =
+            (!watch.cursor.is_empty()).then(|| watch.cursor.parse()).transpose().map_err(Problem::from)?;
+        // The prefix is copied for the same reason as the key of a watch.
+        let responses = admitted.watch_prefix(Bytes::copy_from_slice(&watch.prefix), after)?.map(|batch| {
+            let batch = batch?;
+            let events = batch.events.into_iter().map(event).collect();
+            Ok(pb::WatchPrefixResponse { events, cursor: batch.cursor.to_string() })
         });
         Ok(Response::new(responses.boxed()))
     }

@@ -52,6 +52,11 @@ impl<M: Served> Host for Node<M> {
 }
 
 impl Gateway {
+    /// The client with which the gateway executes requests.
+    pub(crate) fn store(&self) -> &eraft_client::Store {
+        &self.0.store
+    }
+
     /// Creates the gateway of the node with the advertised `address`. It sends nothing before its first request.
     pub(crate) fn of_node<M: Served>(
         service: &Arc<ClientService<M>>,

@@ -3,6 +3,7 @@
 //! This module authorizes a request, enforces limits, and executes the request with an ordinary client, which finds the group and
 //! its leader and retries. It is independent of the transport, so the simulator runs it. [`grpc`] and `http` only translate.
 
+mod coordination;
 pub mod grpc;
 mod host;
 #[cfg(not(madsim))]
@@ -27,6 +28,7 @@ use eraft_env::caller::{Caller, Role};
 use eraft_env::timers::Moment;
 pub use eraft_machine::kv::ETag;
 use eraft_machine::kv::KvLimits;
+use eraft_proto::txn::Form;
 use meter::{Meter, Observed};
 pub use problem::{Class, Problem};
 pub use write::{Change, Tags, Write};
@@ -235,7 +237,7 @@ impl Admitted {
     /// Checks that a value may have `bytes` bytes, and reserves memory for it. Call this before the value is read, and again
     /// with the new total if it grows.
     pub fn reserve(&mut self, bytes: u64) -> Result<(), Problem> {
-        let Inner { options, write_bytes, .. } = &*self.gateway.0;
+        let options = self.gateway.options();
         let Some(bytes) =
             u32::try_from(bytes).ok().filter(|bytes| *bytes as usize <= options.value_bytes_max)
         else {
@@ -244,6 +246,12 @@ impl Admitted {
                 format!("the value has {bytes} bytes; at most {max} are allowed (--value-bytes-max)");
             return Err(self.meter.fail(Problem::new(Class::TooLarge, ErrorCode::ValueTooLarge, detail)));
         };
+        self.hold(bytes)
+    }
+
+    /// Raises the memory that is reserved for this request to `bytes`.
+    fn hold(&mut self, bytes: u32) -> Result<(), Problem> {
+        let Inner { options, write_bytes, .. } = &*self.gateway.0;
         let held = self.reserved.as_ref().map_or(0, |permit| permit.num_permits() as u32);
         if bytes > held {
             let more = write_bytes.clone().try_acquire_many_owned(bytes - held);
@@ -293,18 +301,30 @@ impl Admitted {
 
     /// Reads a page of the keys that start with `prefix` and sort after `after`.
     pub async fn scan(
+        self,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        limit: Option<usize>,
+    ) -> Result<ScanPage, Problem> {
+        self.scan_as(Form::Values, prefix, after, limit).await
+    }
+
+    /// Like [`Self::scan`], with values in the given `form`.
+    async fn scan_as(
         mut self,
+        form: Form,
         prefix: Bytes,
         after: Option<Bytes>,
         limit: Option<usize>,
     ) -> Result<ScanPage, Problem> {
         self.meter.begin();
-        let result = self.read_page(prefix, after, limit).await;
+        let result = self.read_page(form, prefix, after, limit).await;
         self.meter.end(result)
     }
 
     async fn read_page(
         &self,
+        form: Form,
         prefix: Bytes,
         after: Option<Bytes>,
         limit: Option<usize>,
@@ -326,7 +346,7 @@ impl Admitted {
             )
         })?;
         let options = CallOptions { timeout: Some(deadline.since(clock.now())), ..self.options };
-        let page = Box::pin(self.store().page(prefix, after, limit, options)).await?;
+        let page = Box::pin(self.store().page_as(form, prefix, after, limit, options)).await?;
         let next = page.pairs.last().filter(|_| page.more).map(|(key, _)| key.clone());
         Ok(ScanPage { items: page.pairs, next })
     }
@@ -345,9 +365,7 @@ impl Admitted {
         known: Option<Tags>,
         wait: Duration,
     ) -> Result<Waited, Problem> {
-        if wait > WAIT_MAX {
-            return Err(Problem::invalid(format!("the wait is {wait:?}; at most {WAIT_MAX:?} are allowed")));
-        }
+        check_wait(wait)?;
         self.begin_watch(&key)?;
         let (clock, mut watcher) = (self.store().clock(), self.store().watcher(key));
         let (until, mut options) = (clock.now().after(wait), self.options);
@@ -405,6 +423,13 @@ impl Admitted {
         self.meter.begin_watch(observed.as_ref());
         Ok(())
     }
+}
+
+fn check_wait(wait: Duration) -> Result<(), Problem> {
+    if wait > WAIT_MAX {
+        return Err(Problem::invalid(format!("the wait is {wait:?}; at most {WAIT_MAX:?} are allowed")));
+    }
+    Ok(())
 }
 
 fn overloaded(max: usize, what: &str) -> Problem {

@@ -11,7 +11,7 @@ pub enum Class {
     Invalid,
     /// The caller is not authorized.
     Forbidden,
-    /// The condition of a write did not hold.
+    /// The condition of a write did not hold, or a lease or the events after a cursor no longer exist.
     ConditionFailed,
     /// The key or value exceeds its limit.
     TooLarge,
@@ -66,6 +66,14 @@ impl Problem {
         Self::new(Class::Overloaded, ErrorCode::Overloaded, crate::service::unsent::NO_ROOM)
     }
 
+    /// Like [`Self::no_room_for_response`], for a transaction, which has already been executed.
+    #[cfg(not(madsim))]
+    pub(crate) fn no_room_for_results() -> Self {
+        let detail = "the transaction's results were dropped, because clients have not read this node's earlier responses; \
+                      repeat it with the same idempotency key";
+        Self::new(Class::Unknown, ErrorCode::OutcomeUnknown, detail)
+    }
+
     /// The problem that ends a watch when the server shuts down.
     pub fn shutting_down() -> Self {
         let detail = "this server is shutting down; repeat the request at another one";
@@ -78,9 +86,15 @@ impl From<Error> for Problem {
         let (code, detail) = (error.code(), for_display(error.message()));
         let class = match code {
             _ if !matches!(error, Error::NotExecuted { .. }) => Class::Unknown,
-            ErrorCode::KeyTooLarge | ErrorCode::ValueTooLarge | ErrorCode::RequestTooLarge => Class::TooLarge,
+            ErrorCode::InvalidRequest => Class::Invalid,
+            ErrorCode::LeaseNotFound | ErrorCode::EventsGone => Class::ConditionFailed,
+            ErrorCode::IdempotencyKeyReused => Class::IdempotencyKeyReused,
+            ErrorCode::KeyTooLarge
+            | ErrorCode::ValueTooLarge
+            | ErrorCode::RequestTooLarge
+            | ErrorCode::ReplyTooLarge => Class::TooLarge,
             ErrorCode::Overloaded | ErrorCode::RateLimited | ErrorCode::TooManySessions => Class::Overloaded,
-            ErrorCode::QuotaExceeded | ErrorCode::DiskSpaceLow => Class::Full,
+            ErrorCode::QuotaExceeded | ErrorCode::DiskSpaceLow | ErrorCode::TooManyLeases => Class::Full,
             // This includes authorization errors between nodes, which are not the caller's fault.
             _ => Class::Unavailable,
         };

@@ -24,7 +24,14 @@ use eraft_machine::StateMachine;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The service names that report a node's readiness. The empty name refers to the whole node.
-const READY: &[&str] = &["", "readyz", "eraft.api.v1.KeyValue", "eraft.kv.v1.Kv", "eraft.admin.v1.Admin"];
+const READY: &[&str] = &[
+    "",
+    "readyz",
+    "eraft.api.v1.KeyValue",
+    "eraft.api.v1.Coordination",
+    "eraft.kv.v1.Kv",
+    "eraft.admin.v1.Admin",
+];
 const LIVES: &str = "livez";
 /// The service name that reports readiness only if the server also reaches its cluster.
 const CLUSTER: &str = "cluster";

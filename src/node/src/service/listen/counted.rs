@@ -19,6 +19,8 @@ use crate::service::unsent::{COUNTED_BYTES_MIN, Unsent};
 pub(super) struct Counter {
     pub unsent: Arc<Unsent>,
     pub close: Arc<Notify>,
+    /// The request may have written, so an error must not claim that it changed nothing.
+    pub is_transaction: bool,
 }
 
 impl Counter {
@@ -26,8 +28,12 @@ impl Counter {
         self.unsent.make_room(data.len()).then(|| self.unsent.count(data, &self.close))
     }
 
-    /// Counts the body of `response`, or replaces the response with 429. Only reads have large responses, and their bodies are
-    /// complete and in one piece.
+    fn no_room(&self) -> Problem {
+        if self.is_transaction { Problem::no_room_for_results() } else { Problem::no_room_for_response() }
+    }
+
+    /// Counts the body of `response`, or replaces the response with an error. Only reads and transactions have large responses,
+    /// and their bodies are complete and in one piece.
     pub fn http(&self, response: axum::response::Response) -> axum::response::Response {
         if response.body().size_hint().lower() < COUNTED_BYTES_MIN as u64 {
             return response;
@@ -36,7 +42,7 @@ impl Counter {
         let body = body.collect().now_or_never().and_then(Result::ok);
         match body.and_then(|body| self.count(body.to_bytes())) {
             Some(body) => Response::from_parts(head, body.into()),
-            None => Problem::no_room_for_response().into_response(),
+            None => self.no_room().into_response(),
         }
     }
 
@@ -44,7 +50,7 @@ impl Counter {
     /// The other services limit their responses themselves.
     pub fn grpc(self, response: Response<Body>, is_typed: bool) -> Response<Body> {
         let count = move |frame: Frame<Bytes>| match frame.into_data() {
-            Ok(data) if is_typed => self.count(data).map_or_else(no_room, Frame::data),
+            Ok(data) if is_typed => self.count(data).map_or_else(|| end(self.no_room()), Frame::data),
             Ok(data) => Frame::data(self.unsent.count(data, &self.close)),
             Err(trailers) => trailers,
         };
@@ -54,6 +60,6 @@ impl Counter {
 }
 
 /// Trailers that end a call.
-fn no_room() -> Frame<Bytes> {
-    trailers(&Problem::no_room_for_response().into()).expect("the message is plain text")
+fn end(problem: Problem) -> Frame<Bytes> {
+    trailers(&problem.into()).expect("the message is plain text")
 }

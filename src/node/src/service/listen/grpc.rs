@@ -20,12 +20,18 @@ use eraft_env::timers::Clock;
 /// The future of a server that tonic has generated.
 pub(super) type Calling = BoxFuture<Result<Response<Body>, Infallible>>;
 
-/// The start of the paths of the typed API.
-pub(super) const TYPED: &str = "/eraft.api.v1.KeyValue/";
+/// Returns the method, if `request` is a call of the typed API. The two services have no method name in common.
+pub(super) fn typed_method(request: &Request<Incoming>) -> Option<&str> {
+    let path = request.uri().path().strip_prefix("/eraft.api.v1.")?;
+    path.strip_prefix("KeyValue/").or_else(|| path.strip_prefix("Coordination/"))
+}
 
-/// Whether `request` is a unary call of the typed API that concerns one key.
-pub(super) fn is_single_key_call(request: &Request<Incoming>) -> bool {
-    matches!(request.uri().path().strip_prefix(TYPED), Some("Get" | "Put" | "Append" | "Delete"))
+/// Whether `request` is a unary call of the typed API that needs little processor time.
+pub(super) fn is_short_call(request: &Request<Incoming>) -> bool {
+    matches!(
+        typed_method(request),
+        Some("Get" | "Put" | "Append" | "Delete" | "Transact" | "GetEntry" | "Grant" | "Renew")
+    )
 }
 
 /// Calls `service`. As in tonic's server, the deadline applies until the response starts.
@@ -35,8 +41,9 @@ pub(super) fn call(
     clock: &Clock,
     shutdown: &Arc<Shutdown>,
 ) -> impl Future<Output = Response<Body>> + Send + use<> {
-    let method = request.uri().path().strip_prefix(TYPED);
-    let (is_typed, shutdown) = (method.is_some(), (method == Some("Watch")).then(|| shutdown.signal()));
+    let method = typed_method(&request);
+    let is_typed = method.is_some();
+    let shutdown = matches!(method, Some("Watch" | "WatchPrefix")).then(|| shutdown.signal());
     let timeout = request.headers().get("grpc-timeout").and_then(|value| timeout(value.to_str().ok()?));
     let (calling, clock) = (service(request), clock.clone());
     async move {
@@ -53,7 +60,7 @@ pub(super) fn call(
         match (code, shutdown) {
             // The gateway never returns this code. The decoders do, for a message that exceeds the limit.
             (Some(Code::OutOfRange), _) if is_typed => {
-                let detail = "the request exceeds the size limits for a key and a value (--value-bytes-max)";
+                let detail = "the request exceeds the size limit for a key and a value, or for a transaction (--value-bytes-max)";
                 Status::from(Problem::new(Class::TooLarge, ErrorCode::RequestTooLarge, detail)).into_http()
             }
             (None, Some(shutdown)) => response.map(|body| until(shutdown, body)),

@@ -22,7 +22,7 @@ use super::guard::{Admission, Guarded, admit, unknown_method};
 use super::limit::ConnectionState;
 use super::shutdown::Shutdown;
 use crate::service::gateway::Problem;
-use crate::service::gateway::http::{HttpApi, is_wait};
+use crate::service::gateway::http::{HttpApi, TRANSACTION_PATH, is_wait};
 use crate::service::unsent::Unsent;
 use eraft_env::timers::Clock;
 
@@ -116,8 +116,8 @@ impl Server {
         }
     }
 
-    fn counter(&self, connection: &ConnectionState) -> Counter {
-        Counter { unsent: self.unsent.clone(), close: connection.close.clone() }
+    fn counter(&self, connection: &ConnectionState, is_transaction: bool) -> Counter {
+        Counter { unsent: self.unsent.clone(), close: connection.close.clone(), is_transaction }
     }
 
     fn call_grpc(
@@ -133,8 +133,9 @@ impl Server {
         });
         match admitted {
             Ok(route) => {
+                let method = grpc::typed_method(&request);
                 let (counter, is_typed) =
-                    (self.counter(connection), request.uri().path().starts_with(grpc::TYPED));
+                    (self.counter(connection, method == Some("Transact")), method.is_some());
                 let response = grpc::call(&route.call, request, &self.clock, &self.shutdown);
                 Either::Left(response.map(move |response| counter.grpc(response, is_typed)))
             }
@@ -150,8 +151,8 @@ impl Server {
         connection: &ConnectionState,
     ) -> impl Future<Output = axum::response::Response> + Send + use<> {
         let shutdown = is_wait(&request).then(|| self.shutdown.signal());
+        let counter = self.counter(connection, request.uri().path() == TRANSACTION_PATH);
         let response = self.routes.http.call(request, connection.caller(), &|| connection.admit());
-        let counter = self.counter(connection);
         let response = response.map(move |response| counter.http(response));
         let Some(shutdown) = shutdown else { return Either::Left(response) };
         Either::Right(futures_util::future::select(Box::pin(response), shutdown).map(|ended| match ended {

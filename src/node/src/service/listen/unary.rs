@@ -1,4 +1,4 @@
-//! Decodes and encodes the typed API's single-key calls and watches.
+//! Decodes and encodes the typed API's small calls and its watches.
 //!
 //! tonic treats a unary call as two streams, each with an 8 KiB buffer and several header maps. For a small key that costs more
 //! than executing the call. A watch would keep a buffer of the size of its last value. Scans, and all calls that use compression,
@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -21,37 +22,49 @@ use tonic::codegen::Service;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::server::NamedService;
 
-use super::grpc::{Calling, TYPED, trailers};
+use super::grpc::{Calling, trailers, typed_method};
 use crate::service::gateway::Gateway;
 use crate::service::gateway::grpc::KeyValueService;
 use eraft_env::BoxFuture;
-use eraft_proto::api::key_value_server::{KeyValue, KeyValueServer, SERVICE_NAME};
+use eraft_proto::api::coordination_server::{Coordination as _, CoordinationServer};
+use eraft_proto::api::key_value_server::{KeyValue as _, KeyValueServer};
 
 /// A message is preceded by a compression flag and its length.
 const PREFIX_BYTES: usize = 5;
 
-/// The server of `eraft.api.v1.KeyValue`.
+/// The server of one service of `proto/api.proto`. `G` is the server that tonic has generated for it.
 #[derive(Clone)]
-pub struct TypedServer {
+pub struct TypedServer<G> {
     service: KeyValueService,
-    generated: KeyValueServer<KeyValueService>,
+    generated: G,
     message_bytes_max: usize,
 }
 
-/// A method of [`KeyValue`].
+/// A method of a service.
 type Method<Q, A> = for<'a> fn(
     &'a KeyValueService,
     tonic::Request<Q>,
 ) -> futures_util::future::BoxFuture<'a, Result<tonic::Response<A>, Status>>;
 
-impl TypedServer {
-    pub fn new(gateway: Gateway) -> Self {
+impl TypedServer<KeyValueServer<KeyValueService>> {
+    pub fn key_value(gateway: Gateway) -> Self {
         let message_bytes_max = gateway.message_bytes_max();
         let service = KeyValueService::new(gateway);
         let generated = KeyValueServer::new(service.clone()).max_decoding_message_size(message_bytes_max);
         Self { service, generated, message_bytes_max }
     }
+}
 
+impl TypedServer<CoordinationServer<KeyValueService>> {
+    pub fn coordination(gateway: Gateway) -> Self {
+        let message_bytes_max = gateway.transaction_bytes_max();
+        let service = KeyValueService::new(gateway);
+        let generated = CoordinationServer::new(service.clone()).max_decoding_message_size(message_bytes_max);
+        Self { service, generated, message_bytes_max }
+    }
+}
+
+impl<G> TypedServer<G> {
     fn unary<Q, A>(&self, request: Request<Incoming>, method: Method<Q, A>) -> Calling
     where
         Q: Message + Default + 'static,
@@ -84,11 +97,11 @@ impl TypedServer {
     }
 }
 
-impl NamedService for TypedServer {
-    const NAME: &str = SERVICE_NAME;
+impl<G: NamedService> NamedService for TypedServer<G> {
+    const NAME: &'static str = G::NAME;
 }
 
-impl Service<Request<Incoming>> for TypedServer {
+impl<G: Service<Request<Incoming>, Future = Calling>> Service<Request<Incoming>> for TypedServer<G> {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Result<Response<Body>, Infallible>>;
@@ -99,13 +112,21 @@ impl Service<Request<Incoming>> for TypedServer {
 
     fn call(&mut self, request: Request<Incoming>) -> Calling {
         let is_plain = request.headers().get("grpc-encoding").is_none_or(|encoding| encoding == "identity");
-        match request.uri().path().strip_prefix(TYPED).filter(|_| is_plain) {
+        match typed_method(&request).filter(|_| is_plain) {
             Some("Get") => self.unary(request, |service, request| service.get(request)),
             Some("Put") => self.unary(request, |service, request| service.put(request)),
             Some("Append") => self.unary(request, |service, request| service.append(request)),
             Some("Delete") => self.unary(request, |service, request| service.delete(request)),
             Some("Watch") => {
                 self.serve(request, |service, request| service.watch(request), respond_with_stream)
+            }
+            Some("Transact") => self.unary(request, |service, request| service.transact(request)),
+            Some("GetEntry") => self.unary(request, |service, request| service.get_entry(request)),
+            Some("Grant") => self.unary(request, |service, request| service.grant(request)),
+            Some("Renew") => self.unary(request, |service, request| service.renew(request)),
+            Some("Revoke") => self.unary(request, |service, request| service.revoke(request)),
+            Some("WatchPrefix") => {
+                self.serve(request, |service, request| service.watch_prefix(request), respond_with_stream)
             }
             _ => self.generated.call(request),
         }
@@ -149,7 +170,9 @@ fn respond(message: &impl Message) -> Response<Body> {
 }
 
 /// Returns the response of a watch, which ends only with an error.
-fn respond_with_stream(messages: <KeyValueService as KeyValue>::WatchStream) -> Response<Body> {
+fn respond_with_stream<M: Message + 'static>(
+    messages: BoxStream<'static, Result<M, Status>>,
+) -> Response<Body> {
     response(Body::new(StreamBody::new(messages.map(|message| match message {
         Ok(message) => Ok(Frame::data(frame(&message))),
         Err(status) => trailers(&status),

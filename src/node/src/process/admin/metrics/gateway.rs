@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use super::{Times, Words, times};
 
 /// The operations whose series are cached, because the label lookup costs more than the update.
-const FREQUENT: [&str; 5] = ["get", "put", "append", "delete", "scan"];
+const FREQUENT: [&str; 7] = ["get", "put", "append", "delete", "scan", "transact", "renew"];
 
 pub(super) struct GatewayMetrics {
     requests: Family<Words<2>, Counter>,

@@ -1,10 +1,13 @@
-//! Reads the value in a request's body, within the limits for size and time.
+//! Reads a request's body, within the limits for size and time.
 
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
+use axum::extract::Request;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_RANGE, EXPECT, TRANSFER_ENCODING};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, Version};
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 
@@ -55,10 +58,44 @@ pub(super) fn check_encoding(headers: &HeaderMap) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// Admits a request with `parse_head`, and then reads its body. `reserve` checks the body's size whenever that grows.
+#[allow(clippy::result_large_err, reason = "the error is the handler's response")]
+pub(super) async fn receive<T>(
+    request: Request,
+    parse_head: impl FnOnce(Parts, &Body) -> Result<(Admitted, T), Rejection>,
+    reserve: impl Fn(&mut Admitted, u64) -> Result<(), Problem>,
+    clock: &Clock,
+) -> Result<(Admitted, T, Bytes), Response> {
+    let (parts, mut body) = request.into_parts();
+    let (is_small, version) = (is_worth_discarding(&parts.headers, &body), parts.version);
+    let before_body = |rejection: Rejection, body| {
+        linger(body, version, clock);
+        rejection.into_response()
+    };
+    let (mut admitted, head) = match parse_head(parts, &body) {
+        Ok(parsed) => parsed,
+        Err(rejection) => {
+            let is_read = is_small && discard(&mut body, clock).await;
+            return Err(if is_read { after_body(rejection) } else { before_body(rejection, body) });
+        }
+    };
+    match read(&mut body, |bytes| reserve(&mut admitted, bytes), clock).await {
+        Ok(bytes) => Ok((admitted, head, bytes)),
+        Err(rejection) => Err(before_body(rejection, body)),
+    }
+}
+
+/// The response to a request that failed after its body was read.
+pub(super) fn after_body(rejection: Rejection) -> Response {
+    let mut response = rejection.into_response();
+    response.extensions_mut().insert(BodyRead);
+    response
+}
+
 /// Reads the whole body. A body without a declared length is rejected as soon as it exceeds the limit.
-pub(super) async fn read(
+async fn read(
     body: &mut Body,
-    admitted: &mut Admitted,
+    mut reserve: impl FnMut(u64) -> Result<(), Problem>,
     clock: &Clock,
 ) -> Result<Bytes, Rejection> {
     let mut value = Vec::with_capacity(body.size_hint().lower().min(DISCARD_BYTES_MAX) as usize);
@@ -75,7 +112,7 @@ pub(super) async fn read(
         let Some(frame) = frame else { break };
         let frame = frame.map_err(|error| Problem::invalid(format!("cannot read the body: {error}")))?;
         if let Some(data) = frame.data_ref() {
-            admitted.reserve((value.len() + data.len()) as u64)?;
+            reserve((value.len() + data.len()) as u64)?;
             value.extend_from_slice(data);
         }
     }
@@ -83,19 +120,19 @@ pub(super) async fn read(
 }
 
 /// Whether the client sends a small body without waiting for `100 Continue`.
-pub(super) fn is_worth_discarding(headers: &HeaderMap, body: &Body) -> bool {
+fn is_worth_discarding(headers: &HeaderMap, body: &Body) -> bool {
     !headers.contains_key(EXPECT) && body.size_hint().exact().is_some_and(|bytes| bytes <= DISCARD_BYTES_MAX)
 }
 
 /// Discards the rest of a rejected HTTP/2 body in the background. For HTTP/1, the listener does that and then closes the
 /// connection.
-pub(super) fn linger(mut body: Body, version: Version, clock: &Clock) {
+fn linger(mut body: Body, version: Version, clock: &Clock) {
     if version == Version::HTTP_2 && !body.is_end_stream() {
         tokio::spawn(clock.timeout(LINGER_MAX, async move { while let Some(Ok(_)) = body.frame().await {} }));
     }
 }
 
 /// Discards the body. Returns whether it has ended.
-pub(super) async fn discard(body: &mut Body, clock: &Clock) -> bool {
+async fn discard(body: &mut Body, clock: &Clock) -> bool {
     clock.timeout(DISCARD_TIMEOUT, body.collect()).await.is_some_and(|collected| collected.is_ok())
 }

@@ -14,8 +14,9 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 
-use super::body::{self, BodyRead};
+use super::body::{self, after_body};
 use super::rejection::Rejection;
+use super::versions::{self, WriteOptions};
 use super::{Api, headers, url};
 use crate::service::gateway::{Admitted, Change, Class, ETag, Problem, Tags, Waited, Write};
 use eraft_base::errors::ErrorCode;
@@ -26,6 +27,7 @@ const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resour
 struct Read {
     key: Bytes,
     stale: bool,
+    with_version: bool,
     wait: Option<Duration>,
     if_match: Option<Tags>,
     if_none_match: Option<Tags>,
@@ -34,10 +36,11 @@ struct Read {
 fn parse_read(api: &Api, request: Request) -> Result<(Admitted, Read), Problem> {
     let (Parts { uri, headers, mut extensions, .. }, _) = request.into_parts();
     let admitted = api.admit("get", &headers, &mut extensions)?;
-    let [stale, wait] = url::parameters(uri.query(), ["stale", "wait"])?;
+    let [stale, versions, wait] = url::parameters(uri.query(), ["stale", "versions", "wait"])?;
     let read = Read {
         key: url::key(uri.path())?,
         stale: stale.map_or(Ok(false), |stale| url::switch("stale", &stale))?,
+        with_version: versions.map_or(Ok(false), |versions| url::switch("versions", &versions))?,
         wait: wait.map(|wait| url::duration("wait", &wait)).transpose()?,
         if_match: headers::if_match(&headers)?,
         if_none_match: headers::if_none_match(&headers)?,
@@ -47,13 +50,22 @@ fn parse_read(api: &Api, request: Request) -> Result<(Admitted, Read), Problem> 
             "stale and wait cannot be combined, because a wait reads from the leader",
         ));
     }
+    if read.with_version && (read.stale || read.wait.is_some()) {
+        return Err(Problem::invalid("versions cannot be combined with stale or wait; remove one"));
+    }
     Ok((admitted, read))
 }
 
 pub(super) async fn get(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Rejection> {
-    let (admitted, Read { key, stale, wait, if_match, if_none_match }) = parse_read(&api, request)?;
-    // The two futures are boxed separately, so that a waiting request does not pay for the larger one.
+    let (admitted, Read { key, stale, with_version, wait, if_match, if_none_match }) =
+        parse_read(&api, request)?;
+    let mut state = Vec::new();
+    // The futures are boxed separately, so that a waiting request does not pay for a larger one.
     let value = match wait {
+        None if with_version => Box::pin(admitted.get_item(key)).await?.map(|item| {
+            state.extend(versions::headers(&item));
+            item.value
+        }),
         None => Box::pin(admitted.get(key, stale)).await?,
         Some(wait) => match Box::pin(admitted.wait(key, if_none_match.clone(), wait)).await? {
             Waited::Changed(value) => value,
@@ -68,7 +80,9 @@ pub(super) async fn get(State(api): State<Arc<Api>>, request: Request) -> Result
         return Err(Problem::new(Class::ConditionFailed, ErrorCode::ConditionFailed, detail).into());
     }
     if if_none_match.is_some_and(|tags| tags.contains(Some(tag))) {
-        return Ok(empty(StatusCode::NOT_MODIFIED, Some(tag)));
+        let mut response = empty(StatusCode::NOT_MODIFIED, Some(tag));
+        response.headers_mut().extend(state);
+        return Ok(response);
     }
     let mut response = Response::new(Body::from(value));
     // `finish` and axum add three more headers.
@@ -79,6 +93,7 @@ pub(super) async fn get(State(api): State<Arc<Api>>, request: Request) -> Result
         (CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox")),
         (RESOURCE_POLICY, HeaderValue::from_static("same-origin")),
     ]);
+    response.headers_mut().extend(state);
     Ok(response)
 }
 
@@ -94,16 +109,19 @@ pub(super) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Res
     write(&api, "delete", request, |_| Change::Delete).await
 }
 
-/// Admits a write and parses everything except its body. The returned write has no value yet.
+/// A write without its value, and its query parameters.
+type WriteHead = (Write, Option<Box<WriteOptions>>);
+
+/// Admits a write and parses everything except its body.
 fn parse_write(
     api: &Api,
     operation: &'static str,
     parts: Parts,
     body: &Body,
-) -> Result<(Admitted, Write), Rejection> {
+) -> Result<(Admitted, WriteHead), Rejection> {
     let Parts { uri, headers, mut extensions, .. } = parts;
     let mut admitted = api.admit(operation, &headers, &mut extensions)?;
-    let [] = url::parameters(uri.query(), [])?;
+    let options = WriteOptions::parse(uri.query(), operation == "put")?;
     let mut write = Write::new(url::key(uri.path())?, Change::Delete);
     admitted.check_key(&write.key)?;
     write.if_match = headers::if_match(&headers)?;
@@ -111,7 +129,7 @@ fn parse_write(
     write.idempotency_key = headers::idempotency_key(&headers)?;
     body::check_encoding(&headers)?;
     admitted.reserve(body.size_hint().lower())?;
-    Ok((admitted, write))
+    Ok((admitted, (write, options)))
 }
 
 async fn write(
@@ -120,36 +138,30 @@ async fn write(
     request: Request,
     change: fn(Bytes) -> Change,
 ) -> Response {
-    let (parts, mut body) = request.into_parts();
-    let (is_small, version) = (body::is_worth_discarding(&parts.headers, &body), parts.version);
-    let before_body = |rejection: Rejection, body| {
-        body::linger(body, version, &api.clock);
-        rejection.into_response()
-    };
-    let (mut admitted, mut write) = match parse_write(api, operation, parts, &body) {
-        Ok(parsed) => parsed,
-        Err(rejection) => {
-            let is_read = is_small && body::discard(&mut body, &api.clock).await;
-            return if is_read { after_body(rejection) } else { before_body(rejection, body) };
-        }
-    };
-    write.change = match body::read(&mut body, &mut admitted, &api.clock).await {
-        Ok(value) => change(value),
-        Err(rejection) => return before_body(rejection, body),
-    };
+    let parse_head = |parts, body: &Body| parse_write(api, operation, parts, body);
+    let (admitted, (mut write, options), value) =
+        match body::receive(request, parse_head, Admitted::reserve, &api.clock).await {
+            Ok(received) => received,
+            Err(response) => return response,
+        };
+    write.change = change(value);
     let tag = if let Change::Put(value) = &write.change { Some(ETag::of(value)) } else { None };
-    match Box::pin(admitted.write(write)).await {
-        Ok(true) => empty(StatusCode::NO_CONTENT, tag),
-        Ok(false) => after_body(Rejection::missing_key()),
+    let is_delete = matches!(write.change, Change::Delete);
+    let written = match options {
+        None => Box::pin(admitted.write(write))
+            .await
+            .map(|existed| existed.then(|| empty(StatusCode::NO_CONTENT, tag))),
+        Some(options) => Box::pin(options.execute(admitted, write)).await.map(|item| {
+            let mut response = empty(StatusCode::NO_CONTENT, tag);
+            response.headers_mut().extend(versions::headers(&item?).filter(|_| !is_delete));
+            Some(response)
+        }),
+    };
+    match written {
+        Ok(Some(response)) => response,
+        Ok(None) => after_body(Rejection::missing_key()),
         Err(problem) => after_body(problem.into()),
     }
-}
-
-/// The response to a request that failed after its body was read.
-fn after_body(rejection: Rejection) -> Response {
-    let mut response = rejection.into_response();
-    response.extensions_mut().insert(BodyRead);
-    response
 }
 
 fn empty(status: StatusCode, tag: Option<ETag>) -> Response {

@@ -4,16 +4,21 @@
 //! |---|---|
 //! | `browser.rs` | rejects requests that web pages make |
 //! | `keys.rs`, `scan.rs` | the handlers for one key and for pages of keys |
-//! | `url.rs`, `headers.rs`, `body.rs` | parse the parts of a request |
+//! | `versions.rs` | turns a write with a version, a time to live or a lease into a transaction |
+//! | `coordination.rs` | the handlers for transactions, leases and prefix watches |
+//! | `url.rs`, `headers.rs`, `body.rs`, `json.rs` | parse the parts of a request |
 //! | `rejection.rs` | error responses |
 
 mod body;
 mod browser;
+mod coordination;
 mod headers;
+mod json;
 mod keys;
 mod rejection;
 mod scan;
 mod url;
+mod versions;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -23,7 +28,7 @@ use axum::extract::{Request, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use hyper::body::Incoming;
@@ -46,6 +51,8 @@ const OPENAPI: &str = include_str!("openapi.json");
 
 const HEALTH_PATH: &str = "/v1/health";
 const READY_PATH: &str = "/v1/ready";
+pub(crate) const TRANSACTION_PATH: &str = "/v1/txn";
+const WATCH_PATH: &str = "/v1/watch";
 
 /// Returns the reason why the server should receive no traffic, if there is one.
 pub(crate) type Readiness = Arc<dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync>;
@@ -76,6 +83,11 @@ impl HttpApi {
             .route("/v1/kv/{*key}", key)
             .route("/v1/append/", post(keys::append))
             .route("/v1/append/{*key}", post(keys::append))
+            .route(TRANSACTION_PATH, post(coordination::transact))
+            .route("/v1/leases", post(coordination::grant))
+            .route("/v1/leases/{id}", delete(coordination::revoke))
+            .route("/v1/leases/{id}/renew", post(coordination::renew))
+            .route(WATCH_PATH, get(coordination::watch))
             .route(HEALTH_PATH, get(move || health(is_healthy())))
             .route(READY_PATH, get(move |api| ready_for_requests(api, readiness())))
             .route("/v1/openapi.json", get(async || json(OPENAPI)))
@@ -145,7 +157,8 @@ impl Api {
 /// Whether `request` is a read that may wait for a change.
 pub(crate) fn is_wait<B>(request: &Request<B>) -> bool {
     let has_wait = |query: &str| query.split('&').any(|parameter| parameter.starts_with("wait="));
-    request.uri().query().is_some_and(has_wait) && matches!(*request.method(), Method::GET | Method::HEAD)
+    (request.uri().query().is_some_and(has_wait) || request.uri().path() == WATCH_PATH)
+        && matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
 /// Adds the headers that every response has.

@@ -40,6 +40,8 @@ impl Rejection {
 impl From<Problem> for Rejection {
     fn from(Problem { class, code, detail }: Problem) -> Self {
         let status = match class {
+            _ if code == ErrorCode::LeaseNotFound => StatusCode::NOT_FOUND,
+            _ if code == ErrorCode::EventsGone => StatusCode::GONE,
             Class::Invalid => StatusCode::BAD_REQUEST,
             Class::Forbidden => StatusCode::FORBIDDEN,
             Class::ConditionFailed => StatusCode::PRECONDITION_FAILED,

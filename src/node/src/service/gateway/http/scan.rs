@@ -6,12 +6,15 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
+use super::json::{bytes_field, state_fields};
 use super::{Api, json, url};
 use crate::service::gateway::{Problem, SCAN_LIMIT_MAX, ScanPage};
+use eraft_client::store::Item;
+use eraft_proto::txn::Form;
 
 /// The start of a position that holds a key in URL-safe base64. Any other position is the key itself.
 const ENCODED: &str = "~base64~";
@@ -19,25 +22,38 @@ const ENCODED: &str = "~base64~";
 pub(super) async fn scan(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Problem> {
     let (Parts { uri, headers, mut extensions, .. }, _) = request.into_parts();
     let admitted = api.admit("scan", &headers, &mut extensions)?;
+    let [prefix, after, limit, versions, keys_only] =
+        url::parameters(uri.query(), ["prefix", "after", "limit", "versions", "keys_only"])?;
+    let is_on = |name, value: Option<Bytes>| value.map_or(Ok(false), |value| url::switch(name, &value));
+    let form = match (is_on("versions", versions)?, is_on("keys_only", keys_only)?) {
+        (false, false) => Form::Values,
+        (false, true) => Form::Keys,
+        (true, false) => Form::Items,
+        (true, true) => Form::Versions,
+    };
     // An empty parameter is the same as none, so that a loop can start with an empty position.
-    let [prefix, after, limit] = url::parameters(uri.query(), ["prefix", "after", "limit"])?
-        .map(|value| value.filter(|value| !value.is_empty()));
+    let [after, limit] = [after, limit].map(|value| value.filter(|value| !value.is_empty()));
     let limit = limit.map(|limit| {
         let number = str::from_utf8(&limit).ok().and_then(|text| text.parse().ok());
         number.ok_or_else(|| url::invalid("limit", &limit, &format!("a number from 1 to {SCAN_LIMIT_MAX}")))
     });
     let (after, limit) = (after.map(key_at).transpose()?, limit.transpose()?);
-    Ok(json(encode(&admitted.scan(prefix.unwrap_or_default(), after, limit).await?)))
+    Ok(json(encode(admitted.scan_as(form, prefix.unwrap_or_default(), after, limit).await?, form)?))
 }
 
-fn encode(page: &ScanPage) -> String {
-    let field = |name: &str, bytes: &[u8]| match str::from_utf8(bytes) {
-        Ok(text) => (name.to_owned(), Value::from(text)),
-        Err(_) => (format!("{name}_base64"), STANDARD.encode(bytes).into()),
+fn encode(page: ScanPage, form: Form) -> Result<String, Problem> {
+    let item = |(key, mut value): (Bytes, Bytes)| {
+        let mut fields = Map::from_iter([bytes_field("key", &key)]);
+        if matches!(form, Form::Items | Form::Versions) {
+            let item = Item::decode(value)?;
+            fields.extend(state_fields(&item));
+            value = item.value;
+        }
+        fields.extend(matches!(form, Form::Values | Form::Items).then(|| bytes_field("value", &value)));
+        Ok(fields)
     };
-    let item = |(key, value): &(Bytes, Bytes)| Map::from_iter([field("key", key), field("value", value)]);
-    let items: Value = page.items.iter().map(item).collect();
-    format!("{{\"items\":{items},\"next\":{}}}\n", Value::from(page.next.as_deref().map(position)))
+    let items = page.items.into_iter().map(item).collect::<Result<Value, Problem>>()?;
+    Ok(format!("{{\"items\":{items},\"next\":{}}}\n", Value::from(page.next.as_deref().map(position))))
 }
 
 /// Returns the position after `key`. A position is never empty, and has no character with a special meaning in a query,
@@ -67,7 +83,7 @@ mod tests {
         let items =
             vec![("a\"".into(), Bytes::from_static(b"\xff")), (Bytes::from_static(b"\xfe"), "é".into())];
         let expected = r#"{"items":[{"key":"a\"","value_base64":"/w=="},{"key_base64":"/g==","value":"é"}],"next":null}"#;
-        assert_eq!(encode(&ScanPage { items, next: None }).trim_end(), expected);
+        assert_eq!(encode(ScanPage { items, next: None }, Form::Values).unwrap().trim_end(), expected);
     }
 
     proptest! {

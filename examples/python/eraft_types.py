@@ -1,0 +1,56 @@
+"""The types of transactions that the HTTP and gRPC example clients share."""
+
+from dataclasses import dataclass
+from typing import Any, Literal
+
+Key = str | bytes
+
+
+@dataclass(frozen=True)
+class Compare:
+    """A condition on a key. Set exactly one of the other fields. A missing key has the version 0."""
+
+    key: Key
+    version: int | None = None
+    created: int | None = None
+    value: bytes | None = None
+    exists: bool | None = None
+
+
+@dataclass(frozen=True)
+class Op:
+    """An operation of a transaction. A put can have either a lease or a time to live."""
+
+    op: Literal["get", "put", "append", "delete"]
+    key: Key
+    value: bytes | None = None
+    lease: str | None = None
+    ttl_ms: int | None = None
+
+
+@dataclass(frozen=True)
+class Item:
+    """The state of a key. The value is empty in the result of a write."""
+
+    version: int
+    created: int
+    value: bytes = b""
+    lease: str | None = None
+    ttl_ms: int | None = None
+
+
+@dataclass(frozen=True)
+class Result:
+    """Whether all comparisons held, and the key of each executed operation, where None is a missing key."""
+
+    succeeded: bool
+    results: list[Item | None]
+
+
+def to_bytes(key: Key) -> bytes:
+    return key.encode() if isinstance(key, str) else key
+
+
+def fields(element: Compare | Op) -> dict[str, Any]:
+    """Returns the fields that are set, with the key as bytes."""
+    return {name: value for name, value in vars(element).items() if value is not None} | {"key": to_bytes(element.key)}
