@@ -29,8 +29,9 @@ pub(super) enum Backup {
   eraft backup save before-upgrade.eraft         save a standalone full backup
 
 The backup contains every write that was acknowledged before the command started. Each group is read from a
-consistent snapshot. The file gets its final name only after it is complete and fsynced. A directory that holds
-backups of a different cluster is refused.")]
+consistent snapshot, and a transaction is included completely or not at all. Keys with a time to live or a lease are
+omitted. The file gets its final name only after it is complete and fsynced. A directory that holds backups of a
+different cluster is refused.")]
     Save(Save),
     /// List the backups in a directory.
     #[command(after_help = "Examples:
@@ -127,7 +128,8 @@ pub(super) struct Restore {
     /// Skip the first N keys, to resume an interrupted restore of the same backup.
     #[arg(long, value_name = "N", default_value = "0")]
     skip: u64,
-    /// Restore only the keys of this shard, after it has lost its data. May be repeated.
+    /// Restore only the keys of this shard, after it has lost its data. May be repeated. This can leave a transaction
+    /// across shards partly applied.
     #[arg(long = "shard", value_name = "SHARD", requires = "into_existing", conflicts_with = "skip")]
     shards: Vec<u64>,
     #[command(flatten)]
@@ -157,11 +159,15 @@ impl Save {
             return output.json(&json!({
                 "file": path, "kind": manifest.kind(), "keys": manifest.keys(), "bytes": manifest.bytes(),
                 "changes": manifest.changes(), "received_bytes": received_bytes, "file_bytes": file_bytes,
-                "seconds": elapsed.as_secs_f64(),
+                "omitted_keys": manifest.omitted_keys(), "seconds": elapsed.as_secs_f64(),
             }));
         }
+        let omitted = match manifest.omitted_keys() {
+            0 => String::new(),
+            keys => format!("; omitted {keys} keys with a time to live or a lease"),
+        };
         output.line(&format!(
-            "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s",
+            "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s{omitted}",
             path.display(),
             manifest.kind(),
             manifest.keys(),

@@ -1,7 +1,8 @@
 //! Streams a copy of the user keys for a backup while the node continues to serve.
 //!
 //! A stream is a point-in-time copy of the leader's state. It starts with a ReadIndex read, so it includes every write
-//! that was acknowledged before the request. The state is never held in memory as a whole.
+//! that was acknowledged before the request. The state is never held in memory as a whole. Keys with a time to live or a
+//! lease are omitted, because a restore would make them permanent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,9 @@ use eraft_env::caller::Caller;
 use eraft_env::frames::Splitter;
 use eraft_env::{channel_frames, spawn};
 use eraft_machine::Content as Sum;
-use eraft_machine::view::{KeyRange, PageLimit, Pair, View as _, ViewError};
+use eraft_machine::kv::USER_PREFIX;
+use eraft_machine::txn::{self, Expiring};
+use eraft_machine::view::{KeyRange, PageLimit, Pair, View as _, ViewError, Within};
 use eraft_proto::backup::{self as pb, backup_server::Backup, piece::Content};
 
 /// The maximum number of concurrent backup streams per node. Each holds a store snapshot, which prevents the store from
@@ -29,6 +32,8 @@ pub(super) const COPIES_MAX: usize = 2;
 
 /// A copy ends if its reader takes nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The same limit for a reader that reads other groups first. Keepalive pings detect a reader that has disappeared.
+const WAITING_SILENCE_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// The size of one chunk.
 const CHUNK_LIMIT: PageLimit = PageLimit { pairs_max: 4 << 10, bytes_max: 256 << 10 };
@@ -42,7 +47,7 @@ impl<M: Served> Backup for ClientService<M> {
 
     async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let caller = Caller::of(request.extensions());
-        let pb::ReadRequest { cluster_id, shards, known } = request.into_inner();
+        let pb::ReadRequest { cluster_id, shards, known, waits } = request.into_inner();
         self.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
         let one = self.copies.clone().try_acquire_owned().map_err(|_| {
             let id = self.identity.id;
@@ -51,12 +56,18 @@ impl<M: Served> Backup for ClientService<M> {
             ))
         })?;
         let (frames, receiver) = mpsc::channel(FRAMES_PER_STREAM_MAX);
-        let mut copy = Copy { service: self.clone(), frames, splitter: Splitter::default(), _one: one };
+        let silence_max = if waits { WAITING_SILENCE_MAX } else { SILENCE_MAX };
+        let splitter = Splitter::default();
+        let mut copy = Copy { service: self.clone(), frames, splitter, silence_max, omitted: 0, _one: one };
         match self.up_to_date().await? {
             Ok(state) => {
                 caller.audit(self.identity.id, || "copy all data for a backup".to_owned(), "begun");
                 drop(spawn(async move {
-                    if let Err(error) = copy.send_all(&state, &shards, &known).await {
+                    let Err(error) = copy.send_all(&state, &shards, &known).await else { return };
+                    // A save drops its first stream if it finds that the cluster has run transactions.
+                    if copy.frames.is_closed() {
+                        tracing::info!(target: "eraft::service::backup", %error, "a backup stream ended early");
+                    } else {
                         tracing::warn!(
                             target: "eraft::service::backup",
                             %error,
@@ -111,6 +122,9 @@ struct Copy<M: Served> {
     service: ClientService<M>,
     frames: mpsc::Sender<Bytes>,
     splitter: Splitter,
+    silence_max: Duration,
+    /// The number of keys that have been omitted from the current shard.
+    omitted: u64,
     _one: OwnedSemaphorePermit,
 }
 
@@ -126,10 +140,12 @@ impl<M: Served> Copy<M> {
             [] => vec![None],
             shards => shards.iter().map(|shard| Some(ShardId(*shard))).collect(),
         };
-        let mut served = Vec::new();
+        let (mut served, mut activities) = (Vec::new(), Vec::new());
         for shard in wanted {
             let prefix = self.service.machine.user_prefix(state, shard);
             if let Some(prefix) = self.readable(prefix).await? {
+                let activity = txn::activity(&shard_view(state, &prefix));
+                activities.push(self.readable(activity).await?);
                 served.push((shard.map_or(0, |shard| shard.0), prefix));
             }
         }
@@ -140,6 +156,7 @@ impl<M: Served> Copy<M> {
             cluster_id: self.service.identity.cluster_id.clone(),
             keys,
             identities: Some(self.service.handle.identities()),
+            activities,
         };
         self.send(Content::Opened(opened)).await?;
         for (shard, prefix) in served {
@@ -165,26 +182,43 @@ impl<M: Served> Copy<M> {
             }
             let range = KeyRange { start: rest.start, end: Some(after.clone()) };
             let expected = Sum { hash: known.hash, keys: known.keys, bytes: known.bytes };
+            let omitted = self.omitted;
             if self.sum(state, range.clone(), prefix).await? == expected {
                 let chunk = pb::Chunk { shard, before, known: *number, ..pb::Chunk::default() };
                 self.send_chunk(chunk).await?;
                 before += known.keys;
             } else {
+                self.omitted = omitted;
                 before = self.send_pairs(state, shard, prefix, range, before).await?;
             }
             rest.start = after;
         }
         before = self.send_pairs(state, shard, prefix, rest, before).await?;
-        self.send_chunk(pb::Chunk { shard, before, last: true, ..pb::Chunk::default() }).await
+        let omitted = std::mem::take(&mut self.omitted);
+        self.send_chunk(pb::Chunk { shard, before, last: true, omitted, ..pb::Chunk::default() }).await
+    }
+
+    /// Reads the next page of `range` without the keys that expire, and removes it from `range`. Returns `None` at the end.
+    async fn page(
+        &mut self,
+        state: &StateCopy,
+        range: &mut KeyRange,
+        prefix: &[u8],
+    ) -> Result<Option<Vec<Pair>>, String> {
+        let page = self.readable(state.page(range, CHUNK_LIMIT)).await?;
+        let Some((last, _)) = page.last() else { return Ok(None) };
+        *range = range.after(last);
+        let read = page.len();
+        let page = self.readable(without_expiring(state, prefix, page)).await?;
+        self.omitted += (read - page.len()) as u64;
+        Ok(Some(page))
     }
 
     /// Sums up the pairs in `range` as users see them, without `prefix`.
     async fn sum(&mut self, state: &StateCopy, mut range: KeyRange, prefix: &[u8]) -> Result<Sum, String> {
         let mut sum = Sum::default();
         loop {
-            let page = self.readable(state.page(&range, CHUNK_LIMIT)).await?;
-            let Some((last, _)) = page.last() else { return Ok(sum) };
-            range = range.after(last);
+            let Some(page) = self.page(state, &mut range, prefix).await? else { return Ok(sum) };
             sum = page.iter().fold(sum, |sum, (key, value)| sum.with(&key[prefix.len()..], value));
             // Reading holds up a thread, on which others wait.
             tokio::task::yield_now().await;
@@ -201,9 +235,7 @@ impl<M: Served> Copy<M> {
         mut before: u64,
     ) -> Result<u64, String> {
         loop {
-            let page = self.readable(state.page(&range, CHUNK_LIMIT)).await?;
-            let Some((last, _)) = page.last() else { return Ok(before) };
-            range = range.after(last);
+            let Some(page) = self.page(state, &mut range, prefix).await? else { return Ok(before) };
             let pair = |(mut key, value): Pair| {
                 key.drain(..prefix.len());
                 pb::Pair { key: key.into(), value: Some(value.into()) }
@@ -236,14 +268,32 @@ impl<M: Served> Copy<M> {
     async fn send(&mut self, content: Content) -> Result<(), String> {
         let clock = &self.service.surroundings.clock;
         for frame in self.splitter.split(&pb::Piece { content: Some(content) }) {
-            match clock.timeout(SILENCE_MAX, self.frames.send(frame)).await {
+            match clock.timeout(self.silence_max, self.frames.send(frame)).await {
                 Some(Ok(())) => {}
                 Some(Err(_)) => return Err("the client disconnected".to_owned()),
-                None => return Err(format!("the client read no data for {SILENCE_MAX:?}")),
+                None => return Err(format!("the client read no data for {:?}", self.silence_max)),
             }
         }
         Ok(())
     }
+}
+
+/// Returns the state of the shard whose user keys begin with `prefix`.
+fn shard_view<'a>(state: &'a StateCopy, prefix: &'a [u8]) -> Within<'a> {
+    Within::new(state, prefix.strip_suffix(USER_PREFIX).unwrap_or(prefix))
+}
+
+/// Removes the keys with a time to live or a lease from a `page` of the shard whose user keys begin with `prefix`.
+fn without_expiring(state: &StateCopy, prefix: &[u8], page: Vec<Pair>) -> Result<Vec<Pair>, ViewError> {
+    let shard = shard_view(state, prefix);
+    let expiring = Expiring::of(&shard)?;
+    let mut kept = Vec::with_capacity(page.len());
+    for pair in page {
+        if !expiring.contains(&pair.0[prefix.len()..])? {
+            kept.push(pair);
+        }
+    }
+    Ok(kept)
 }
 
 /// The checksum of a chunk in a stream. Never change it: nodes and commands of different builds compare it.

@@ -19,7 +19,10 @@ pub(super) enum Trouble {
     Lost(String),
     /// The local data that the cluster is compared against is corrupt.
     Base(Error),
-    /// The stream of an unsharded cluster failed partway. The save can resume from the data that is already on disk.
+    /// A snapshot has other transactions than the snapshots before it. The save has to start again.
+    Split,
+    /// The stream of an unsharded cluster, or of a cluster with transactions, failed partway.
+    /// The save can resume from the data that is already on disk.
     Halfway(String),
     /// Any other error.
     Here(Error),

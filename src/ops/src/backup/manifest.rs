@@ -31,8 +31,18 @@ pub struct Manifest {
     pub shards: Option<u64>,
     /// The controllers' configuration at the end of the save, in the format of `eraft query -o json`.
     pub(super) config: Option<serde_json::Value>,
+    /// The highest key version that any shard had assigned, or 0 if no shard kept versions.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) key_version_max: u64,
+    /// See [`Self::omitted_keys`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) omitted_keys: u64,
     /// One part per shard, in file order.
     pub(super) parts: Vec<Part>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The identities of the cluster and of the groups that a backup was read from.
@@ -110,6 +120,11 @@ impl Manifest {
     /// The number of keys that a restore writes, including those stored in earlier files of the chain.
     pub fn keys(&self) -> u64 {
         self.parts.iter().map(|part| part.state.keys).sum()
+    }
+
+    /// The number of keys that are not in the backup because they had a time to live or a lease.
+    pub fn omitted_keys(&self) -> u64 {
+        self.omitted_keys
     }
 
     /// The total size of the keys and values that a restore writes.

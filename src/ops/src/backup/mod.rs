@@ -30,6 +30,7 @@
 // | `frames.rs`, `manifest.rs`, `writer.rs`, `reader.rs` | the file format |
 // | `chain.rs` | merging a full backup and its incremental backups into one state |
 // | `source.rs`, `difference.rs`, `save.rs` | copying data from the cluster to a file |
+// | `cut.rs` | keeping transactions whole |
 // | `before.rs`, `rest.rs` | reusing data from earlier backups and interrupted saves |
 // | `restore.rs` | loading files into a cluster |
 // | `keep.rs`, `retention.rs` | listing, verifying and pruning backups |
@@ -37,6 +38,7 @@
 
 mod before;
 mod chain;
+mod cut;
 mod difference;
 mod frames;
 mod keep;

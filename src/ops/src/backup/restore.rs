@@ -6,9 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft_base::types::ShardId;
-use eraft_client::Client;
+use eraft_client::store::CallOptions;
+use eraft_client::{Client, ErrorCode, Store};
 use eraft_machine::ctrler::Config;
 use eraft_proto::admin::StatusRequest;
+use eraft_proto::txn::{Track, step::Kind};
+use futures_util::future::join_all;
 
 use super::chain::{self, Chain, State};
 use super::keep::verify_chain;
@@ -72,6 +75,7 @@ pub struct RestoreError {
 pub struct Restore {
     chain: Chain,
     loader: Loader,
+    connection: Connection,
     /// Maps keys to shards, if only some shards are restored.
     config: Option<Arc<Config>>,
     options: RestoreOptions,
@@ -105,7 +109,13 @@ impl Restore {
         let loader = Loader::new(connection);
         checks.check_destination(loader.client(), &manifest.cluster_id).await?;
         let config = checks.config(loader.client()).await?;
-        Ok(Self { chain, loader, config, options: options.clone(), reporter: reporter.clone() })
+        if config.is_some() && manifest.key_version_max > 0 {
+            reporter.warn(
+                "restore: --shard restores only some shards, so a transaction across shards may be left partly applied",
+            );
+        }
+        let (connection, options, reporter) = (connection.clone(), options.clone(), reporter.clone());
+        Ok(Self { chain, loader, connection, config, options, reporter })
     }
 
     /// Writes the keys to the cluster.
@@ -115,7 +125,7 @@ impl Restore {
 
     /// Like [`Self::run`], but stops with [`ErrorKind::OutcomeUnknown`] as soon as `cancel` completes.
     pub async fn run_until(self, cancel: impl Future<Output = ()>) -> Result<Restored, RestoreError> {
-        let Self { chain, mut loader, config, options, reporter } = self;
+        let Self { chain, mut loader, connection, config, options, reporter } = self;
         let Backup { path, manifest, .. } = chain.newest();
         let is_wanted =
             |key: &Bytes| config.as_ref().is_none_or(|config| options.shards.contains(&config.shard_of(key)));
@@ -124,6 +134,9 @@ impl Restore {
         let skip = usize::try_from(options.skip).unwrap_or(usize::MAX);
         let mut bytes = 0;
         let loading = async {
+            if manifest.key_version_max > 0 {
+                raise_versions(&connection, manifest.key_version_max, &reporter).await?;
+            }
             // `Iterator::skip` would discard read errors along with the skipped keys.
             for (number, pair) in Interleaved::new(&chain).enumerate() {
                 let (key, value) = pair?;
@@ -156,6 +169,33 @@ impl Restore {
         let total_bytes = if config.is_none() { manifest.bytes() } else { bytes };
         Ok(Restored { path, keys: counts.written, bytes, total_keys, total_bytes })
     }
+}
+
+/// Makes every shard assign versions above `version_min`, so that no version or fencing token of the saved cluster repeats.
+async fn raise_versions(connection: &Connection, version_min: u64, reporter: &Reporter) -> Result<(), Error> {
+    let failed = |error: eraft_client::Error| {
+        let is_permanent = !error.is_retryable() && error.code() != ErrorCode::OutcomeUnknown;
+        let kind = if is_permanent { ErrorKind::Refused } else { ErrorKind::Unavailable };
+        Error::new(kind, format!("cannot continue the backup's key versions: {}", error.message()))
+    };
+    let (store, mut is_upgraded) = (Store::from(connection.client(None)), true);
+    for shards in store.shards().await.map_err(failed)?.chunks(SHARDS_AT_ONCE_MAX) {
+        let deadline = store.deadline(CallOptions::default());
+        let track = || Kind::Track(Track { version_min, ..Track::default() });
+        for result in join_all(shards.iter().map(|shard| store.step(*shard, track(), deadline))).await {
+            match result {
+                Err(error) if error.code() == ErrorCode::UpgradeRequired => is_upgraded = false,
+                result => drop(result.map_err(failed)?),
+            }
+        }
+    }
+    if !is_upgraded {
+        reporter.warn(
+            "restore: some nodes are too old to keep key versions; after their upgrade, versions will exceed those in \
+             the backup only if the clocks of both clusters were correct",
+        );
+    }
+    Ok(())
 }
 
 /// The checks that run before any key is written.

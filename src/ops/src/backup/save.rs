@@ -4,6 +4,9 @@
 //! again from its new owner, and a later migration does not affect a shard that has been read. Changes are found by
 //! comparing the cluster with the earlier backups, so nodes keep no backup state. Unchanged data that is already in a
 //! local file, including the partial file of an interrupted save, is not transferred again.
+//!
+//! A cluster that has run a transaction across shards needs a stricter procedure, which opens all snapshots before it reads
+//! the first one. `cut.rs` explains why that suffices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
@@ -12,8 +15,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::before::Before;
 use super::chain::{self, Chain, is_in_series, name_in_series};
+use super::cut::{Cut, Hold};
 use super::difference::{Difference, Trouble};
 use super::frames::Compression;
 use super::manifest::{Base, FORMAT, Manifest};
@@ -42,6 +48,8 @@ const INCREMENTS_MAX: usize = 200;
 const IDLE_ROUNDS_MAX: u32 = 5;
 /// The maximum number of attempts to resume the stream of an unsharded cluster.
 const RESUMED_MAX: u32 = 20;
+/// The maximum number of times that an incremental backup starts again because of transactions.
+const RESTARTS_MAX: u32 = 5;
 /// The delay after a round in which no shard could be read.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -109,6 +117,7 @@ struct Save<'a> {
 }
 
 /// A group and the shards to request from it. An unsharded cluster has no group ID and no shards.
+#[derive(Clone)]
 struct Owner {
     group: Option<u64>,
     nodes: Vec<SocketAddr>,
@@ -118,6 +127,14 @@ struct Owner {
     is_previous: bool,
     /// The identity that the controllers record for the group.
     recorded: Option<GroupIdentity>,
+}
+
+/// An open snapshot of some shards of one group.
+struct Snapshot {
+    owner: Owner,
+    /// The key ranges that were sent in the request.
+    known: Vec<Range>,
+    source: Source,
 }
 
 impl Save<'_> {
@@ -226,49 +243,155 @@ impl Save<'_> {
         previous: Option<&Backup>,
         saved_ms: u64,
     ) -> Result<Saved, Trouble> {
-        let (around, ctrlers) = (&self.connection.surroundings, self.connection.ctrlers());
+        let ctrlers = self.connection.ctrlers();
         let shards = match &ctrlers {
             Some(ctrlers) => Some(latest(ctrlers).await?.shards.len() as u64),
             None => None,
         };
-        let base = if let Before::Base(base) = before { Some(*base) } else { None };
         let known = before.ranges(shards.unwrap_or(1)).map_err(Trouble::Base)?;
-        let mut writer = Writer::create(path)?;
-        writer.compression = self.options.compression;
-        if base.is_none() {
-            writer.keep_partial();
+        for restarts in 0..=RESTARTS_MAX {
+            let mut writer = Writer::create(path)?;
+            writer.compression = self.options.compression;
+            if !before.is_base() {
+                writer.keep_partial();
+            }
+            let mut copy = Copy {
+                writer,
+                before,
+                known: &known,
+                missing: (0..shards.unwrap_or(1)).collect(),
+                previous,
+                origin: Origin { shards, ..Origin::default() },
+                config: None,
+                cut: Cut::default(),
+                key_version_max: 0,
+                omitted_keys: 0,
+                meter: self.reporter.start(Stage::Saving, 0),
+            };
+            if restarts > 0 {
+                self.copy_cut(&mut copy, ctrlers.as_ref()).await?;
+            }
+            match self.copy_missing(&mut copy, ctrlers.as_ref()).await {
+                Ok(()) => return self.finish(copy, path, saved_ms),
+                Err(Trouble::Split) if restarts > 0 && !before.is_base() => {
+                    return Err(Trouble::Halfway("the stream of a group failed".to_owned()));
+                }
+                Err(Trouble::Split) => {}
+                Err(trouble) => return Err(trouble),
+            }
         }
-        let mut copy = Copy {
-            writer,
-            before,
-            known,
-            missing: (0..shards.unwrap_or(1)).collect(),
-            previous,
-            origin: Origin { shards, ..Origin::default() },
-            meter: self.reporter.start(Stage::Saving, 0),
+        Err(Trouble::Split)
+    }
+
+    /// Returns the groups to ask for the missing shards, and records the configuration that names them.
+    async fn owners(&self, copy: &mut Copy<'_>, ctrlers: Option<&Client>) -> Result<Vec<Owner>, Error> {
+        let Some(ctrlers) = ctrlers else { return Ok(vec![self.one_group()]) };
+        let latest = latest(ctrlers).await?;
+        let groups: Vec<GroupId> = latest.groups.keys().chain(latest.left.keys()).copied().collect();
+        // After the loss of all controllers, a group's node stands in for them. It has no registry.
+        let (registry, _) = ctrlers.registry(Default::default(), &groups).await.unwrap_or_default();
+        let json = config_as_json(&latest);
+        copy.origin.config = json["config"].as_u64();
+        copy.config = Some(json);
+        Ok(owners(&latest, &registry, &copy.missing))
+    }
+
+    /// Copies all shards from snapshots that have the same transactions. The shards of a stream that fails stay missing.
+    async fn copy_cut(&self, copy: &mut Copy<'_>, ctrlers: Option<&Client>) -> Result<(), Trouble> {
+        let clock = &self.connection.surroundings.clock;
+        let (mut rounds, since) = (0, clock.now());
+        let mut snapshots = loop {
+            let owners = self.owners(copy, ctrlers).await?;
+            let why = match self.open_cut(copy, owners).await {
+                Err(Trouble::Lost(why)) => why,
+                snapshots => break snapshots?,
+            };
+            rounds += 1;
+            // A round can delay transactions for seconds, so a slow one is not repeated as often as a quick one.
+            let waited = clock.now().since(since);
+            if waited >= self.connection.timeout * if rounds >= IDLE_ROUNDS_MAX { 1 } else { 2 } {
+                let message = format!(
+                    "backup: cannot open snapshots of all groups between two transactions: {why}; check `eraft inspect` \
+                     and try again, or increase --timeout"
+                );
+                return Err(Error::new(ErrorKind::Unavailable, message).into());
+            }
+            clock.sleep(PAUSE).await;
         };
-        let mut config = None;
+        // Nodes of earlier versions close a stream that waits for a minute.
+        snapshots.sort_by_key(|snapshot| !snapshot.source.opened.activities.is_empty());
+        for snapshot in snapshots {
+            match copy.snapshot(snapshot).await {
+                Err(Trouble::Lost(_)) => {}
+                done => done?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes one attempt to open snapshots of all shards that have the same transactions, and sets `copy.cut` to them.
+    async fn open_cut(&self, copy: &mut Copy<'_>, owners: Vec<Owner>) -> Result<Vec<Snapshot>, Trouble> {
+        let hold = Hold::new(self.connection, copy.missing.len() as u64);
+        let snapshots = match hold.begin().await {
+            Ok(()) => self.open_all(owners, copy.missing.clone(), copy.known).await,
+            Err(why) => Err(Trouble::Lost(why)),
+        };
+        let (answers, snapshots) = (hold.end().await, snapshots?);
+        copy.cut = Cut::of(snapshots.iter().map(|snapshot| &snapshot.source.opened));
+        let unconfirmed = answers.confirm(&copy.cut).map_err(Trouble::Lost)?;
+        // A refusal may come from a node that no longer serves the shard. A second snapshot is a linearizable read that
+        // nodes of all versions answer.
+        let owners =
+            snapshots.iter().map(|it| Owner { shards: it.source.opened.shards.clone(), ..it.owner.clone() });
+        let again = self.open_all(owners.collect(), unconfirmed.into_iter().collect(), &[]).await?;
+        if !snapshots.iter().chain(&again).all(|snapshot| copy.cut.matches(&snapshot.source.opened)) {
+            return Err(Trouble::Lost("a transaction started in the meantime".to_owned()));
+        }
+        Ok(snapshots)
+    }
+
+    /// Concurrently opens snapshots that have each shard in `missing` once.
+    async fn open_all(
+        &self,
+        owners: Vec<Owner>,
+        mut missing: BTreeSet<u64>,
+        known: &[Range],
+    ) -> Result<Vec<Snapshot>, Trouble> {
+        let (mut snapshots, mut why) = (Vec::new(), None);
+        for is_previous in [false, true] {
+            let asked = owners.iter().filter(|owner| owner.is_previous == is_previous);
+            let opening: Vec<_> =
+                asked.map(|owner| self.open(owner.clone(), &missing, known, true)).collect();
+            for snapshot in join_all(opening).await {
+                match snapshot {
+                    Ok(Some(snapshot)) => {
+                        missing.retain(|shard| !snapshot.source.opened.shards.contains(shard));
+                        snapshots.push(snapshot);
+                    }
+                    Ok(None) => {}
+                    Err(Trouble::Lost(reason)) => why = why.or(Some(reason)),
+                    Err(trouble) => return Err(trouble),
+                }
+            }
+        }
+        match missing.first() {
+            Some(shard) => Err(Trouble::Lost(why.unwrap_or_else(|| format!("shard {shard} is migrating")))),
+            None => Ok(snapshots),
+        }
+    }
+
+    /// Copies the missing shards, one group after another.
+    async fn copy_missing(&self, copy: &mut Copy<'_>, ctrlers: Option<&Client>) -> Result<(), Trouble> {
+        let around = &self.connection.surroundings;
         let (mut idle_rounds, mut since) = (0, around.clock.now());
         while !copy.missing.is_empty() {
-            let owners = match &ctrlers {
-                Some(ctrlers) => {
-                    let latest = latest(ctrlers).await?;
-                    let groups: Vec<GroupId> =
-                        latest.groups.keys().chain(latest.left.keys()).copied().collect();
-                    // After the loss of all controllers, a group's node stands in for them. It has no registry.
-                    let (registry, _) =
-                        ctrlers.registry(Default::default(), &groups).await.unwrap_or_default();
-                    let owners = owners(&latest, &registry, &copy.missing);
-                    let json = config_as_json(&latest);
-                    copy.origin.config = json["config"].as_u64();
-                    config = Some(json);
-                    owners
-                }
-                None => vec![self.one_group()],
-            };
             let (before, mut why) = (copy.missing.len(), None);
-            for owner in owners {
-                match self.copy(&mut copy, owner).await {
+            for owner in self.owners(copy, ctrlers).await? {
+                let copied = match self.open(owner, &copy.missing, copy.known, false).await {
+                    Ok(Some(snapshot)) => copy.snapshot(snapshot).await,
+                    other => other.map(drop),
+                };
+                match copied {
                     Err(Trouble::Lost(reason)) => why = why.or(Some(reason)),
                     done => done?,
                 }
@@ -286,6 +409,13 @@ impl Save<'_> {
             }
             around.clock.sleep(PAUSE).await;
         }
+        Ok(())
+    }
+
+    /// Writes the manifest, and gives the file its final name.
+    fn finish(&self, copy: Copy<'_>, path: &Path, saved_ms: u64) -> Result<Saved, Trouble> {
+        let around = &self.connection.surroundings;
+        let base = if let Before::Base(base) = copy.before { Some(*base) } else { None };
         let id = around.draws.own_site("backup", saved_ms).next().bits();
         let manifest = Manifest {
             format: FORMAT,
@@ -296,8 +426,10 @@ impl Save<'_> {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: copy.origin.cluster_name,
             identities: copy.origin.identities,
-            shards,
-            config,
+            shards: copy.origin.shards,
+            config: copy.config,
+            key_version_max: copy.key_version_max,
+            omitted_keys: copy.omitted_keys,
             parts: Vec::new(),
         };
         let (manifest, file_bytes) = copy.writer.finish(manifest)?;
@@ -311,17 +443,23 @@ impl Save<'_> {
         Owner { group: None, nodes, shards: Vec::new(), is_previous: false, recorded: None }
     }
 
-    /// Copies the missing shards of one group from a single snapshot.
-    async fn copy(&self, copy: &mut Copy<'_>, owner: Owner) -> Result<(), Trouble> {
-        let Owner { group, nodes, mut shards, is_previous, recorded } = owner;
-        shards.retain(|shard| copy.missing.contains(shard));
+    /// Opens a snapshot of the `missing` shards of one group, if there are any. With `waits`, it need not be read soon.
+    async fn open(
+        &self,
+        owner: Owner,
+        missing: &BTreeSet<u64>,
+        known: &[Range],
+        waits: bool,
+    ) -> Result<Option<Snapshot>, Trouble> {
+        let Owner { group, nodes, mut shards, is_previous, recorded } = owner.clone();
+        shards.retain(|shard| missing.contains(shard));
         if group.is_some() && shards.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let cluster_id = self.connection.expected_name();
         let is_wanted = |range: &&Range| group.is_none() || shards.contains(&range.shard);
-        let known: Vec<Range> = copy.known.iter().filter(is_wanted).cloned().collect();
-        let request = ReadRequest { cluster_id, shards, known };
+        let known: Vec<Range> = known.iter().filter(is_wanted).cloned().collect();
+        let request = ReadRequest { cluster_id, shards, known, waits };
         let source =
             match Source::open(nodes, &request, self.connection.timeout, &self.connection.surroundings).await
             {
@@ -341,19 +479,7 @@ impl Save<'_> {
                 "the responding group has the identity {found}, but the controllers record {recorded}"
             )));
         }
-        copy.check_origin(&source.opened, group)?;
-        let copied = copy.shards(source, group, &request.known).await;
-        if let Err(Trouble::Lost(reason)) = &copied
-            && group.is_none()
-            && !copy.before.is_base()
-            && copy.writer.has_begun()
-        {
-            return Err(Trouble::Halfway(reason.clone()));
-        }
-        if copied.is_err() {
-            copy.writer.abandon()?;
-        }
-        copied
+        Ok(Some(Snapshot { owner, known: request.known, source }))
     }
 }
 
@@ -362,17 +488,46 @@ struct Copy<'a> {
     writer: Writer,
     before: &'a Before<'a>,
     /// The hashed key ranges of the local data.
-    known: Vec<Range>,
+    known: &'a [Range],
     /// The shards that have not been saved yet.
     missing: BTreeSet<u64>,
     /// The backup whose history the cluster must continue.
     previous: Option<&'a Backup>,
     /// The origin of the data that has been read so far.
     origin: Origin,
+    /// The controllers' latest configuration.
+    config: Option<serde_json::Value>,
+    /// The transactions that every snapshot must have.
+    cut: Cut,
+    key_version_max: u64,
+    omitted_keys: u64,
     meter: Meter,
 }
 
 impl Copy<'_> {
+    /// Copies the shards of one snapshot.
+    async fn snapshot(&mut self, Snapshot { owner, known, source }: Snapshot) -> Result<(), Trouble> {
+        self.check_origin(&source.opened, owner.group)?;
+        if !mutate!(Mutants::of_process(), self.cut.matches(&source.opened), BackupSplitsTransaction => true)
+        {
+            return Err(Trouble::Split);
+        }
+        let versions = source.opened.activities.iter().map(|activity| activity.version);
+        self.key_version_max = versions.fold(self.key_version_max, u64::max);
+        let copied = self.shards(source, owner.group, &known).await;
+        if let Err(Trouble::Lost(reason)) = &copied
+            && owner.group.is_none()
+            && !self.before.is_base()
+            && self.writer.has_begun()
+        {
+            return Err(Trouble::Halfway(reason.clone()));
+        }
+        if copied.is_err() {
+            self.writer.abandon()?;
+        }
+        copied
+    }
+
     /// Records the origin of a newly opened stream, and rejects the stream if it comes from the wrong cluster.
     fn check_origin(&mut self, opened: &Opened, group: Option<u64>) -> Result<(), Error> {
         self.origin.add(group, opened).map_err(|evidence| {
@@ -429,8 +584,9 @@ impl Copy<'_> {
                     let last = last.filter(|last| last.shard == shard);
                     part.same(last.map(|last| &last.up_to), &range.up_to)?;
                 }
-                self.meter.advance(part.content.keys - before.keys);
+                self.meter.advance(part.content.keys - before.keys + chunk.omitted);
                 if chunk.last {
+                    self.omitted_keys += chunk.omitted;
                     break;
                 }
             }
@@ -485,6 +641,10 @@ fn plain(trouble: Trouble) -> Error {
         Trouble::Lost(reason) | Trouble::Halfway(reason) => {
             Error::new(ErrorKind::Unavailable, format!("backup: {reason}"))
         }
+        Trouble::Split => Error::new(
+            ErrorKind::Unavailable,
+            "backup: the streams of the groups failed repeatedly while transactions were running; try again later",
+        ),
         Trouble::Base(failure) | Trouble::Here(failure) => failure,
     }
 }

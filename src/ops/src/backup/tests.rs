@@ -67,6 +67,8 @@ fn manifest(number: u64, base: Option<&Chain>, shards: &[Keys]) -> Manifest {
         cluster_id: "eraft".to_owned(),
         shards: Some(shards.len() as u64),
         config: None,
+        key_version_max: 0,
+        omitted_keys: 0,
         parts: Vec::new(),
     }
 }

@@ -143,7 +143,7 @@ pub struct Imported {
     pub written: u64,
     /// The number of keys that were skipped because of [`ImportOptions::strings_only`].
     pub skipped: u64,
-    /// The number of keys that had a TTL or lease in the source. They do not expire in eraft.
+    /// The number of keys that had a TTL or lease in the source. They are imported without it.
     pub expiring: u64,
 }
 
