@@ -1,15 +1,19 @@
 //! The single-key commands: `get`, `put`, `append`, `delete` and `cas`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::client::{ClientArgs, HistoryArgs};
 use super::failure::{Code, Failure, outcome};
+use super::items::{column, failed, json_bytes, json_item, lease_id, ttl};
 use super::output::{Format, Output};
 use super::target::Fallback;
 use super::values::{ValueSource, argument, shown, to_hex};
-use crate::client::Outcome;
+use crate::client::store::{Committed, Compare, LeaseId, Op, Transaction};
+use crate::client::{Outcome, Store};
 use crate::history::{Operation, OperationResult};
 
 /// Arguments shared by all single-key commands.
@@ -33,6 +37,10 @@ pub(super) struct Get {
     /// Print the value as hexadecimal.
     #[arg(long)]
     hex: bool,
+    /// Print the key's version and a tab before the value, which is escaped. JSON output also has the lease and the
+    /// time to live.
+    #[arg(long, conflicts_with = "history")]
+    show_version: bool,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -47,9 +55,27 @@ pub(super) struct Put {
 }
 
 #[derive(Clone, Debug, clap::Args)]
+pub(super) struct PutWith {
+    #[command(flatten)]
+    put: Put,
+    /// Delete the key after this time, such as 30s or 7d.
+    #[arg(long, value_name = "TIME", value_parser = ttl, conflicts_with_all = ["lease", "history"])]
+    ttl: Option<Duration>,
+    /// Delete the key when this lease ends; see `eraft lease`.
+    #[arg(long, value_name = "ID", value_parser = lease_id, conflicts_with = "history")]
+    lease: Option<LeaseId>,
+    /// Set the key only if it has this version, or if it does not exist and the version is 0.
+    #[arg(long, value_name = "VERSION", conflicts_with = "history")]
+    if_version: Option<u64>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct Delete {
     #[command(flatten)]
     data: DataArgs,
+    /// Delete the key only if it has this version.
+    #[arg(long, value_name = "VERSION", conflicts_with = "history")]
+    if_version: Option<u64>,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -100,28 +126,45 @@ impl DataArgs {
         self.history.finish(recorder.as_deref())?;
         result
     }
+
+    /// Executes `op` as a transaction, if the key has the expected version.
+    async fn transact(&self, what: &str, op: Op, if_version: Option<u64>) -> Result<Committed, Failure> {
+        let mut transaction = Transaction::new().then(op);
+        if let Some(version) = if_version {
+            transaction = transaction.when(Compare::version(self.key()?, version));
+        }
+        let transact = async |store: &Store| {
+            let committed = store.transact(transaction).await;
+            committed.map_err(|error| failed(what, &error, "read the key before trying again"))
+        };
+        self.client.with_store(Fallback::Announced, transact).await
+    }
+}
+
+fn other_version(what: &str) -> Failure {
+    Failure::new(Code::Refused, format!("{what}: not changed: the key's version does not match --if-version"))
 }
 
 fn unexpected(result: &OperationResult) -> Failure {
     Failure::new(Code::Internal, format!("unexpected response type for this request: {result:?}"))
 }
 
-fn print(output: Output, json: &Value, plain: &str) -> Result<(), Failure> {
+pub(super) fn print(output: Output, json: &Value, plain: &str) -> Result<(), Failure> {
     if output.is_json() { output.json(json) } else { output.line(plain) }
 }
 
 impl Get {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let key = self.data.key()?;
+        if self.show_version {
+            return self.run_with_version(key, output).await;
+        }
         let value = match self.data.run(Operation::Get { key: key.clone() }).await? {
             OperationResult::Value(value) => value,
             other => return Err(unexpected(&other)),
         };
         if output.is_json() {
-            let text = value.as_deref().map(|value| match self.hex {
-                true => json!({ "hex": to_hex(value) }),
-                false => json!(Text(value)),
-            });
+            let text = value.as_deref().map(|value| json_bytes(value, self.hex));
             output.json(&json!({ "key": Text(&key), "found": value.is_some(), "value": text }))?;
         }
         let Some(value) = value else {
@@ -135,13 +178,52 @@ impl Get {
             _ => output.bytes(&[&value[..], b"\n"].concat()),
         }
     }
+
+    async fn run_with_version(self, key: Bytes, output: Output) -> Result<(), Failure> {
+        let what = format!("get {}", shown(&key));
+        let get = async |store: &Store| {
+            store.get_item(key.clone()).await.map_err(|error| failed(&what, &error, "try again"))
+        };
+        let item = self.data.client.with_store(Fallback::Silent, get).await?;
+        if output.is_json() {
+            let mut json = json_item(json!(Text(&key)), item.as_ref());
+            json["found"] = json!(item.is_some());
+            json["value"] = json!(item.as_ref().map(|item| json_bytes(&item.value, self.hex)));
+            output.json(&json)?;
+        }
+        match item {
+            None => Err(Failure::new(Code::Refused, format!("{what}: no such key"))),
+            Some(_) if output.is_json() => Ok(()),
+            Some(item) => {
+                output.bytes(format!("{}\t{}\n", item.version, column(&item.value, self.hex)).as_bytes())
+            }
+        }
+    }
+}
+
+impl PutWith {
+    pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+        let Self { put, ttl, lease, if_version } = self;
+        if ttl.is_none() && lease.is_none() && if_version.is_none() {
+            return put.run(output, |key, value| Operation::Put { key, value }).await;
+        }
+        let (key, value) = (put.data.key()?, put.source.read(put.value.as_deref())?);
+        let op = match (ttl, lease) {
+            (Some(ttl), _) => Op::put_with_ttl(key.clone(), value, ttl),
+            (_, Some(lease)) => Op::put_with_lease(key.clone(), value, lease),
+            _ => Op::put(key.clone(), value),
+        };
+        let what = format!("put {}", shown(&key));
+        let Committed { succeeded, mut results, .. } = put.data.transact(&what, op, if_version).await?;
+        let version = results.pop().flatten().map(|item| item.version);
+        if succeeded || output.is_json() {
+            print(output, &json!({ "key": Text(&key), "done": succeeded, "version": version }), "OK")?;
+        }
+        if succeeded { Ok(()) } else { Err(other_version(&what)) }
+    }
 }
 
 impl Put {
-    pub(super) async fn put(self, output: Output) -> Result<(), Failure> {
-        self.run(output, |key, value| Operation::Put { key, value }).await
-    }
-
     pub(super) async fn append(self, output: Output) -> Result<(), Failure> {
         self.run(output, |key, value| Operation::Append { key, value }).await
     }
@@ -163,9 +245,15 @@ impl Put {
 impl Delete {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let key = self.data.key()?;
-        let deleted = match self.data.run(Operation::Delete { key: key.clone() }).await? {
-            OperationResult::Deleted(deleted) => deleted,
-            other => return Err(unexpected(&other)),
+        let what = format!("delete {}", shown(&key));
+        let (matches, deleted) = if self.if_version.is_some() {
+            let committed = self.data.transact(&what, Op::delete(key.clone()), self.if_version).await?;
+            (committed.succeeded, committed.results.iter().any(Option::is_some))
+        } else {
+            match self.data.run(Operation::Delete { key: key.clone() }).await? {
+                OperationResult::Deleted(deleted) => (true, deleted),
+                other => return Err(unexpected(&other)),
+            }
         };
         if deleted || output.is_json() {
             print(output, &json!({ "key": Text(&key), "deleted": deleted }), "OK")?;
@@ -173,7 +261,11 @@ impl Delete {
         if deleted {
             return Ok(());
         }
-        Err(Failure::new(Code::Refused, format!("delete {}: no such key", shown(&key))))
+        Err(if matches {
+            Failure::new(Code::Refused, format!("{what}: no such key"))
+        } else {
+            other_version(&what)
+        })
     }
 }
 

@@ -23,8 +23,11 @@ mod group;
 mod guards;
 mod import;
 mod inspect;
+mod items;
+mod lease;
 mod listening;
 mod live;
+mod lock;
 mod log;
 mod manual;
 mod member;
@@ -47,8 +50,10 @@ mod stored;
 mod target;
 mod telemetry;
 mod tls;
+mod txn;
 mod up;
 mod values;
+mod watch;
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -198,6 +203,7 @@ Exit codes: 1 refused, 3 there is no leader or a node did not respond, 5 a repli
   eraft get picture > picture.png        write the raw value, with no added newline
   eraft get --hex flags
   eraft get greeting -o json             {\"key\":\"greeting\",\"found\":true,\"value\":\"hello\"}
+  eraft get greeting --show-version      print the version, a tab and the value
 
 Exit code 1 if the key does not exist. An empty value prints nothing and exits with code 0.")]
     Get(data::Get),
@@ -207,8 +213,13 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
   eraft put greeting hello --endpoints db1:5001
   eraft put picture --file picture.png
   date | eraft put now -
-  eraft put --hex flags ff00")]
-    Put(data::Put),
+  eraft put --hex flags ff00
+  eraft put session/7 alice --ttl 30m    delete the key after 30 minutes
+  eraft put greeting hi --if-version $V  only if the key has not been written since `eraft get --show-version`
+
+A put without --ttl or --lease makes the key permanent. Exit code 1 if the key does not have the version in
+--if-version, or if the lease has ended.")]
+    Put(data::PutWith),
     /// Append to the value of a key, creating the key if it does not exist.
     #[command(after_help = "Examples:
   eraft append log 'one more line'
@@ -216,7 +227,8 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
     Append(data::Put),
     /// Delete a key; exit code 1 if it does not exist.
     #[command(after_help = "Examples:
-  eraft delete greeting")]
+  eraft delete greeting
+  eraft delete greeting --if-version $V  only if the key has not been written since `eraft get --show-version`")]
     Delete(data::Delete),
     /// Compare and swap: set a key only if it has the expected value; exit code 1 otherwise.
     #[command(
@@ -228,11 +240,66 @@ Exit code 1 if the key does not exist. An empty value prints nothing and exits w
   eraft cas page OLD --file new.html"
     )]
     Cas(data::Cas),
+    /// Execute a transaction: compare keys, and then read and write keys atomically.
+    #[command(
+        override_usage = "eraft txn [OPTIONS] <OPERATION>...\n       \
+                          eraft txn [OPTIONS] if <COMPARISON>... [then <OPERATION>...] [else <OPERATION>...]",
+        after_help = "Examples:
+  eraft txn put alice 100 put bob 0
+  eraft txn if value alice 100 and value bob 0 then put alice 90 put bob 10 else get alice get bob
+  eraft txn if missing job/7 then put job/7 running ttl 1m
+  eraft txn append log x append copy x --idempotency-key $(uuidgen)
+
+Comparisons, all of which must hold:
+  exists KEY, missing KEY
+  value KEY VALUE
+  version KEY VERSION                    see `eraft get --show-version`; a missing key has the version 0
+  created KEY VERSION                    the version that created the key, such as the token of `eraft lock`
+Operations:
+  get KEY, delete KEY, append KEY VALUE
+  put KEY VALUE [ttl TIME | lease ID]
+
+The word `and` is optional. A transaction may use up to 64 keys of any shards.
+Each executed operation prints a line with its name, the key, the key's version and, for a get, the value. Tabs
+separate the columns. The version is 0 if a get or delete found no key.
+Exit code 1 if a comparison does not hold."
+    )]
+    Txn(txn::Txn),
+    /// Grant, renew and revoke leases, which delete their keys unless they are kept alive.
+    #[command(subcommand)]
+    Lease(lease::Lease),
+    /// Run a command while holding a distributed lock.
+    #[command(after_help = "Examples:
+  eraft lock migration -- ./migrate.sh
+  eraft lock nightly --no-wait -- make report       skip the job if it runs on another machine
+  eraft lock leader --value db1:8080 -- ./server    leader election; `eraft get leader` names the leader
+  eraft lock job -- sh -c 'eraft txn if created job $ERAFT_LOCK_TOKEN then put result 42'
+
+The command gets the fencing token in ERAFT_LOCK_TOKEN, and the ID of the lock's lease in ERAFT_LOCK_LEASE. The token
+is higher than that of every earlier holder. A paused machine can lose the lock without noticing in time, so make
+writes conditional on the token.
+SIGTERM, SIGINT and SIGHUP are forwarded to the command. If the lock is lost, the command gets SIGTERM, and SIGKILL
+after a twentieth of --ttl. Without a terminal, these signals also reach the command's child processes.
+Exit codes: that of the command, or 128 plus the number of the signal that ended it; 1 the lock was not free in time,
+3 the cluster is unavailable and the command was not run, 4 the lock was lost, 126 or 127 the command cannot be run.")]
+    Lock(lock::Lock),
+    /// Print every write to the keys with a prefix, until Ctrl-C.
+    #[command(after_help = "Examples:
+  eraft watch --prefix services/
+  eraft watch --prefix services/ -o json            one JSON object for each event and each cursor
+  eraft watch --prefix services/ --cursor $CURSOR   continue an earlier watch without missing a write
+
+Each line is put or delete, the key, the version and, for a put, the value. Tabs separate the columns, and control
+characters are escaped. Writes to one key are in order. The watch continues across failovers and outages.
+After the first watch of a prefix, the cluster permanently keeps the latest events of that prefix.
+Exit codes: 0 stopped by a signal, 1 the events after the cursor are gone, 3 the watch could not start.")]
+    Watch(watch::Watch),
     /// List keys and values.
     #[command(after_help = "Examples:
   eraft scan --prefix user: --limit 100
   eraft scan --hex                       for binary keys and values
   eraft scan -o json | jq -r .key        one JSON object per line
+  eraft scan --keys-only --versions      KEY, a tab and VERSION
 
 Each line is KEY, a tab and VALUE, with control characters escaped. Keys are read in pages while writes continue.
 Each page is consistent per shard, but the whole result is not a point-in-time snapshot.")]
@@ -358,10 +425,14 @@ async fn execute(command: Command, output: Output) -> Result<(), Failure> {
         Command::Member(member) => member.run(output).await,
         Command::Compare(compare) => compare.run(output).await,
         Command::Get(get) => get.run(output).await,
-        Command::Put(put) => put.put(output).await,
+        Command::Put(put) => put.run(output).await,
         Command::Append(append) => append.append(output).await,
         Command::Delete(delete) => delete.run(output).await,
         Command::Cas(cas) => cas.run(output).await,
+        Command::Txn(txn) => txn.run(output).await,
+        Command::Lease(lease) => lease.run(output).await,
+        Command::Lock(lock) => lock.run().await,
+        Command::Watch(watch) => watch.run(output).await,
         Command::Scan(scan) => scan.run(output).await,
         Command::Export(export) => export.run(output).await,
         Command::Import(import) => import.run(output).await,

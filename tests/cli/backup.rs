@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use eraft::client::store::{Op, Transaction};
 use eraft::machine::ctrler::shard_of;
 use eraft::types::ShardId;
 use serde_json::{Value, json};
@@ -76,6 +78,47 @@ fn keys(prefix: &str, count: usize, value: &str) -> BTreeMap<String, String> {
 fn saved(said: &Said) -> PathBuf {
     assert_eq!((said.code, &said.err[..]), (Some(0), ""), "{said:?}");
     PathBuf::from(said.json()["file"].as_str().expect("a path"))
+}
+
+#[test]
+fn backup_has_whole_transactions_and_no_expiring_keys() {
+    let directory = tempfile::tempdir().unwrap();
+    let backups = directory.path().join("backups");
+    let cluster = Cluster::sharded(&directory.path().join("old"), "4");
+    let counters = keys("counter/", 16, "");
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let store = runtime.block_on(eraft::client::connect([&cluster.addresses])).unwrap();
+    let count = || {
+        let appends = counters.keys().map(|key| Op::append(key.clone(), "x"));
+        runtime.block_on(store.transact(appends.fold(Transaction::new(), Transaction::then)))
+    };
+    count().unwrap();
+    cluster.run(&["put", "counter/expiring", "1", "--ttl", "1h"]).printed("OK\n");
+    let is_done = AtomicBool::new(false);
+    let saves = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                let _ = count();
+            }
+        });
+        let saves =
+            [(); 4].map(|()| cluster.run(&["backup", "save", backups.to_str().unwrap(), "-o", "json"]));
+        is_done.store(true, Ordering::Relaxed);
+        saves
+    });
+
+    let restored = Cluster::single(&directory.path().join("new"), 1);
+    for said in saves {
+        let file = saved(&said);
+        assert_eq!(said.json()["omitted_keys"], 1);
+        assert_eq!(
+            restored.run(&["backup", "restore", file.to_str().unwrap(), "--into-existing"]).code,
+            Some(0)
+        );
+        let found = restored.export("");
+        assert!(found.keys().eq(counters.keys()), "{found:?}");
+        assert!(found.values().all(|value| *value == found["counter/0000"]), "{found:?}");
+    }
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! Tests of the commands for versions, transactions, leases, locks and prefix watches, with one node.
+
+use serde_json::json;
+
+use crate::support::{Server, Single};
+
+#[test]
+fn conditional_commands_write_only_if_the_comparison_holds() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>());
+    let version = run("put a 1 --if-version 0 -o json").json()["version"].clone();
+    run("get a --show-version").printed(&format!("{version}\t1\n"));
+    run("scan --versions").printed(&format!("a\t{version}\t1\n"));
+    run("scan --keys-only").printed("a\n");
+    run("put a 2 --if-version 0").failed(1, &["put \"a\"", "--if-version"]);
+    run("delete a --if-version 1").failed(1, &["delete \"a\"", "--if-version"]);
+
+    let append =
+        format!("txn if version a {version} then append b x else get a --idempotency-key once -o json");
+    let first = run(&append).json();
+    assert_eq!((&first["succeeded"], &run(&append).json()), (&json!(true), &first));
+    run("get b").printed("x");
+    let said = run("txn if missing a then delete b else get a get c");
+    assert_eq!((said.code, said.text()), (Some(1), &format!("get\ta\t{version}\t1\nget\tc\t0\n")[..]));
+    run(&format!("delete a --if-version {version}")).printed("OK\n");
+}
+
+#[test]
+fn watch_prints_the_keys_of_a_lease_and_resumes_from_its_cursor() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let (mut watch, start) = Server::start(&mut node.eraft(&["watch", "--prefix", "s/", "--show-cursor"]));
+    let lease = node.run(&["lease", "grant", "1h"]).text().trim().to_owned();
+    node.run(&["put", "s/1", "two\nlines", "--lease", &lease]).printed("OK\n");
+    let put = watch.line();
+    assert!(put.starts_with("put\ts/1\t") && put.ends_with("\ttwo\\nlines"), "{put}");
+    watch.signal(libc::SIGTERM);
+    assert!(watch.wait().success() && watch.rest_of_stderr().contains("--cursor"));
+
+    node.run(&["lease", "renew", &lease]).printed("OK\n");
+    node.run(&["lease", "revoke", &lease]).printed("OK\n");
+    node.run(&["lease", "keep-alive", &lease]).failed(1, &["has ended"]);
+    let cursor = start.strip_prefix("cursor\t").unwrap();
+    let (mut watch, first) = Server::start(&mut node.eraft(&["watch", "--prefix", "s/", "--cursor", cursor]));
+    assert_eq!(first, put);
+    assert!(watch.line().starts_with("delete\ts/1\t"));
+}
+
+#[test]
+fn lock_excludes_others_and_ends_together_with_its_command() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let hold = |ttl| {
+        let script = "echo $ERAFT_LOCK_TOKEN; exec sleep 600";
+        let (holder, token) = Server::start(
+            &mut node.eraft(&["lock", "l", "--ttl", ttl, "--value", "me", "--", "sh", "-c", script]),
+        );
+        (holder, token.parse::<u64>().unwrap())
+    };
+    let (mut holder, first) = hold("1h");
+    node.run(&["lock", "l", "--no-wait", "--", "true"]).failed(1, &["held by \"me\""]);
+    holder.signal(libc::SIGTERM);
+    assert_eq!(holder.wait().code(), Some(128 + libc::SIGTERM));
+    assert_eq!(node.run(&["lock", "l", "--no-wait", "--", "sh", "-c", "exit 7"]).code, Some(7));
+    node.run(&["lock", "l", "--no-wait", "--", "/no/such/command"]).failed(127, &["cannot run"]);
+
+    let (mut holder, second) = hold("6s");
+    assert!(second > first);
+    node.run(&["delete", "l"]);
+    assert_eq!(holder.wait().code(), Some(4));
+    assert!(holder.rest_of_stderr().contains("the lock was lost"));
+}
