@@ -3,8 +3,21 @@
 use prost::Message as _;
 
 /// Messages that are `Eq` and `Hash`, although prost derives neither for what holds a list of messages, as `Membership` does.
-const HASHED: [&str; 6] =
-    ["Membership", "Entry", "HardState", "AppliedState", "SnapshotOffer", "SnapshotProgress"];
+const HASHED: [&str; 13] = [
+    ".eraft.raft.v1.Membership",
+    ".eraft.raft.v1.Entry",
+    ".eraft.raft.v1.HardState",
+    ".eraft.raft.v1.AppliedState",
+    ".eraft.raft.v1.SnapshotOffer",
+    ".eraft.raft.v1.SnapshotProgress",
+    ".eraft.txn.v1.Outcome",
+    ".eraft.txn.v1.Vote",
+    ".eraft.txn.v1.StepResult",
+    ".eraft.kv.v1.MutationResult",
+    ".eraft.kv.v1.IdempotencyRecord",
+    ".eraft.kv.v1.SessionReply",
+    ".eraft.backup.v1.Opened",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
@@ -25,8 +38,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         path.with_file_name("api.bin"),
         protox::compile(["proto/api.proto"], ["proto"])?.encode_to_vec(),
     )?;
-    let hashed = HASHED.iter().map(|name| format!(".eraft.raft.v1.{name}"));
-    hashed
+    HASHED
+        .iter()
         .fold(tonic_build::configure(), |builder, name| builder.type_attribute(name, "#[derive(Eq, Hash)]"))
         .bytes(["."])
         .boxed(".eraft.kv.v1.Mutation.operation.write")

@@ -5,6 +5,7 @@
 //! - [`hung`]: a server that takes requests and never answers delays only its own shards, and costs no processor time.
 //! - [`faults`]: a source that is gone, a group that comes back, and a store without clients.
 //! - [`store`]: the `Store` API, on sharded and unsharded clusters.
+//! - [`transactions`]: its transactions, leases, locks and prefix watches.
 #![cfg(not(madsim))]
 
 mod cluster;
@@ -17,3 +18,4 @@ mod large;
 mod load;
 mod moves;
 mod store;
+mod transactions;

@@ -17,18 +17,18 @@ use super::cluster::{CTRLERS, Cluster};
 use super::common::{PATIENCE, free_addresses, status_at, wait_for, wait_until};
 
 /// Connects with timeouts that a busy machine does not reach.
-async fn patient(endpoint: SocketAddr) -> Store {
+pub(super) async fn patient(endpoint: SocketAddr) -> Store {
     Store::builder([endpoint]).timeout(PATIENCE).connect_timeout(PATIENCE).connect().await.unwrap()
 }
 
 /// Starts an unsharded group, which runs as long as the returned runtime.
-fn unsharded(machine: KvMachine, count: u64) -> (Runtime, Vec<SocketAddr>) {
+pub(super) fn unsharded(machine: KvMachine, count: u64) -> (Runtime, Vec<SocketAddr>) {
     let runtime = Runtime::new().unwrap();
     let nodes = runtime.block_on(serve_in_memory(machine, count)).unwrap();
     (runtime, nodes.into_values().collect())
 }
 
-fn sharded(groups: &[u64]) -> Cluster {
+pub(super) fn sharded(groups: &[u64]) -> Cluster {
     let cluster = Cluster::new(groups);
     cluster.join(&cluster.client_with(|options| options.deadline_ms = 60_000, None), groups);
     cluster

@@ -140,6 +140,7 @@ impl<'a> Edit<'a> {
     pub(super) fn start_versions(&mut self) {
         if self.state.first_version == 0 {
             self.state.first_version = self.next_version();
+            self.state.prepares = self.pending.claims.len() as u64;
             self.start_events();
         }
     }

@@ -1,0 +1,130 @@
+//! Tests of transactions, leases, locks and prefix watches through `Store`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use eraft::client::store::{Compare, Events, Op, PrefixWatch, Transaction};
+use eraft::client::{Bytes, Error, ErrorCode, Store};
+use eraft::machine::kv::KvMachine;
+use futures_util::TryStreamExt as _;
+use futures_util::future::try_join_all;
+
+use super::cluster::CTRLERS;
+use super::common::PATIENCE;
+use super::store::{patient, sharded, unsharded};
+
+async fn next(watch: &mut PrefixWatch) -> Events {
+    tokio::time::timeout(PATIENCE, watch.next()).await.expect("events").expect("no end").expect("no error")
+}
+
+/// Increments two counters atomically, by their versions.
+async fn increment(store: &Store, keys: [String; 2]) -> Result<(), Error> {
+    loop {
+        let mut transaction = Transaction::new();
+        for key in &keys {
+            let (version, count) =
+                store.get_item(key).await?.map_or((0, 0), |item| (item.version, item.value[0]));
+            transaction = transaction.when(Compare::version(key, version)).then(Op::put(key, [count + 1]));
+        }
+        if store.transact(transaction).await?.succeeded {
+            return Ok(());
+        }
+    }
+}
+
+async fn exercise_transactions(store: &Store) -> Result<(), Error> {
+    let key = |number: u8| format!("counter/{}", number % 6);
+    let mut watch = store.watch_prefix("counter/", None);
+    let start = next(&mut watch).await.cursor;
+    try_join_all((0..12).map(|number| increment(store, [key(number), key(number + 1)]))).await?;
+
+    let read_all = (0..6)
+        .fold(Transaction::new().when(Compare::missing(key(0))), |all, it| all.otherwise(Op::get(key(it))));
+    let read = store.transact(read_all).await?;
+    assert!(!read.succeeded);
+    let items: Vec<_> = store.scan_items("counter/").map_ok(|(_, item)| Some(item)).try_collect().await?;
+    assert!(read.results == items && items.iter().flatten().all(|item| item.value[..] == [4]), "{items:?}");
+    assert_eq!(store.scan_keys("counter/").try_collect::<Vec<_>>().await?.len(), 6);
+
+    for mut watch in [watch, store.watch_prefix("counter/", Some(start.to_string().parse()?))] {
+        let mut seen: BTreeMap<Bytes, Vec<u8>> = BTreeMap::new();
+        while seen.values().flatten().count() < 24 {
+            for event in next(&mut watch).await.events {
+                seen.entry(event.key).or_default().push(event.value.expect("a put")[0]);
+            }
+        }
+        assert!(seen.values().all(|counts| counts == &[1, 2, 3, 4]), "{seen:?}");
+    }
+    let error = store.watch_prefix("other/", Some(start)).next().await.expect("an error").unwrap_err();
+    assert_eq!(error.code(), ErrorCode::InvalidRequest);
+
+    let append = |text: &'static str| {
+        (0..6).fold(Transaction::new().idempotency_key("once"), |all, it| all.then(Op::append(key(it), text)))
+    };
+    let repeated = try_join_all((0..3).map(|_| store.transact(append("x")))).await?;
+    assert!(repeated.iter().all(|result| *result == repeated[0]));
+    assert_eq!(store.transact(append("y")).await.unwrap_err().code(), ErrorCode::IdempotencyKeyReused);
+    assert_eq!(store.get(key(5)).await?.as_deref(), Some(&b"\x04x"[..]));
+    Ok(())
+}
+
+async fn exercise_leases(store: &Store) -> Result<(), Error> {
+    let first = store.lock("lock", "first", PATIENCE).await?;
+    assert!(store.try_lock("lock", "second", PATIENCE).await?.is_none());
+    let (guard, token, lease) = (first.guard(), first.token(), first.lease());
+    let members = (0..6)
+        .fold(Transaction::new(), |all, it| all.then(Op::put_with_lease(format!("member/{it}"), "", lease)));
+    assert!(store.transact(members.clone().when(guard.clone())).await?.succeeded);
+    let (second, ()) = tokio::try_join!(store.lock("lock", "second", PATIENCE), first.unlock())?;
+    assert!(second.token() > token && !store.transact(Transaction::new().when(guard)).await?.succeeded);
+    assert_eq!(store.transact(members).await.unwrap_err().code(), ErrorCode::LeaseNotFound);
+    assert_eq!(store.keep_alive(lease).await.code(), ErrorCode::LeaseNotFound);
+    assert!(store.scan("member/").next().await.is_none());
+
+    let mut watch = store.watch_prefix("brief/", None);
+    next(&mut watch).await;
+    store
+        .transact(Transaction::new().then(Op::put_with_ttl("brief/1", "", Duration::from_millis(50))))
+        .await?;
+    let (put, expired) = (next(&mut watch).await.events, &mut Vec::new());
+    expired.extend(put.into_iter().skip(1));
+    while expired.is_empty() {
+        *expired = next(&mut watch).await.events;
+    }
+    assert_eq!((&expired[0].value, store.get("brief/1").await?), (&None, None));
+    Ok(())
+}
+
+#[test]
+fn store_coordinates_in_one_group() {
+    let (runtime, nodes) = unsharded(KvMachine::default(), 1);
+    runtime.block_on(async {
+        let store = patient(nodes[0]).await;
+        exercise_transactions(&store).await.unwrap();
+        exercise_leases(&store).await.unwrap();
+    });
+}
+
+#[test]
+fn store_coordinates_across_groups_and_keeps_versions_and_cursors_after_a_move() {
+    let (cluster, key) = (sharded(&[100, 101]), "counter/0");
+    let (store, client) = (cluster.run(patient(cluster.address(CTRLERS, 1))), cluster.client());
+    cluster.settle(&client, &[100, 101]);
+    let (before, cursor) = cluster.run(async {
+        exercise_transactions(&store).await.unwrap();
+        exercise_leases(&store).await.unwrap();
+        (store.get_item(key).await.unwrap(), next(&mut store.watch_prefix(key, None)).await.cursor)
+    });
+    let config = cluster.latest(&client);
+    let shard = config.shard_of(key.as_bytes());
+    cluster.pin(&client, shard.0, 201 - config.placement(shard).and_then(|it| it.owner).unwrap().0);
+    cluster.settle(&client, &[100, 101]);
+    cluster.run(async {
+        assert_eq!(store.get_item(key).await.unwrap(), before);
+        store.delete(key).await.unwrap();
+        let mut watch = store.watch_prefix(key, Some(cursor));
+        next(&mut watch).await;
+        let event = next(&mut watch).await.events.remove(0);
+        assert!(event.value.is_none() && event.version > before.unwrap().version);
+    });
+}
