@@ -12,6 +12,7 @@ mod members;
 mod shards;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::time::Duration;
 
@@ -94,6 +95,7 @@ pub fn check(found: &ClusterStatus) -> Vec<Finding> {
     let mut all: Vec<Finding> =
         groups.iter().filter(|group| !group.has_left).flat_map(members::check).collect();
     all.extend(shards::check(found, &groups));
+    all.extend(groups.iter().flat_map(transactions::check));
     all.extend(heat::check(found, &groups));
     all.extend(machines::check(&found.nodes));
     all

@@ -86,6 +86,25 @@ fn only(found: &ClusterStatus) -> Finding {
 }
 
 #[test]
+fn transaction_checks_report_old_locks_slow_watchers_and_many_leases() {
+    use eraft_proto::txn::Status as Txn;
+    let with = |txn: Txn| kv(|_, status| status.txn = Some(txn));
+    let busy =
+        Txn { prepared: 9, oldest_prepared_ms: 2_500, leases: 100_000, watch_lag: 900, ..Txn::default() };
+    assert_eq!(names(&with(busy)), [""; 0]);
+    for (txn, check, severity) in [
+        (Txn { oldest_prepared_ms: 11_000, ..busy }, "locks", Severity::Warning),
+        (Txn { watch_lag: 8_000, ..busy }, "watchers", Severity::Warning),
+        (Txn { watch_gaps: 1, ..busy }, "watchers", Severity::Advice),
+        (Txn { leases: 900_000, ..busy }, "leases", Severity::Warning),
+        (Txn { expiring_keys: 800_000, ..busy }, "leases", Severity::Advice),
+    ] {
+        let finding = only(&with(txn));
+        assert_eq!((finding.check, finding.severity), (check, severity));
+    }
+}
+
+#[test]
 fn a_healthy_cluster_has_no_findings() {
     let found = sharded(|_, _, _| {});
     assert_eq!(check(&found), []);

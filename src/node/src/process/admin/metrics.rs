@@ -106,7 +106,22 @@ const OF_STATUS: &[OfStatus] = &[
     }),
     ("session_active", "Open client sessions", |s| s.sessions as f64),
     ("shard_config_number", "Number of the latest config that the group has adopted", |s| s.config as f64),
+    ("txn_prepared", "Transactions across shards that hold locks", |s| txn(s).prepared as f64),
+    ("txn_oldest_lock_seconds", "Age of the oldest transaction lock; 0 on a follower", |s| {
+        txn(s).oldest_prepared_ms as f64 / 1e3
+    }),
+    ("lease_active", "Leases in the group's shards", |s| txn(s).leases as f64),
+    ("store_expiring_keys", "Keys with a time to live or a lease", |s| txn(s).expiring_keys as f64),
+    ("watch_events", "Events that are kept for prefix watches", |s| txn(s).events as f64),
+    ("watch_lag_events", "Largest lag of a prefix watch in one shard during the last minute", |s| {
+        txn(s).watch_lag as f64
+    }),
 ];
+
+/// A group that keeps no versions has no transactions, leases or events.
+fn txn(status: &Status) -> eraft_proto::txn::Status {
+    status.txn.unwrap_or_default()
+}
 
 /// Values of the `kind` label of Raft messages.
 const MESSAGES: [&str; 10] = [
@@ -155,6 +170,7 @@ pub struct Metrics {
     snapshots_sent: Counter,
     snapshots_installed: Counter,
     flushes: Counter,
+    watch_gaps: Counter,
     requests: Family<Words<2>, Counter>,
     request_seconds: Times<1>,
     /// The series of `requests` and `request_seconds` for successful client operations, in the order of [`OF_USERS`].
@@ -225,6 +241,8 @@ impl Metrics {
         let snapshots_sent = counter("raft_snapshots_sent", "Outgoing snapshot transfers started");
         let snapshots_installed = counter("raft_snapshots_installed", "Snapshots received and installed");
         let flushes = counter("store_flushes", "Flushes of the applied state to disk");
+        let watch_gaps =
+            counter("watch_gaps", "Polls of prefix watches that failed because their events were gone");
 
         let messages: Family<Words<1>, Counter> = Family::default();
         own.register("raft_messages_sent", "Raft messages sent to other members", messages.clone());
@@ -301,6 +319,7 @@ impl Metrics {
             snapshots_sent,
             snapshots_installed,
             flushes,
+            watch_gaps,
             requests,
             request_seconds,
             succeeded: Default::default(),
@@ -376,6 +395,7 @@ impl Metrics {
         let all = [&self.lag, &self.answers, &self.shard_states, &self.shard_keys, &self.shard_bytes];
         all.into_iter().for_each(Family::clear);
         let Some(status) = status else { return };
+        self.watch_gaps.inc_by(txn(status).watch_gaps.saturating_sub(self.watch_gaps.get()));
         self.round_trips.retain(&status.members);
         let others = status.members.iter().filter(|member| member.id != status.node_id);
         for member in others.filter(|_| status.role == "leader") {
