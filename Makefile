@@ -10,7 +10,7 @@ PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test test-all drills fuzz fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
-.PHONY: bench-failover bench-search bench-testbed adapters compatibility fuzz-production programs
+.PHONY: bench-coordination bench-failover bench-search bench-testbed adapters compatibility fuzz-production programs
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -81,6 +81,7 @@ fuzz: ## run a campaign on every swarm scenario and on the production build, in 
 	$(SIM) fuzz scenarios/swarm/failover.toml scenarios/swarm/bad_link.toml --seeds 0..150 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
+	$(SIM) fuzz scenarios/swarm/txn.toml --seeds 0..100 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/departed.toml --seeds 0..20 --check-determinism 1
 	$(SIM) core --seconds 20
@@ -166,6 +167,9 @@ bench-failover: setup ## compare the longest put with etcd's when the leader is 
 bench-api: setup ## compare the HTTP and gRPC APIs with etcd's, and measure the cost of 10,000 watches
 	@scripts/bench-api
 	@scripts/bench-api watches
+
+bench-coordination: setup ## measure transactions, leases and prefix watches beside etcd, and plain requests beside BASELINE
+	@scripts/bench-coordination
 
 bench-operations: setup ## measure the overhead of metrics, logs and health checks, and a rolling restart under load
 	@scripts/bench-operations

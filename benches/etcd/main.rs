@@ -2,12 +2,15 @@
 //! `make bench-etcd` runs it. With several `--eraft NAME=PATH` it compares binaries of this store as well.
 //! The subcommands `api` and `watches` measure the HTTP and typed gRPC APIs: `make bench-api`.
 //! The subcommand `failover` measures the longest put when the leader is killed: `make bench-failover`.
+//! The subcommand `coordination` measures transactions, leases and prefix watches: `make bench-coordination`.
 #![cfg_attr(madsim, allow(unused))]
 
 #[cfg(not(madsim))]
 mod api;
 #[cfg(not(madsim))]
 mod cluster;
+#[cfg(not(madsim))]
+mod coordination;
 #[cfg(not(madsim))]
 mod eraft_client;
 #[cfg(not(madsim))]

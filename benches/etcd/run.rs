@@ -12,7 +12,7 @@ use super::api::{throughput, watches};
 use super::cluster::Cluster;
 use super::load::{Data, Kind, Load, Store, fill, measure};
 use super::report::{FLOOR, Results, print};
-use super::{eraft_client, etcd_client, failover, floor};
+use super::{coordination, eraft_client, etcd_client, failover, floor};
 
 /// Measures this store beside etcd. The first system is what the others are compared with.
 #[derive(clap::Parser)]
@@ -66,6 +66,8 @@ enum Mode {
     Watches(watches::Args),
     /// Compare the longest put when the leader is killed with SIGKILL.
     Failover(failover::Args),
+    /// Measure transactions, leases and prefix watches, and what they cost plain requests.
+    Coordination(coordination::Args),
     /// Run one process of the floor.
     #[command(hide = true)]
     FloorServer(floor::server::Args),
@@ -76,7 +78,7 @@ enum Mode {
 pub struct Nodes {
     /// The eraft binary.
     #[arg(long, value_name = "PATH", overrides_with = "eraft")]
-    eraft: PathBuf,
+    pub eraft: PathBuf,
     /// An additional argument for each eraft node.
     #[arg(long, value_name = "ARGUMENT", allow_hyphen_values = true)]
     serve: Vec<String>,
@@ -138,6 +140,7 @@ fn run(args: &Args) -> Result<(), String> {
             Some(Mode::Api(args)) => throughput::run(args).await,
             Some(Mode::Watches(args)) => watches::run(args).await,
             Some(Mode::Failover(args)) => failover::run(args).await,
+            Some(Mode::Coordination(args)) => coordination::run(args).await,
             Some(Mode::FloorServer(args)) => {
                 floor::server::run(args).await.map_err(|error| error.to_string())
             }

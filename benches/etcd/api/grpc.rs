@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use h2::RecvStream;
 use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
 use prost::Message;
 use tonic::codegen::http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use tonic::codegen::http::{Method, Request, Uri};
@@ -23,6 +23,9 @@ pub struct Connection {
     sender: SendRequest<Bytes>,
     address: SocketAddr,
 }
+
+/// The request messages of one call.
+pub struct Requests(SendStream<Bytes>);
 
 /// The response messages of one call.
 pub struct Responses {
@@ -58,27 +61,32 @@ impl Connection {
 
     /// Starts a call with one request message.
     pub async fn call(&self, method: &Uri, message: impl Message) -> Result<Responses, String> {
-        let length = message.encoded_len();
-        let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
-        frame.put_u8(0);
-        frame.put_u32(u32::try_from(length).map_err(failed)?);
-        message.encode(&mut frame).map_err(failed)?;
+        Ok(self.stream(method, message, true).await?.1)
+    }
 
+    /// Starts a call with its first request message.
+    pub async fn stream(
+        &self,
+        method: &Uri,
+        message: impl Message,
+        is_last: bool,
+    ) -> Result<(Requests, Responses), String> {
         let mut request = Request::new(());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = method.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
         let mut sender = self.sender.clone().ready().await.map_err(failed)?;
-        let (response, mut body) = sender.send_request(request, false).map_err(failed)?;
-        body.send_data(frame.freeze(), true).map_err(failed)?;
+        let (response, body) = sender.send_request(request, false).map_err(failed)?;
+        let mut requests = Requests(body);
+        requests.send(message, is_last)?;
 
         let (head, stream) = response.await.map_err(failed)?.into_parts();
         // A call that fails before its first message has its status in the headers.
         if !head.status.is_success() || head.headers.contains_key("grpc-status") {
             check_status(&head.headers)?;
         }
-        Ok(Responses { stream, input: BytesMut::new() })
+        Ok((requests, Responses { stream, input: BytesMut::new() }))
     }
 
     pub async fn unary<R: Message + Default>(
@@ -90,6 +98,17 @@ impl Connection {
         let response = responses.next().await?;
         responses.finish().await?;
         Ok(response)
+    }
+}
+
+impl Requests {
+    pub fn send(&mut self, message: impl Message, is_last: bool) -> Result<(), String> {
+        let length = message.encoded_len();
+        let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
+        frame.put_u8(0);
+        frame.put_u32(u32::try_from(length).map_err(failed)?);
+        message.encode(&mut frame).map_err(failed)?;
+        self.0.send_data(frame.freeze(), is_last).map_err(failed)
     }
 }
 

@@ -2,7 +2,7 @@
 //! because the load generator competes with the servers for the CPU.
 
 mod batching;
-mod grpc;
+pub mod grpc;
 mod http;
 mod stores;
 pub mod throughput;

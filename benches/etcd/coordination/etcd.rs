@@ -1,0 +1,128 @@
+//! etcd's transactions, leases and watches, with only the fields that are used.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::VALUE;
+use crate::api::grpc::{Connection, Responses};
+use crate::etcd_client::PutRequest;
+
+#[derive(Message)]
+struct TxnRequest {
+    #[prost(message, optional, tag = "1")]
+    compare: Option<Compare>,
+    #[prost(message, optional, tag = "2")]
+    success: Option<RequestOp>,
+}
+
+#[derive(Message)]
+struct Compare {
+    #[prost(int32, tag = "2")]
+    target: i32,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(uint64, optional, tag = "6")]
+    mod_revision: Option<u64>,
+}
+
+const TARGET_MOD_REVISION: i32 = 2;
+
+#[derive(Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    put: Option<PutRequest>,
+}
+
+#[derive(Message)]
+struct TxnResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+}
+
+#[derive(Message)]
+struct Header {
+    #[prost(uint64, tag = "3")]
+    revision: u64,
+}
+
+/// The time to live in seconds for a grant, and the lease for a renewal.
+#[derive(Message)]
+struct LeaseRequest {
+    #[prost(int64, tag = "1")]
+    number: i64,
+}
+
+#[derive(Message)]
+struct LeaseResponse {
+    #[prost(int64, tag = "2")]
+    id: i64,
+    #[prost(int64, tag = "3")]
+    ttl: i64,
+}
+
+#[derive(Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<Range>,
+}
+
+#[derive(Message)]
+struct Range {
+    #[prost(string, tag = "1")]
+    start: String,
+    #[prost(string, tag = "2")]
+    end: String,
+}
+
+#[derive(Message)]
+pub struct WatchResponse {
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    pub events: Vec<Bytes>,
+}
+
+/// Returns a request that puts the new `key` if nobody else has written it since the previous request.
+pub fn conditional_puts(
+    connection: Connection,
+    key: Bytes,
+) -> Result<impl AsyncFnMut() -> Result<(), String>, String> {
+    let (method, mut revision) = (connection.method("etcdserverpb.KV/Txn")?, 0);
+    Ok(async move || {
+        let compare =
+            Some(Compare { target: TARGET_MOD_REVISION, key: key.clone(), mod_revision: Some(revision) });
+        let success = Some(RequestOp { put: Some(PutRequest { key: key.clone(), value: VALUE }) });
+        let response: TxnResponse = connection.unary(&method, TxnRequest { compare, success }).await?;
+        revision =
+            response.header.filter(|_| response.succeeded).ok_or("etcd: a comparison failed")?.revision;
+        Ok(())
+    })
+}
+
+/// Grants a lease, and returns a request that renews it on an open stream, as etcd's clients do.
+pub async fn renewals(
+    connection: Connection,
+    ttl_seconds: u64,
+) -> Result<impl AsyncFnMut() -> Result<(), String>, String> {
+    let (grant, renew) = ("etcdserverpb.Lease/LeaseGrant", "etcdserverpb.Lease/LeaseKeepAlive");
+    let lease: LeaseResponse =
+        connection.unary(&connection.method(grant)?, LeaseRequest { number: ttl_seconds as i64 }).await?;
+    let request = move || LeaseRequest { number: lease.id };
+    let (mut requests, mut responses) =
+        connection.stream(&connection.method(renew)?, request(), false).await?;
+    responses.next::<LeaseResponse>().await?;
+    Ok(async move || {
+        requests.send(request(), false)?;
+        let renewed: LeaseResponse = responses.next().await?;
+        if renewed.ttl > 0 { Ok(()) } else { Err("etcd: a lease has expired".to_owned()) }
+    })
+}
+
+/// Starts a watch of the keys under `directory/`.
+pub async fn watch(connection: &Connection, directory: &str) -> Result<Responses, String> {
+    let create = Some(Range { start: format!("{directory}/"), end: format!("{directory}0") });
+    let mut responses =
+        connection.call(&connection.method("etcdserverpb.Watch/Watch")?, WatchRequest { create }).await?;
+    responses.next::<WatchResponse>().await?;
+    Ok(responses)
+}

@@ -1,0 +1,175 @@
+//! The sections on sharded clusters, which `eraft up` runs with its defaults.
+
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft::client::store::{Op, Transaction};
+use eraft::client::{Client, ClientOptions, Store};
+use eraft::types::NodeId;
+use futures_util::future::try_join_all;
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use super::{Args, VALUE, compare, connect, failed, lanes, latency, rate};
+use crate::load::key;
+
+const KEYS: u64 = 1_000;
+/// Three controllers and two groups of three nodes.
+const PORTS: u16 = 9;
+
+struct Sharded {
+    up: Child,
+    port: u16,
+    data: TempDir,
+}
+
+impl Sharded {
+    /// Starts a new cluster, and writes all keys.
+    async fn start(binary: &Path, args: &Args) -> Result<Self, String> {
+        let data = tempfile::Builder::new().prefix("bench-etcd-").tempdir_in(&args.nodes.data);
+        let data =
+            data.map_err(|error| format!("creating a directory in {}: {error}", args.nodes.data.display()))?;
+        // These ports are below the range from which outgoing connections get theirs.
+        let is_free =
+            |first: &u16| (*first..first + PORTS).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
+        let port =
+            (7_431..8_000).step_by(PORTS.into()).find(is_free).ok_or("the ports 7431 to 8000 are in use")?;
+        let cluster = Self { up: up(binary, port, data.path())?, port, data };
+        let store = cluster.store().await?;
+        try_join_all((0..KEYS).map(|number| store.put(key(number), VALUE))).await.map_err(failed)?;
+        store.close().await;
+        Ok(cluster)
+    }
+
+    fn controllers(&self) -> [SocketAddr; 3] {
+        [0, 1, 2].map(|nth| ([127, 0, 0, 1], self.port + nth).into())
+    }
+
+    async fn store(&self) -> Result<Store, String> {
+        Ok(connect(&self.controllers(), 1).await?.remove(0))
+    }
+
+    fn stop(&mut self) {
+        if let Ok(None) = self.up.try_wait() {
+            let _ = kill_process(Pid::from_child(&self.up), Signal::TERM);
+            let _ = self.up.wait();
+        }
+    }
+}
+
+impl Drop for Sharded {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Runs `eraft up`, and waits until the cluster is ready.
+fn up(binary: &Path, port: u16, data: &Path) -> Result<Child, String> {
+    let mut command = Command::new(binary);
+    command.args(["up", "-o", "json", "--port-base", &port.to_string(), "--data"]).arg(data.join("cluster"));
+    let log = data.join("up.log");
+    let up = File::create(&log).and_then(|log| command.stdout(Stdio::piped()).stderr(log).spawn());
+    let mut up = up.map_err(|error| format!("starting {}: {error}", binary.display()))?;
+    match up.stdout.as_mut().and_then(|output| BufReader::new(output).lines().next()) {
+        Some(_) => Ok(up),
+        None => {
+            let _ = up.wait();
+            Err(format!(
+                "`{} up` has exited: {}",
+                binary.display(),
+                fs::read_to_string(log).unwrap_or_default()
+            ))
+        }
+    }
+}
+
+pub async fn plain(args: &Args) -> Result<(), String> {
+    let baseline = args.baseline.as_ref().ok_or("the section `plain` needs --baseline")?;
+    let (old, new) = (
+        async || Sharded::start(baseline, args).await,
+        async || Sharded::start(&args.nodes.eraft, args).await,
+    );
+    let mut clusters = [old().await?, new().await?, old().await?, new().await?, new().await?];
+    let [_, _, upgraded, with_versions, with_events] = &mut clusters;
+    upgraded.stop();
+    upgraded.up = up(&args.nodes.eraft, upgraded.port, upgraded.data.path())?;
+    // A shard keeps versions and events from the first request that needs them.
+    let store = with_versions.store().await?;
+    try_join_all((0..KEYS).map(|number| store.get_item(key(number)))).await.map_err(failed)?;
+    with_events.store().await?.watch_prefix("key-", None).next().await.transpose().map_err(failed)?;
+
+    let mut stores = Vec::new();
+    for cluster in &clusters {
+        let own = connect(&cluster.controllers(), args.connections.get()).await?;
+        // Opens the connections and sessions.
+        rate(lanes(&own).map(|lane| plain_lane(lane, true)), args.seconds / 2).await.ok();
+        stores.push(own);
+    }
+    let contenders = [
+        ("baseline", ""),
+        ("new cluster", "at least 0.95"),
+        ("upgraded from the baseline", "at least 0.95"),
+        ("with versions", ""),
+        ("with versions and events", ""),
+    ];
+    for (title, puts) in [("plain puts per second", true), ("plain gets per second", false)] {
+        let measure = async |place: usize| {
+            rate(lanes(&stores[place]).map(|lane| plain_lane(lane, puts)), args.seconds).await
+        };
+        compare(args, title, &contenders, measure).await?;
+    }
+    Ok(())
+}
+
+fn plain_lane((mut random, store): (u64, Store), puts: bool) -> impl AsyncFnMut() -> Result<(), String> {
+    async move || {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let key = key((random >> 33) % KEYS);
+        if puts {
+            return store.put(key, VALUE).await.map_err(failed);
+        }
+        let value = store.get(key).await.map_err(failed)?;
+        if value == Some(VALUE) {
+            Ok(())
+        } else {
+            Err(format!("a read returned the unexpected value {value:?}"))
+        }
+    }
+}
+
+pub async fn across_groups(args: &Args) -> Result<(), String> {
+    let cluster = Sharded::start(&args.nodes.eraft, args).await?;
+    let options = ClientOptions::new((1..).map(NodeId).zip(cluster.controllers()).collect());
+    let env = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
+    let config = Client::sharded(options, env, None).config().await.into_result()?;
+    let owner = |key: &Bytes| config.placement(config.shard_of(key)).and_then(|placement| placement.owner);
+    let (first, second): (Vec<_>, Vec<_>) = (0..KEYS).map(key).partition(|it| owner(it) == owner(&key(0)));
+    let pairs: Vec<(Bytes, Bytes)> = first.into_iter().zip(second).collect();
+    if pairs.is_empty() {
+        return Err("all keys are in one group".to_owned());
+    }
+    let store = cluster.store().await?;
+    let measure = async |place: usize| {
+        let (store, pairs, mut turn) = (store.clone(), pairs.clone(), 0);
+        let request = async move || {
+            turn += 1;
+            let (one, other) = pairs[turn % pairs.len()].clone();
+            if place == 0 {
+                return store.put(if turn % 2 == 0 { one } else { other }, VALUE).await.map_err(failed);
+            }
+            let both = Transaction::new().then(Op::put(one, VALUE)).then(Op::put(other, VALUE));
+            store.transact(both).await.map(drop).map_err(failed)
+        };
+        let latency = latency(request, args.seconds).await;
+        // The last transaction releases its locks in the background.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        latency
+    };
+    let contenders = [("put", ""), ("transaction across two groups", "at most 4")];
+    compare(args, "median latency of one client, ms", &contenders, measure).await
+}
