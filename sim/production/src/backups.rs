@@ -1,15 +1,21 @@
 //! The operator's backups, and their oracles.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom, Write};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use eraft::machine::kv::KvMachine;
+use eraft_testbed::workloads::ListOp;
 use eraft_testbed::{Error, reachable, sometimes};
+use futures_util::future::{join_all, try_join_all};
 
+use crate::callers::Request as _;
 use crate::command::{self, Failed};
 use crate::lists::{ACKNOWLEDGED, elements};
 use crate::operator::{Operator, unique};
+use crate::transactions::{Batch, SENT};
 use crate::{imports, lock};
 
 const DIRECTORY: &str = "/data/backups";
@@ -17,14 +23,54 @@ const DIRECTORY: &str = "/data/backups";
 /// The appends that had been acknowledged when the last successful backup began.
 static SAVED: Mutex<Option<BTreeSet<(u64, u64)>>> = Mutex::new(None);
 
+/// The number of saves that have started and not succeeded.
+static UNFINISHED: AtomicU64 = AtomicU64::new(0);
+
+/// Whether a save may have left its hold on transactions behind, which the leaders end only after ten seconds.
+pub fn may_have_left_hold() -> bool {
+    UNFINISHED.load(Ordering::Relaxed) > 0
+}
+
 pub async fn save(operator: &Operator, flags: &str) -> Result<(), Error> {
+    let result = save_unchecked(operator, flags).await;
+    check(operator).await;
+    result
+}
+
+async fn save_unchecked(operator: &Operator, flags: &str) -> Result<(), Error> {
     let acknowledged = lock(&ACKNOWLEDGED).clone();
+    UNFINISHED.fetch_add(1, Ordering::Relaxed);
     let result = operator.eraft(&format!("backup save {DIRECTORY} {flags}")).await;
     if result.is_ok() {
+        UNFINISHED.fetch_sub(1, Ordering::Relaxed);
         *lock(&SAVED) = Some(acknowledged);
     }
-    check(operator).await;
     Ok(result.map(drop)?)
+}
+
+/// Saves a backup while two writers commit one transaction after another, each on four keys that the clients do not use.
+pub async fn save_under_load(operator: &Operator) -> Result<(), Error> {
+    const FIRST_KEYS: [u64; 2] = [100, 104];
+    let (store, is_saving) = (operator.store().await?, Cell::new(true));
+    let commit = async |first_key: u64| {
+        let id = unique();
+        let batch = Batch {
+            id,
+            ops: (first_key..first_key + 4).map(|key| ListOp::Append { key, element: id }).collect(),
+        };
+        batch.recorded(batch.natively(&store)).await
+    };
+    // Opening the connections and sessions takes longer than a small backup.
+    try_join_all(FIRST_KEYS.map(commit)).await?;
+    let write = async |first_key: u64| while is_saving.get() && commit(first_key).await.is_ok() {};
+    let save = async {
+        let result = save_unchecked(operator, "").await;
+        is_saving.set(false);
+        result
+    };
+    let (result, _) = tokio::join!(save, join_all(FIRST_KEYS.map(write)));
+    check(operator).await;
+    result.inspect(|()| reachable!("a backup succeeds beside transactions"))
 }
 
 /// Saves the cluster at `endpoints` into the directory that holds this cluster's backups, by mistake.
@@ -68,7 +114,8 @@ pub async fn prune_after_corruption(operator: &Operator) -> Result<(), Error> {
     Ok(pruned.map(drop)?)
 }
 
-/// Checks that the directory restores everything that was acknowledged before the last successful backup began.
+/// Checks that the directory restores everything that was acknowledged before the last successful backup began, and no part of
+/// a transaction.
 pub async fn check(operator: &Operator) {
     let Some(expected) = lock(&SAVED).clone() else { return };
     if let Err(error) = command::run(&format!("backup verify {DIRECTORY}")).await {
@@ -91,6 +138,14 @@ pub async fn check(operator: &Operator) {
         let message =
             format!("the restored key {key} lacks {element}, which was acknowledged before the backup");
         operator.node.violate("restore", message);
+    }
+    if let Some(appends) =
+        lock(&SENT).iter().find(|it| !it.is_subset(&restored) && !it.is_disjoint(&restored))
+    {
+        let kept: Vec<_> = appends.intersection(&restored).collect();
+        operator
+            .node
+            .violate("restore", format!("of the transaction {appends:?}, the backup has only {kept:?}"));
     }
 }
 

@@ -3,7 +3,9 @@
 
 mod api;
 mod backups;
+mod callers;
 mod command;
+mod coordination;
 mod http;
 mod imports;
 mod lists;
@@ -14,6 +16,7 @@ mod security;
 mod setup;
 mod sharded;
 mod tools;
+mod transactions;
 
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard};
@@ -26,20 +29,22 @@ const PORT: u16 = 5001;
 /// Creates a test with the given name, in which the given mutant is active.
 type Scenario = fn(&str, Mutants) -> Test;
 
-const SCENARIOS: [(&str, Scenario); 4] = [
+const SCENARIOS: [(&str, Scenario); 5] = [
     ("members", members::test),
     ("sharded", sharded::test),
+    ("transactions", sharded::transactions_test),
     ("recovery", recovery::test),
     ("api", api::test),
 ];
 
 /// Each mutant is a test of its own, with the scenario that detects it.
-const MUTANTS: [(MutantId, Scenario); 7] = [
+const MUTANTS: [(MutantId, Scenario); 8] = [
     (MutantId::BackupBuildsOnOtherCluster, members::test),
     (MutantId::BackupPruneUnverified, members::test),
     (MutantId::OperatorGroupNotPinned, members::test),
     (MutantId::ClientTrustsNamedNodes, members::test),
     (MutantId::TlsRenewalUnchecked, members::test),
+    (MutantId::BackupSplitsTransaction, sharded::transactions_test),
     (MutantId::FencingLaterEpochIgnored, recovery::test),
     (MutantId::ListenerNoHandshakeDeadline, api::test),
 ];

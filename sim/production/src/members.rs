@@ -16,7 +16,7 @@ use eraft::storage::leveldb::{Compression, Sizes};
 use eraft_testbed::{Error, Node, NodeId, Sim, Test, oracles, reachable, sometimes};
 
 use crate::operator::{self, Operator};
-use crate::{PORT, backups, endpoints, lists, lock, security, setup};
+use crate::{PORT, backups, callers, endpoints, lists, lock, security, setup};
 
 /// The hosts besides the three initial members.
 const JOINER: NodeId = 4;
@@ -223,7 +223,7 @@ async fn add_unchecked(operator: &Operator) -> Result<(), Error> {
     for address in endpoints(1..=3, PORT).split(',') {
         let request = ChangeRequest { add: FOREIGN_ADDRESS.to_owned(), ..Default::default() };
         // Only the leader accepts the change.
-        let _ = AdminClient::new(lists::channel(&link, address).await?).change_members(request).await;
+        let _ = AdminClient::new(callers::channel(&link, address).await?).change_members(request).await;
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use eraft::client::Store;
 use eraft::env::caller::Role;
 use eraft_testbed::{Error, Node, NodeId};
 
@@ -39,6 +40,12 @@ impl Operator {
         let tls = security::flags(&node, Role::Operator, &[LABEL.to_owned()])?;
         let patience = Duration::from_millis(node.setting("patience_ms", [2_000, 2_000, 300, 50]));
         Ok(Self { node, endpoints, tls, patience })
+    }
+
+    /// Connects a Rust client, with the certificate of the operator's commands.
+    pub async fn store(&self) -> Result<Store, Error> {
+        let link = security::link_of(self.tls)?;
+        Ok(Store::builder([&self.endpoints]).tls(link).timeout(self.patience).connect().await?)
     }
 
     /// Adds the flags for reaching the cluster to a command line.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use eraft::env::Env;
 use eraft::env::caller::Role;
+use eraft::env::link::Link;
 use eraft::process::tls::issue::{self, Pair, Subject};
 use eraft::process::tls::{self, Files, Own};
 use eraft_testbed::{Error, Node};
@@ -33,6 +34,13 @@ pub fn flags(node: &Node, role: Role, names: &[String]) -> Result<&'static str, 
     }
     files(role, names, vec![format!("n{}", node.id())])?;
     Ok("--tls-cert /tmp/own.crt --tls-key /tmp/own.key --tls-ca /tmp/ca.crt")
+}
+
+/// The link of a client that has the same certificate as a command with these [`flags`].
+pub fn link_of(flags: &str) -> Result<Link, Error> {
+    let own = Own { certificate: "/tmp/own.crt".into(), key: "/tmp/own.key".into() };
+    let files = Files { own: Some(own), ca: Some("/tmp/ca.crt".into()) };
+    Ok(if flags.is_empty() { Env::system("testbed")?.link } else { tls::client(files)? })
 }
 
 /// The environment of a client or an operator.

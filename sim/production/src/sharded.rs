@@ -9,7 +9,7 @@ use eraft::process::logging::LogFormat;
 use eraft_testbed::{Error, Node, NodeId, Sim, Test, oracles, reachable};
 
 use crate::operator::{self, Operator};
-use crate::{PORT, command, endpoints, lists, security, setup};
+use crate::{PORT, backups, command, endpoints, lists, security, setup, transactions};
 
 /// The first three hosts each run a controller and a member of group 100. The next one is the only member of group 101.
 const SECOND_GROUP: NodeId = 4;
@@ -26,13 +26,17 @@ const ACTIONS: [&str; 9] =
 static HAS_FIRST_GROUP: AtomicBool = AtomicBool::new(false);
 static IS_REPLACING: AtomicBool = AtomicBool::new(false);
 
+fn servers() -> String {
+    format!("n{GATEWAY}:{PORT},n1:{SHARD_PORT},n2:{PORT}")
+}
+
+/// Plain gets and appends, so the shards keep no versions.
 pub fn test(name: &str, mutants: Mutants) -> Test {
-    let servers = || format!("n{GATEWAY}:{PORT},n1:{SHARD_PORT},n2:{PORT}");
     Sim::tokio(name)
         .setup(move || setup::process_with_log(mutants, "info", LogFormat::Text))
-        .nodes(3, host)
+        .nodes(3, |node| host(node, 1))
         .spares(3)
-        .clients(2, move |client| lists::run(client, endpoints(1..=3, PORT), servers()))
+        .clients(2, |client| lists::run(client, endpoints(1..=3, PORT), servers()))
         .operations(60)
         .timeout(Duration::from_secs(5))
         .faults(["node.crash", "node.kill", "node.pause", "net.*", "clock.*", "disk.slow", "dns.*"])
@@ -42,11 +46,28 @@ pub fn test(name: &str, mutants: Mutants) -> Test {
         .into()
 }
 
-async fn host(node: Node) -> Result<(), Error> {
+/// Transactions, leases, locks and prefix watches. Clocks do not drift, so that any early expiry is a violation.
+pub fn transactions_test(name: &str, mutants: Mutants) -> Test {
+    Sim::tokio(name)
+        .setup(move || setup::process_with_log(mutants, "info", LogFormat::Text))
+        .nodes(3, |node| host(node, 2))
+        .spares(3)
+        .clients(2, |client| transactions::run(client, endpoints(1..=3, PORT), servers()))
+        .operations(60)
+        .timeout(transactions::TIMEOUT)
+        .faults(["node.crash", "node.kill", "node.pause", "net.*", "clock.jump", "disk.slow", "dns.*"])
+        .actions(["backup", "backup_under_load", "backup_under_load", "diagnose"].into_iter().chain(ACTIONS))
+        .action_label(operator::LABEL)
+        .check(oracles::recovers_within(Duration::from_secs(4)))
+        .into()
+}
+
+/// The operator starts by joining the given number of `groups`.
+async fn host(node: Node, groups: usize) -> Result<(), Error> {
     let (id, ctrlers, members) = (node.id(), endpoints(1..=3, PORT), endpoints(1..=3, SHARD_PORT));
     if id == OPERATOR {
         let operator = Operator::new(node, ctrlers)?;
-        join_first_group(&operator).await;
+        join_first_groups(&operator, groups).await;
         return operator.run(perform).await;
     }
     let names = match id {
@@ -76,12 +97,13 @@ async fn host(node: Node) -> Result<(), Error> {
     }
 }
 
-async fn join_first_group(operator: &Operator) {
+async fn join_first_groups(operator: &Operator, groups: usize) {
     let run = async |line: &str| command::within(&operator.line(line), Duration::from_secs(1)).await;
+    let all = [format!("100={}", endpoints(1..=3, SHARD_PORT)), format!("101=n{SECOND_GROUP}:{SHARD_PORT}")];
     while !HAS_FIRST_GROUP.load(Ordering::Relaxed) {
         // An interrupted command may have succeeded, so only the config decides.
         let _ = run("create --shards 4").await;
-        let _ = run(&format!("join 100={}", endpoints(1..=3, SHARD_PORT))).await;
+        let _ = run(&format!("join {}", all[..groups].join(" "))).await;
         match run("query -o json").await {
             Ok(config) if config.contains(&format!("n1:{SHARD_PORT}")) => {
                 HAS_FIRST_GROUP.store(true, Ordering::Relaxed)
@@ -99,6 +121,7 @@ async fn perform(operator: &Operator, action: &str, subject: NodeId) -> Result<(
             operator.eraft(&format!("join {second}")).await?;
             reachable!("a second group joins");
         }
+        "backup_under_load" => backups::save_under_load(operator).await?,
         "leave" => _ = operator.eraft("leave 101").await?,
         "move" => {
             operator.eraft(&format!("move {shard} {}", 100 + subject / 4)).await?;

@@ -8,10 +8,10 @@ use eraft_testbed::{Error, always};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::lists;
+use crate::callers;
 
 pub async fn use_key(server: &str, key: &str) -> Result<(), Error> {
-    let channel = lists::channel(&Env::system("testbed")?.link, server).await?;
+    let channel = callers::channel(&Env::system("testbed")?.link, server).await?;
     let (mut health, mut client) = (HealthClient::new(channel.clone()), KeyValueClient::new(channel));
     health.check(HealthCheckRequest::default()).await?;
     health.watch(HealthCheckRequest::default()).await?.into_inner().message().await?;
