@@ -5,11 +5,14 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use eraft::machine::kv::ETag;
 use eraft_checker::{Options, Verdict, check_jsonl};
 use serde_json::{Value, json};
 
+use crate::gateway::gateway;
+use crate::http::call;
 use crate::support::{Said, Server, Single, addresses, eraft, free_ports, run, serve_as, wait_until};
 use crate::tools::{installed, python, tool};
 
@@ -118,7 +121,7 @@ fn servers_used(log: &Path) -> BTreeSet<String> {
     fs::read_to_string(log).unwrap().lines().filter_map(server).collect()
 }
 
-/// A running `examples/python/workload.py`.
+/// A running `workload.py` or `bank.py` of `examples/python`.
 struct Workload {
     process: Process,
     out: BufReader<std::process::ChildStdout>,
@@ -127,10 +130,14 @@ struct Workload {
 impl Workload {
     fn start(python: &mut Command, protocol: &str, address: &str, history: &Path) -> Self {
         python.arg(format!("{ROOT}/examples/python/workload.py")).args([protocol, address]).arg(history);
+        Self::spawn(python, "holding\n")
+    }
+
+    fn spawn(python: &mut Command, first_line: &str) -> Self {
         let mut process = Process(python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let out = BufReader::new(process.0.stdout.take().unwrap());
         let mut workload = Self { process, out };
-        assert_eq!(workload.line(), "holding\n");
+        assert_eq!(workload.line(), first_line);
         workload
     }
 
@@ -179,6 +186,14 @@ fn wait_for_progress(history: &Path) {
     });
 }
 
+fn generate_stubs(home: &Path) {
+    // The copy shows that this one file is enough.
+    fs::copy(format!("{ROOT}/proto/api.proto"), home.join("api.proto")).unwrap();
+    let protoc = ["-m", "grpc_tools.protoc", "-I.", "--python_out=.", "--grpc_python_out=.", "api.proto"];
+    let generated = run(python().args(protoc).current_dir(home));
+    assert_eq!(generated.code, Some(0), "{generated:?}");
+}
+
 #[test]
 fn python_clients_behind_haproxy_stay_linearizable_through_failovers_and_shard_moves() {
     if !installed(&["haproxy", "python3:grpc_tools"]) {
@@ -188,11 +203,7 @@ fn python_clients_behind_haproxy_stay_linearizable_through_failovers_and_shard_m
     let (home, proxy) = (directory.path(), addresses(free_ports(1), 1));
     let (history, log) = (home.join("history.jsonl"), home.join("haproxy.log"));
     fs::write(&history, "{\"format\":\"eraft-history\",\"version\":1,\"model\":\"kv\"}\n").unwrap();
-    // The copy shows that this one file is enough.
-    fs::copy(format!("{ROOT}/proto/api.proto"), home.join("api.proto")).unwrap();
-    let protoc = ["-m", "grpc_tools.protoc", "-I.", "--python_out=.", "--grpc_python_out=.", "api.proto"];
-    let generated = run(python().args(protoc).current_dir(home));
-    assert_eq!(generated.code, Some(0), "{generated:?}");
+    generate_stubs(home);
 
     let mut cluster = Cluster::start(home);
     let _haproxy = start_haproxy(&cluster, &proxy, &log);
@@ -242,6 +253,96 @@ fn python_clients_behind_haproxy_stay_linearizable_through_failovers_and_shard_m
         stored.sort_unstable();
         assert_eq!(stored, appended, "{key} contains every acknowledged token exactly once");
     }
+}
+
+/// Returns the values of the keys with `prefix` at the server on `port`.
+fn values(port: u16, prefix: &str) -> Vec<String> {
+    let page = wait_until(|| match call(port, &format!("GET /v1/kv?prefix={prefix}"), &[], "") {
+        reply if reply.status == 200 => Ok(reply.json()),
+        reply => Err(reply),
+    });
+    page["items"].as_array().unwrap().iter().map(|item| item["value"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Runs two rounds of faults, and further ones until `TEST_BANK_SECONDS` have passed.
+#[test]
+fn python_transfers_keep_the_total_in_the_cluster_and_in_backups_through_kills_and_shard_moves() {
+    if !installed(&["python3:grpc_tools"]) {
+        return;
+    }
+    let seconds =
+        std::env::var("TEST_BANK_SECONDS").map_or(0, |text| text.parse().expect("a number of seconds"));
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(2));
+    let home = directory.path();
+    generate_stubs(home);
+    let mut cluster = Cluster::start(home);
+    let (ctrlers, endpoint) = (cluster.members(0), cluster.port);
+    let start_gateway =
+        |nth: u16| Server::start(gateway(port + nth, endpoint).args(["--log-level", "error"])).0;
+    let mut gateways = BTreeMap::from([0, 1].map(|nth| (nth, start_gateway(nth))));
+    let banks = ["http", "grpc"].map(|protocol| {
+        let mut python = python();
+        python.env("PYTHONPATH", home).arg(format!("{ROOT}/examples/python/bank.py")).arg(protocol);
+        Workload::spawn(python.args([0, 1].map(|nth| addresses(port + nth, 1))), "running\n")
+    });
+    let wait_for_transfers = || {
+        let transfers = || ["http", "grpc"].map(|it| values(port, &format!("receipts/{it}")).concat().len());
+        let before = transfers();
+        wait_until(|| match transfers() {
+            now if now.iter().zip(before).all(|(now, before)| *now >= before + 5) => Ok(()),
+            now => Err(format!("the transfers of the two programs went from {before:?} to {now:?}")),
+        });
+    };
+    let save = |name: String| {
+        let file = home.join(name);
+        let said =
+            run(eraft().args(["backup", "save", "--ctrlers", &ctrlers, "--timeout", "60s"]).arg(&file));
+        assert_eq!(said.code, Some(0), "{said:?}");
+        file
+    };
+
+    let (end, mut backups) = (Instant::now() + Duration::from_secs(seconds), Vec::new());
+    for round in (0..).take_while(|round| *round < 2 || Instant::now() < end) {
+        wait_for_transfers();
+        backups.push(save(format!("{round}-before.eraft")));
+        let (victim, nth_gateway) = (GROUPS[(round + 1) % GROUPS.len()], (round % 2) as u16);
+        let leader = cluster.leader(victim, |_| true);
+        std::thread::scope(|scope| {
+            // Two shards change groups in each round, and each group always keeps two.
+            for shard in (0..SHARDS).filter(|shard| round == 0 || (shard + round) % 2 == 0) {
+                let group = GROUPS[1 + (shard + round) % SHARDS / 2];
+                cluster.succeed(&["move", &shard.to_string(), &group.to_string()]);
+            }
+            // Killing a gateway leaves transactions without their coordinator.
+            gateways.remove(&nth_gateway);
+            cluster.nodes.remove(&leader).unwrap();
+            let saving = scope.spawn(|| save(format!("{round}-during.eraft")));
+            assert_ne!(cluster.leader(victim, |_| true), leader);
+            cluster.start_node(leader);
+            gateways.insert(nth_gateway, start_gateway(nth_gateway));
+            backups.push(saving.join().unwrap());
+        });
+    }
+    wait_for_transfers();
+    // The programs have checked the total in the cluster, and that each transfer was executed once.
+    for counters in banks.map(Workload::finish) {
+        println!("{counters}");
+        assert!(
+            counters["audits"].as_u64() > Some(0) && counters["unknown"].as_u64() > Some(0),
+            "{counters}"
+        );
+    }
+    drop((gateways, cluster));
+
+    for file in &backups {
+        let db = tempfile::tempdir().unwrap();
+        let node = Single::start(db.path());
+        let said = run(node.eraft(&["backup", "restore"]).arg(file));
+        assert_eq!(said.code, Some(0), "{said:?}");
+        let balances: Vec<u64> = values(node.port, "account/").iter().map(|it| it.parse().unwrap()).collect();
+        assert_eq!((balances.len(), balances.iter().sum::<u64>()), (16, 1600), "{file:?}: {balances:?}");
+    }
+    println!("{} backups were restored", backups.len());
 }
 
 #[test]
@@ -305,7 +406,7 @@ fn grpcurl_lists_describes_and_calls_every_method_without_proto_files() {
         assert_eq!(said.code, Some(0), "{said:?}");
         said.text().to_owned()
     };
-    assert!(output(&mut grpcurl(&[], &["list"])).lines().any(|line| line == SERVICE));
+    assert_eq!(output(&mut grpcurl(&[], &["list"])), format!("eraft.api.v1.Coordination\n{SERVICE}\n"));
     let description = output(&mut grpcurl(&[], &["describe", SERVICE]));
     assert!(output(&mut grpcurl(&[], &["describe", "eraft.api.v1.PutRequest"])).contains("idempotency_key"));
 
