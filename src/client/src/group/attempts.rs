@@ -25,6 +25,8 @@ const HASTE: u32 = 32;
 /// The most bytes of a request. The connection adds its id.
 const REQUEST_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
+const TOO_OLD: &str = "this request needs a later version on this node; finish the rolling upgrade";
+
 /// The result of one attempt.
 #[allow(
     clippy::large_enum_variant,
@@ -54,6 +56,8 @@ pub struct Attempts<'a> {
     /// The nodes that will never take this request: one of the two does not trust the other, or the address is not of
     /// this group. Once these are all, further attempts do not help.
     barred_at: BTreeSet<SocketAddr>,
+    /// Those of them that do not know the request, because they have not been upgraded.
+    too_old_at: BTreeSet<SocketAddr>,
     /// Whether one of them belongs to another cluster, so that the group may be at other addresses.
     has_met_other_cluster: bool,
     /// The member after which to resume in the client's list once a member outside the list has been tried. Initially
@@ -74,6 +78,7 @@ impl<'a> Attempts<'a> {
             failover: Failover::default(),
             maybe_taken: false,
             barred_at,
+            too_old_at: BTreeSet::new(),
             has_met_other_cluster: false,
             turn: None,
             last: None,
@@ -109,6 +114,10 @@ impl<'a> Attempts<'a> {
         let (attempt, detail) = match called {
             Ok(reply) => match self.judge(group, node, reply) {
                 (Some(done @ Attempt::Ended(Outcome::Ok(_))), _) => return done,
+                (None, detail) if detail == TOO_OLD => {
+                    self.too_old_at.insert(connection.address());
+                    (None, detail)
+                }
                 other => other,
             },
             // Quick retries at one dead node must not discredit the client's whole list.
@@ -233,6 +242,15 @@ impl<'a> Attempts<'a> {
             }
         };
         group.learn(&refused);
+        // An upgraded follower would redirect the request forever if its leader is too old to execute it.
+        if let Some(old) =
+            self.too_old_at.first().filter(|_| refused.reason() == RefusedReason::RefusedNotLeader)
+        {
+            let leader = Referral::new(refused.leader, &refused.leader_address).and_then(|it| it.address);
+            if leader.is_none_or(|leader| self.too_old_at.contains(&leader)) {
+                return (None, TOO_OLD.replace("this node", &written(*old)));
+            }
+        }
         let attempt = match refused.reason() {
             RefusedReason::RefusedNotLeader
             | RefusedReason::RefusedOverloaded
@@ -254,10 +272,7 @@ impl<'a> Attempts<'a> {
                 return (None, detail.to_owned());
             }
             RefusedReason::RefusedMalformed if self.request.needs_versions() => {
-                return (
-                    None,
-                    "this request needs a later version on this node; finish the rolling upgrade".to_owned(),
-                );
+                return (None, TOO_OLD.to_owned());
             }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
             RefusedReason::RefusedFull
@@ -379,8 +394,24 @@ impl<'a> Attempts<'a> {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::testing::{options, surroundings};
+    use crate::testing::{options, refused, start_node, surroundings};
     use eraft_proto::kv::request;
+
+    #[tokio::test]
+    async fn attempts_end_if_the_leader_of_upgraded_followers_is_too_old() {
+        let leader =
+            start_node(|_| refused(RefusedReason::RefusedMalformed, "the request is empty", 0)).await;
+        let (reason, leader_address) = (RefusedReason::RefusedNotLeader.into(), leader.to_string());
+        let redirect = pb::Refused { reason, leader: 2, leader_address, ..Default::default() };
+        let mut options = options(start_node(move |_| reply::Outcome::Refused(redirect.clone())).await);
+        let follower = start_node(|_| refused(RefusedReason::RefusedNotLeader, "names no leader", 0)).await;
+        options.nodes.extend([(NodeId(2), leader), (NodeId(3), follower)]);
+        let error = crate::Store::from(crate::Client::new(options, surroundings(), None))
+            .get_item("a")
+            .await
+            .unwrap_err();
+        assert_eq!((error.code(), error.is_retryable()), (ErrorCode::UpgradeRequired, false), "{error}");
+    }
 
     /// If the list has one address, the silent leader comes behind it again.
     #[test]
