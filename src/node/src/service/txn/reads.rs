@@ -9,7 +9,7 @@ use crate::replica::{Decision, Denial};
 use crate::service::kv::query_of;
 use crate::service::replies::{accepted, denied, refusal_of};
 use crate::service::{ClientService, DEADLINE_MS_MAX, Refusal, Served};
-use eraft_base::types::{Index, ShardId};
+use eraft_base::types::{Index, ShardId, Term};
 use eraft_env::timers::Moment;
 use eraft_machine::StateMachine as _;
 use eraft_machine::kv::KvMachine;
@@ -44,7 +44,7 @@ impl<M: Served> ClientService<M> {
         let (form, refused) = (lookup.form(), |refusal| refusal_of(asked.id, refusal));
         let read = lookup.read.ok_or_else(|| refused(Refusal::malformed("the lookup contains no read")))?;
         let is_stale = matches!(&read, lookup::Read::Get(get) if get.stale);
-        let query = query_of(read);
+        let (query, term) = (query_of(read), self.handle.leadership().term());
         if !is_stale {
             self.catch_up_with(asked).await?;
         }
@@ -59,7 +59,11 @@ impl<M: Served> ClientService<M> {
                 answer.iter_mut().try_for_each(|answer| txn::describe(view, &state, &query, answer, form))?;
                 Ok(Some(answer))
             });
-            let Some(answer) = answer.await? else {
+            let answer = answer.await?;
+            if !is_stale {
+                self.check_leadership(asked, term)?;
+            }
+            let Some(answer) = answer else {
                 self.track(asked, None).await?;
                 continue;
             };
@@ -87,9 +91,11 @@ impl<M: Served> ClientService<M> {
 
     /// Returns the current cursor, from which on the shard keeps the events of `prefix`.
     async fn start_events(&self, asked: Asked, prefix: Bytes) -> Continued<pb::Events> {
+        let term = self.handle.leadership().term();
         self.catch_up_with(asked).await?;
         loop {
             let state = self.read_shard(asked, |_, state| Ok(state)).await?;
+            self.check_leadership(asked, term)?;
             if covers(&state, &prefix) {
                 return Ok(pb::Events { events: Vec::new(), next: state.next_event });
             }
@@ -124,6 +130,9 @@ impl<M: Served> ClientService<M> {
                     if !events.events.is_empty()
                         || (is_confirmed && (events.next.is_none() || clock.now() >= until)) =>
                 {
+                    if events.events.is_empty() {
+                        self.check_leadership(asked, term)?;
+                    }
                     self.monitor.polled(events.next.map(|_| lag), clock.now());
                     return Ok(events);
                 }
@@ -149,6 +158,14 @@ impl<M: Served> ClientService<M> {
             Decision::Done(..) => Ok(()),
             Decision::Refused(denial) => Err(denied(id, &denial).into()),
             Decision::Unknown(_) => Err(denied(id, &Denial::Unhealthy).into()),
+        }
+    }
+
+    /// Fails unless this node still leads in `term`. A former leader may discard a corrupt state, and then has less than it had.
+    fn check_leadership(&self, asked: Asked, term: Option<Term>) -> Continued<()> {
+        match term.is_some() && term == self.handle.leadership().term() {
+            true => Ok(()),
+            false => Err(denied(asked.id, &Denial::NotLeader(None)).into()),
         }
     }
 
