@@ -26,6 +26,7 @@ use crate::model;
 use crate::outcome::{Outcome, Verdict};
 use crate::parallel;
 use crate::runner::{self, RunError, RunOptions, Simulate};
+use crate::scenario::FaultKind;
 use crate::shards;
 
 /// Seeds of one range in the scheduler over the core.
@@ -36,6 +37,8 @@ const SIMULATION_SEEDS_MAX: u64 = 500;
 pub(crate) const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
 /// Mutants of these groups are found sooner in the swarm that puts elections and replication under pressure.
 const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
+/// Mutants of these groups are tested with the swarm of transactions.
+const OF_TRANSACTIONS: [&str; 3] = ["lease", "watch", "version"];
 /// Mutants that need a specific situation, each with the name of a swarm scenario that creates it often.
 const SITUATIONS: [(&str, &str); 24] = [
     ("election.timer_not_randomised", "lockstep"),
@@ -283,11 +286,18 @@ impl Exam {
     /// The swarm scenario of the mutant's situation or group, or the key-value one.
     fn scenario_of(&self, mutant: &Mutant) -> Result<Source, ExamError> {
         let special = SITUATIONS.iter().find(|(id, _)| *id == mutant.id).map(|(_, name)| *name);
-        let name =
-            special.unwrap_or(if OF_CONSENSUS.contains(&mutant.group) { "raft" } else { mutant.group });
+        let name = special.unwrap_or(match mutant.group {
+            group if OF_CONSENSUS.contains(&group) => "raft",
+            group if OF_TRANSACTIONS.contains(&group) => "txn",
+            group => group,
+        });
         let of_group = self.scenarios.join(format!("{name}.toml"));
         let path = if of_group.exists() { of_group } else { self.scenarios.join("kv.toml") };
         let mut source = Source::read(&path).map_err(ExamError::Scenario)?;
+        // Random transaction clients slow the search down, and their own mutants have a scenario that always has them.
+        if let Some(random) = &mut source.scenario.random_faults {
+            random.kinds.retain(|fault| fault.profile.kind != FaultKind::ClientTransactions);
+        }
         for ingredient in &self.without {
             ingredient.leave_out(&mut source.scenario);
         }

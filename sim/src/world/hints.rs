@@ -69,7 +69,9 @@ fn asked(operation: Operation) -> Option<Asked> {
             let expected = write.if_match.as_ref().and_then(|tags| tags.hashes.first());
             ("cas".to_owned(), written(&write.key), written(&write.value), expected.map(|tag| tag.to_vec()))
         }
-        Operation::PutBatch(_) | Operation::Change(_) | Operation::Application(_) => return None, // no history of keys has it
+        Operation::PutBatch(_) | Operation::Step(_) | Operation::Change(_) | Operation::Application(_) => {
+            return None;
+        } // no history of keys has it
     })
 }
 

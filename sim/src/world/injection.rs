@@ -184,6 +184,9 @@ pub(super) fn of(action: &Action) -> Injection {
                 Box::pin(async move { run.clients.switch_to_api(fault.kind(), &hit) })
             })
         }
+        Action::ClientTransactions { .. } => {
+            Injection::new().start(|run, fired| run.clients.start_transactions(&fired.hit))
+        }
         Action::OpsTransfer => Injection::new()
             .follow_up(|run, _, hit| Box::pin(async move { run.transfer_leadership(&hit).await })),
         Action::OpsMembers => Injection::new()

@@ -47,6 +47,9 @@ pub(crate) async fn drive(
     if run.clients.has_gateway_clients() {
         world.watcher.track_writes();
     }
+    if run.clients.has_transactions() {
+        world.watcher.track_transactions();
+    }
     world.prepare_api_clients();
     world.start_nodes();
     world.spawn(world.clone().supervise(exited));
@@ -113,6 +116,10 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
         let _ = operator.await;
     }
     settle(&run).await;
+    if run.clients.has_transactions() {
+        let calls = run.clients.check_transactions().await;
+        run.checks().check_serializable(&calls);
+    }
     run.clients.check_gateways(&healthy.concat()).await;
     run.admin.run_drills(&healthy.concat()).await;
     steward.abort();
@@ -143,6 +150,10 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     // A group without an ID rejects idempotency keys until its leader has heard from every member.
     let needs_all = run.clients.has_gateway_clients()
         && world.points.forced().contains_key(Point::BootstrapWithoutId.id());
+    // A group that keeps no versions yet also needs every member, for transactions and to pull a shard that keeps them.
+    let needs_all = needs_all
+        || (run.clients.has_transactions()
+            && (world.is_sharded() || world.watcher.applied(|applied| applied.highest_version() == 0)));
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun && !changes => nodes.len(),
         Heal::Majority if !needs_all && !changes => majority,

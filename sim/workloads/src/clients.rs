@@ -41,12 +41,16 @@ impl Start {
         if has_watches {
             tokio::spawn(gateway::run_watches(self.progress.clone()));
         }
+        let has_transactions = clients.has_transactions();
+        if has_transactions {
+            tokio::spawn(clients.run_transactions(self.number, start));
+        }
         let _api_clients = clients.start_api_clients(self.number, start, &self.progress);
         let work = clients.work(self.number, start, self.progress);
         drop(clients);
         workload::run(work, pipeline).await;
-        // The process exits when this function returns, but the watches must stay open until they have been checked.
-        if has_watches {
+        // The process exits when this function returns, but watches and transactions must last until they have been checked.
+        if has_watches || has_transactions {
             std::future::pending::<()>().await;
         }
     }

@@ -1,11 +1,12 @@
-//! The clients of a simulated cluster: sessions (`workload`), applications behind a load balancer (`gateway`), and users of
-//! the whole API (`api`).
+//! The clients of a simulated cluster: sessions (`workload`), applications behind a load balancer (`gateway`), users of
+//! the whole API (`api`), and users of transactions, leases and prefix watches (`transactions`).
 #![cfg(madsim)]
 #![allow(missing_docs, reason = "only eraft-sim uses this crate")]
 
 mod api;
 mod clients;
 mod gateway;
+mod transactions;
 pub mod workload;
 
 use std::collections::BTreeMap;
@@ -15,16 +16,19 @@ use eraft_sim_cluster::{net, world};
 use eraft_sim_oracles::observer;
 use eraft_sim_plan::{scenario, scene, schedule};
 use eraft_sim_pure::{outcome, reference};
+pub use transactions::{ListCall, ListOp};
 
 /// All clients of a run.
 pub struct Clients {
     world: Arc<world::World>,
     states: Mutex<BTreeMap<u64, clients::ClientState>>,
     watchers: Arc<gateway::Registry>,
+    transactions: Arc<transactions::Shared>,
 }
 
 impl Clients {
     pub fn new(world: &Arc<world::World>) -> Arc<Self> {
-        Arc::new(Self { world: world.clone(), states: Mutex::default(), watchers: Arc::default() })
+        let (states, watchers, transactions) = Default::default();
+        Arc::new(Self { world: world.clone(), states, watchers, transactions })
     }
 }

@@ -57,9 +57,11 @@ pub(crate) fn of(action: &Action) -> Injection {
         Action::ClientCrash => Injection::CrashClients,
         Action::ClientPause => Injection::PauseClients,
         Action::ClientGateway { .. } => Injection::Unsupported(NO_GATEWAY_CLIENTS),
-        Action::ClientApi { .. } | Action::ClientApplication => Injection::Unsupported(
-            "their calls are checked against the log, which only the simulator observes",
-        ),
+        Action::ClientApi { .. } | Action::ClientApplication | Action::ClientTransactions { .. } => {
+            Injection::Unsupported(
+                "their calls are checked against the log, which only the simulator observes",
+            )
+        }
         Action::ClientContract | Action::ClientCommands => {
             Injection::Unsupported("the drills run inside the simulator and use no nodes")
         }

@@ -2,7 +2,7 @@
 //! the backup into a new cluster.
 //!
 //! The oracle admin.backup checks the promises of docs/operate/BACKUP.md: each shard is restored as it was at one log index,
-//! with every write that had been acknowledged when the save began. The files are real, in a temporary directory. Nothing
+//! with every write that had been acknowledged when the save began, and with all or none of each transaction. The files are real, in a temporary directory. Nothing
 //! in a run depends on that directory's name.
 
 use std::path::{Path, PathBuf};
@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, Notify};
 use super::Admin;
 use super::journal::{Pairs, Write};
 use super::{Order, ensure};
+use crate::observer::transactions::check_whole;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::ADMIN_BACKUP;
 use crate::scenario::places::Place;
@@ -158,7 +159,9 @@ impl Admin {
             Err(error) => return Err(format!("a save failed with {:?}: {error}", error.kind)),
         };
         let expected = self.expected_contents(&saved, written)?;
-        check_contents(&expected, &self.restored(path, draw).await?)?;
+        let restored = self.restored(path, draw).await?;
+        check_contents(&expected, &restored)?;
+        check_whole(&restored).map_err(|part| format!("the backup contains {part}"))?;
         ensure(saved.manifest.keys() == expected.len() as u64, || {
             format!("the manifest counts {} keys instead of {}", saved.manifest.keys(), expected.len())
         })?;

@@ -10,7 +10,9 @@ use eraft_env::observe::{Event, Observer};
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
 use eraft_proto::shardkv::{Command, command::Operation};
+use eraft_proto::txn::KeyRecord;
 use eraft_raft::{Entry, Input, Payload, Raft, Role, Timer};
+use eraft_sim_pure::reference::KEY_RECORDS;
 use madsim::time::TimeHandle;
 use prost::Message as _;
 
@@ -83,7 +85,7 @@ pub(super) struct Write {
     /// 0 in a standalone group.
     pub shard: u64,
     pub key: Bytes,
-    /// `None` for a deletion.
+    /// `None` for a deletion, and for a value with a time to live or a lease, which backups omit.
     pub value: Option<Bytes>,
 }
 
@@ -222,11 +224,22 @@ impl State {
             } else {
                 self.keys.remove(&key);
             }
-            self.writes.push(Write { shard, key, value: value.as_deref().map(Bytes::copy_from_slice) });
+            let value = value.as_deref().filter(|_| !expires(batch, &key)).map(Bytes::copy_from_slice);
+            self.writes.push(Write { shard, key, value });
         }
         let applied = Applied { replica_hash, user_keys: self.keys.len() as u64, writes: self.writes.len() };
         self.applied.insert((place, entry.index.0), applied);
     }
+}
+
+/// Whether `batch` leaves the user's `key` with a time to live or a lease.
+fn expires(batch: &Batch, key: &[u8]) -> bool {
+    let name = [KEY_RECORDS, key].concat();
+    let is_record = |stored: &[u8]| DataKey::of(stored).map_or(stored, |data| data.key) == name;
+    let record =
+        batch.writes.iter().find(|(stored, _)| is_record(stored)).and_then(|(_, record)| record.as_deref());
+    KeyRecord::decode(record.unwrap_or_default())
+        .is_ok_and(|record| record.lease != 0 || record.deadline_ms != 0)
 }
 
 /// Whether a client sent the command in `entry`. Migrations also write and delete user keys.

@@ -1,11 +1,14 @@
 //! Restores a backup into a new single-node cluster, to find out what the backup contains.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
+use eraft_client::store::{Op, Transaction};
+use eraft_client::{Client, ClientOptions, Store};
 use eraft_env::observe::{Event, Observer};
 use eraft_env::random::Draw;
 use eraft_machine::kv::USER_PREFIX;
@@ -18,7 +21,14 @@ use madsim::time::sleep;
 use super::Admin;
 use super::ensure;
 use super::journal::Pairs;
+use crate::observer::transactions::Applied;
+use crate::scenario::oracles::VERSION_RISES;
+use crate::scenario::{Action, FaultKind};
+use crate::schedule::FaultEvent;
 use crate::world::lock;
+
+/// The name of the new cluster.
+const CLUSTER: &str = "restored";
 
 /// The fraction of restores that are interrupted and resumed, and the latest time of the interruption.
 const INTERRUPTED_FRACTION: f64 = 0.3;
@@ -28,7 +38,7 @@ impl Admin {
     /// Returns the keys and values of a cluster into which the backup at `path` has been restored.
     pub(super) async fn restored(&self, path: &Path, draw: &mut Draw) -> Result<Pairs, String> {
         let identity = Identity {
-            cluster_id: "restored".to_owned(),
+            cluster_id: CLUSTER.to_owned(),
             service: Service::Kv,
             id: NodeId(1),
             nodes: Default::default(),
@@ -38,8 +48,46 @@ impl Admin {
         let nodes =
             Cluster::numbered([(NodeId(1), node.address.to_string())].into()).expect("it is an address");
         let result = restore(path, &Connection::group(nodes, self.isolated_surroundings()), draw).await;
+        let result = result.map(|()| lock(&contents.0).clone());
+        if result.is_ok() && self.world.plans(FaultKind::ClientTransactions) {
+            self.check_restored_versions(node.address).await;
+        }
         self.world.handle.kill(node.machine);
-        result.map(|()| lock(&contents.0).clone())
+        result
+    }
+
+    /// version.rises: the restored cluster at `address` does not reuse versions, not even those of writes that its backup lacks.
+    async fn check_restored_versions(&self, address: SocketAddr) {
+        // Versions continue from the wall clock, so a clock that was ahead voids this promise.
+        let ahead = |fault: &&FaultEvent| match &fault.action {
+            Action::ClockSkew { speed } => *speed > 1.0,
+            action => matches!(action, Action::ClockJump { .. }),
+        };
+        if self
+            .world
+            .plan
+            .faults
+            .iter()
+            .filter(ahead)
+            .any(|fault| Duration::from_millis(fault.at_ms) <= self.world.time.elapsed())
+        {
+            return;
+        }
+        let highest = self.world.watcher.applied(Applied::highest_version);
+        sleep(Duration::from_millis(1)).await;
+        let options = ClientOptions {
+            cluster_id: CLUSTER.to_owned(),
+            ..ClientOptions::new([(NodeId(1), address)].into())
+        };
+        let store = Store::from(Client::new(options, self.isolated_surroundings(), None));
+        let written = store.transact(Transaction::new().then(Op::put("probe", ""))).await;
+        let version =
+            written.map(|mut written| written.results.pop().flatten().map_or(0, |item| item.version));
+        let violation = format!(
+            "the first write after a restore got the version {version:?}, but {highest} was used before"
+        );
+        self.world
+            .check(VERSION_RISES, (!version.is_ok_and(|version| version > highest)).then_some(violation));
     }
 }
 

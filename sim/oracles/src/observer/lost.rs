@@ -16,5 +16,8 @@ impl Watcher {
         let checks: Vec<&str> = state.checks.iter().map(String::as_str).collect();
         state.groups.insert(Place::Group(group), Group::new(&checks));
         state.shards.forget(group);
+        if let Some(applied) = &mut state.transactions {
+            applied.forget(Place::Group(group));
+        }
     }
 }

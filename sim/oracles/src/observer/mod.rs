@@ -17,6 +17,8 @@ pub mod reference;
 pub mod scene;
 mod seen;
 mod spelled;
+#[doc(hidden)]
+pub mod transactions;
 mod triggers;
 mod view;
 
@@ -88,6 +90,8 @@ struct State {
     reference: Option<reference::Reference>,
     /// The record for API clients; only in a run that has them.
     calls: Option<calls::Calls>,
+    /// The record for `client.transactions`; only in a run that has it.
+    transactions: Option<transactions::Applied>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// Whether the run is over: later events are no part of it.
@@ -128,6 +132,7 @@ impl Watcher {
             health: None,
             reference: ids.contains(&crate::scenario::oracles::KV_MODEL).then(Default::default),
             calls: None,
+            transactions: None,
             members: (cluster.spares > 0).then(Default::default),
             is_closed: false,
             cutoff_ns: u64::MAX,
@@ -479,6 +484,9 @@ impl State {
             && self.checks.contains(&violation.oracle)
         {
             return Err(violation);
+        }
+        if let (Event::Applied { entry, batch, .. }, Some(applied)) = (event, &mut self.transactions) {
+            applied.record(Duration::from_nanos(at_ns), Place::of(node), entry, batch);
         }
         self.check_reference(node, event)?;
         match &mut self.health {

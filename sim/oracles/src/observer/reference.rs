@@ -19,7 +19,7 @@ use prost::Message as _;
 use super::calls::violation;
 use crate::invariants::shards::{DataKey, is_here, is_leaving, serving};
 use crate::outcome::Violation;
-use crate::reference::{Changes, Pairs, Reply, Step, client_key, compare, table_in};
+use crate::reference::{Changes, Pairs, Reply, STATE, Step, client_key, compare, is_versioning, table_in};
 use crate::scenario::oracles::KV_MODEL;
 use crate::scenario::places::{self, Place};
 use crate::scene::command::words;
@@ -123,7 +123,8 @@ impl GroupState {
         let actual: Changes = batch.writes.iter().filter_map(own).collect();
         // The client's key is compared first, because a difference there is the easiest to understand.
         let keys: BTreeSet<_> = expected.keys().chain(actual.keys()).collect();
-        for key in keys {
+        let is_versioned = self.pairs.contains_key(&[&prefix[..], STATE].concat());
+        for key in keys.into_iter().filter(|key| !(is_versioned && is_versioning(key))) {
             let old = || self.pairs.get(&[&prefix[..], key].concat());
             let [actual, expected] =
                 [&actual, &expected].map(|new| new.get(key).map_or_else(old, Option::as_ref));

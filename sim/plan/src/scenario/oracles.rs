@@ -104,6 +104,22 @@ pub const API_REFUSAL: &str = "api.refusal";
 #[doc(hidden)]
 pub const API_STATUS: &str = "api.status";
 
+/// The oracles of `client.transactions`. They check only scenarios that have this fault.
+pub(crate) const TRANSACTION_ORACLES: [&str; 6] =
+    [TXN_SERIALIZABLE, TXN_LOCKS_END, LEASE_NOT_EARLY, LEASE_EXPIRES, WATCH_EVENTS, VERSION_RISES];
+#[doc(hidden)]
+pub const TXN_SERIALIZABLE: &str = "txn.serializable";
+#[doc(hidden)]
+pub const TXN_LOCKS_END: &str = "txn.locks_end";
+#[doc(hidden)]
+pub const LEASE_NOT_EARLY: &str = "lease.not_early";
+#[doc(hidden)]
+pub const LEASE_EXPIRES: &str = "lease.expires";
+#[doc(hidden)]
+pub const WATCH_EVENTS: &str = "watch.events";
+#[doc(hidden)]
+pub const VERSION_RISES: &str = "version.rises";
+
 /// The oracles of `client.contract` and `client.commands`. They check only scenarios that have these drills.
 pub(crate) const CLIENT_CONTRACT: &str = "contract.client";
 pub(crate) const MACHINE_CONTRACT: &str = "contract.machines";
@@ -357,6 +373,36 @@ pub const ORACLES: &[Oracle] = &[
         source: "this project's API, proto/admin.proto",
     },
     Oracle {
+        id: TXN_SERIALIZABLE,
+        about: "transactions and single-key operations are atomic and strictly serializable, with the results of a reference model",
+        source: "Adya 1999; Kingsbury and Alvaro 2020",
+    },
+    Oracle {
+        id: TXN_LOCKS_END,
+        about: "once faults stop, all locks and decisions of transactions are removed without the help of clients",
+        source: "this project's docs/internals/DESIGN_TRANSACTIONS.md",
+    },
+    Oracle {
+        id: LEASE_NOT_EARLY,
+        about: "no lease or key expires before its time to live, counted from the sending of its last renewal",
+        source: "Gray and Cheriton 1989",
+    },
+    Oracle {
+        id: LEASE_EXPIRES,
+        about: "leases and keys expire within a bound that failovers do not restart, and no key outlives its lease",
+        source: "this project's docs/internals/DESIGN_TRANSACTIONS.md",
+    },
+    Oracle {
+        id: WATCH_EVENTS,
+        about: "a prefix watch delivers each write once and in order, or reports that events are gone",
+        source: "etcd's watch guarantees",
+    },
+    Oracle {
+        id: VERSION_RISES,
+        about: "a key's versions rise strictly, across deletions, migrations and restores",
+        source: "this project's docs/internals/DESIGN_TRANSACTIONS.md",
+    },
+    Oracle {
         id: CLIENT_CONTRACT,
         about: "for scripted replies, the client sends the right requests to the right nodes and reports the right outcome in time",
         source: "this project's protocol, proto/README.md",
@@ -470,7 +516,7 @@ pub fn of(cluster: &Cluster) -> impl Iterator<Item = &'static str> {
     let (has_configs, has_keys) = (cluster.ctrlers > 0, cluster.ctrlers == 0 || cluster.groups > 0);
     ids().filter(move |id| match *id {
         "kv.linearizable" | "kv.durability" => has_keys,
-        id if API_ORACLES.contains(&id) => false,
+        id if API_ORACLES.contains(&id) || TRANSACTION_ORACLES.contains(&id) => false,
         CLIENT_CONTRACT | MACHINE_CONTRACT => false,
         ADJACENT_MAJORITIES => cluster.spares > 0,
         RESOURCE_IDLE => false,

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use eraft_base::types::NodeId;
-use eraft_proto::{ctrler, kv, shardkv};
+use eraft_proto::{ctrler, kv, shardkv, txn};
 pub use eraft_testbed_core::timeline::About;
 use prost::Message as _;
 
@@ -63,6 +63,7 @@ fn of_kv(command: &Bytes) -> Option<String> {
         Operation::OpenSession(_) => "open session".to_owned(),
         Operation::CloseSession(_) => "close session".to_owned(),
         Operation::Expire(_) => "expire idempotency records".to_owned(),
+        Operation::Step(step) => of_step(&step),
         Operation::Execute(execute) => {
             format!("{} (number {})", mutation(execute.mutation.as_ref()), execute.sequence)
         }
@@ -124,6 +125,7 @@ pub(super) fn mutation(mutation: Option<&kv::Mutation>) -> String {
     match mutation.and_then(|mutation| mutation.operation.as_ref()) {
         Some(Operation::Put(put)) => format!("put {}", key(&put.key)),
         Some(Operation::PutBatch(batch)) => format!("put {} keys", batch.puts.len()),
+        Some(Operation::Step(step)) => of_step(step),
         Some(Operation::Append(append)) => format!("append {}", key(&append.key)),
         Some(Operation::Delete(delete)) => format!("delete {}", key(&delete.key)),
         Some(Operation::Cas(cas)) => format!("cas {}", key(&cas.key)),
@@ -142,6 +144,68 @@ pub(super) fn mutation(mutation: Option<&kv::Mutation>) -> String {
         Some(Operation::Application(command)) => format!("a command of {} bytes", command.len()),
         None => "nothing".to_owned(),
     }
+}
+
+fn of_step(step: &txn::Step) -> String {
+    use txn::step::Kind;
+    let name =
+        |id: Option<txn::TransactionId>| format!("transaction {:04x}", id.unwrap_or_default().high >> 48);
+    let decision = |decide: &txn::Decide| match decide.decision() {
+        txn::Decision::Then => "commit",
+        txn::Decision::Otherwise => "commit its else branch",
+        txn::Decision::Abort | txn::Decision::None => "abort",
+    };
+    match &step.kind {
+        Some(Kind::Execute(transaction)) => transaction_words(transaction),
+        Some(Kind::Prepare(prepare)) => {
+            format!(
+                "prepare {}: {}",
+                name(prepare.id),
+                prepare.part.as_ref().map(transaction_words).unwrap_or_default()
+            )
+        }
+        Some(Kind::Decide(decide)) => format!("decide {}: {}", name(decide.id), decision(decide)),
+        Some(Kind::Resolve(decide)) => format!("resolve {}: {}", name(decide.id), decision(decide)),
+        Some(Kind::Forget(id)) => format!("forget {}", name(Some(*id))),
+        Some(Kind::Grant(grant)) => format!("grant lease {:016x} for {} ms", grant.lease, grant.ttl_ms),
+        Some(Kind::Renew(lease)) => format!("renew lease {lease:016x}"),
+        Some(Kind::Revoke(lease)) => format!("revoke lease {lease:016x}"),
+        Some(Kind::Release(ended)) => format!("delete the keys of {} ended leases", ended.leases.len()),
+        Some(Kind::Remove(ended)) => format!("remove {} ended leases", ended.leases.len()),
+        Some(Kind::Track(txn::Track { prefix: Some(prefix), .. })) => {
+            format!("keep the events of {}", prefix.escape_ascii())
+        }
+        Some(Kind::Track(_)) => "keep versions".to_owned(),
+        Some(Kind::Hold(hold)) => {
+            format!("{} new transactions for a backup", if hold.ends { "stop holding" } else { "hold" })
+        }
+        Some(Kind::Tick(_)) => "advance the lease clock".to_owned(),
+        None => "nothing".to_owned(),
+    }
+}
+
+/// Describes a transaction, such as `if a matches then put b else get b`.
+#[doc(hidden)]
+pub fn transaction_words(txn::Transaction { compares, then, otherwise }: &txn::Transaction) -> String {
+    let operation = |it: &txn::Operation| {
+        let key = it.key.escape_ascii();
+        match it.action() {
+            txn::Action::Get => format!("get {key}"),
+            txn::Action::Put if it.lease != 0 => format!("put {key} with lease {:016x}", it.lease),
+            txn::Action::Put if it.ttl_ms != 0 => format!("put {key} for {} ms", it.ttl_ms),
+            txn::Action::Put => format!("put {key}"),
+            txn::Action::Append => format!("append {key}"),
+            txn::Action::Delete => format!("delete {key}"),
+            txn::Action::Attach => format!("attach shard {} to lease {:016x}", it.shard, it.lease),
+        }
+    };
+    let compared: Vec<String> =
+        compares.iter().map(|it| format!("{} matches", it.key.escape_ascii())).collect();
+    let [then, otherwise] =
+        [then, otherwise].map(|branch| branch.iter().map(operation).collect::<Vec<_>>().join(", "));
+    let condition = (!compared.is_empty()).then(|| format!("if {} then ", compared.join(" and ")));
+    let otherwise = (!otherwise.is_empty()).then(|| format!(" else {otherwise}"));
+    format!("{}{then}{}", condition.unwrap_or_default(), otherwise.unwrap_or_default())
 }
 
 fn of_change(change: &ctrler::Change) -> String {

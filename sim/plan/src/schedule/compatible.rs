@@ -3,17 +3,19 @@
 
 use super::faults::SCRIPTED;
 use super::{FaultEvent, Plan};
-use crate::scenario::FaultKind::{self, ClientApi, ClientApplication, ClientGateway};
-use crate::scenario::oracles::GATEWAY_ERROR_CODE;
-use crate::scenario::{Heal, Target};
+use crate::scenario::FaultKind::{self, ClientApi, ClientApplication, ClientGateway, ClientTransactions};
+use crate::scenario::oracles::{GATEWAY_ERROR_CODE, TRANSACTION_ORACLES, TXN_LOCKS_END, VERSION_RISES};
+use crate::scenario::{Action, Heal, RotStore, Target};
 
 /// Whether a run with `kind` cannot have `other`.
 fn excludes(kind: FaultKind, other: FaultKind) -> bool {
     match kind {
         // The operator's tools and the other clients need the key-value machine.
-        ClientApplication => matches!(other, ClientApi | ClientGateway) || other.id().starts_with("ops."),
+        ClientApplication => {
+            matches!(other, ClientApi | ClientGateway | ClientTransactions) || other.id().starts_with("ops.")
+        }
         // The limits for API clients would reject the values of other clients, and their oracles allow no loss of keys.
-        ClientApi => matches!(other, ClientGateway | FaultKind::OpsDataLost),
+        ClientApi => matches!(other, ClientGateway | ClientTransactions | FaultKind::OpsDataLost),
         _ => false,
     }
 }
@@ -25,7 +27,7 @@ fn is_random(fault: &FaultEvent) -> bool {
 impl Plan {
     /// `heals_all` is a random choice for a plan with administrative operations.
     pub(super) fn make_compatible(&mut self, heals_all: bool) {
-        for kind in [ClientApplication, ClientApi] {
+        for kind in [ClientApplication, ClientApi, ClientTransactions] {
             let Some(first) = self.faults.iter().find(|fault| fault.kind() == kind && is_random(fault))
             else {
                 continue;
@@ -36,14 +38,27 @@ impl Plan {
             self.faults.retain(|fault| fault.kind() != kind || !is_random(fault));
             self.remove_random(|other| excludes(kind, other));
             self.faults.insert(0, first);
-            // These clients record no history. The oracles api.* check their calls.
-            self.configuration.checks.retain(|id| !matches!(&id[..], "kv.linearizable" | "kv.durability"));
+            // API clients record no history. The oracles api.* check their calls.
+            let has_history = kind == ClientTransactions;
+            self.configuration
+                .checks
+                .retain(|id| has_history || !matches!(&id[..], "kv.linearizable" | "kv.durability"));
+        }
+        // A damaged log retires its node, and a group starts to keep versions only after it has heard from every member.
+        if self.faults.iter().any(|fault| fault.kind() == ClientTransactions) {
+            self.faults.retain(|fault| {
+                !is_random(fault) || fault.action != Action::DiskBitrot { store: RotStore::Log }
+            });
         }
         let cluster = self.configuration.cluster.clone();
         self.remove_random(|kind| kind.check_cluster(&cluster).is_err());
         // Only the check of the history knows which keys may vanish with a lost group.
         if self.faults.iter().any(|fault| is_random(fault) && fault.kind() == FaultKind::OpsDataLost) {
             self.configuration.checks.retain(|id| id == GATEWAY_ERROR_CODE || !id.starts_with("gateway."));
+            // After the loss, versions continue from the wall clock.
+            let has_true_clocks = !self.kinds.iter().any(|kind| kind.starts_with("clock."));
+            let survives = |id: &str| id == TXN_LOCKS_END || (id == VERSION_RISES && has_true_clocks);
+            self.configuration.checks.retain(|id| survives(id) || !TRANSACTION_ORACLES.contains(&&id[..]));
         }
         // Administrative operations are repeated after the faults, but only on groups whose members are all healthy.
         if heals_all && self.faults.iter().any(|fault| is_random(fault) && fault.kind().is_administrative()) {

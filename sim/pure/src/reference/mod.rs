@@ -3,6 +3,7 @@
 
 pub mod application;
 mod step;
+pub mod transaction;
 
 use eraft_base::errors::ErrorCode;
 use eraft_machine::kv::{KvAnswer, KvQuery, KvReply, KvStatus};
@@ -11,6 +12,7 @@ use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{self as pb, Command, Limits, RefusedReason};
 
 pub use step::{Changes, Pairs, Reply, Step, client_key, hash, table_in};
+pub use step::{KEY_RECORDS, LEASES, PENDING, STATE, is_versioning};
 use step::{QUEUE, RECORDS, SESSIONS, TABLE, USERS};
 
 /// The largest session window that a command may carry.

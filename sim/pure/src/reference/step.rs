@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
-use eraft_machine::kv::ETag;
+use eraft_machine::kv::{ETag, change_hash, key_of};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{
@@ -24,6 +24,10 @@ pub(super) const SESSIONS: &[u8] = b"s/";
 pub(super) const TABLE: &[u8] = b"t";
 pub(super) const RECORDS: &[u8] = b"ti";
 pub(super) const QUEUE: &[u8] = b"tq";
+pub const LEASES: &[u8] = b"tl";
+pub const KEY_RECORDS: &[u8] = b"tm";
+pub const PENDING: &[u8] = b"tx";
+pub const STATE: &[u8] = b"tz";
 
 /// The number of sessions that one `OpenSession` examines.
 const SWEPT: usize = 32;
@@ -77,7 +81,9 @@ impl<'a> Step<'a> {
             command::Operation::OpenSession(open) => step.open(&session_key(open.client?)),
             command::Operation::CloseSession(close) => step.close(&session_key(close.client?)),
             command::Operation::Execute(execute) => step.execute(execute)?,
-            command::Operation::Report(_) | command::Operation::Expire(_) => return None,
+            command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_) => {
+                return None;
+            }
         };
         step.expire(queue_end);
         step.changes.insert(TABLE.to_vec(), Some(step.table.encode_to_vec()));
@@ -163,6 +169,8 @@ impl<'a> Step<'a> {
             Reply::Refused(RefusedReason::RefusedAboveWindow)
         } else if let Some(first) = session.replies.iter().find(|reply| reply.sequence == sequence) {
             Reply::Cached(first.result.clone()?)
+        } else if key_of(operation).is_some_and(|key| self.is_locked(key)) {
+            Reply::Refused(RefusedReason::RefusedLocked)
         } else {
             let result = self.deduplicate(operation)?;
             session.replies.push(SessionReply { sequence, result: Some(result.clone()) });
@@ -171,6 +179,14 @@ impl<'a> Step<'a> {
         };
         self.save(&key, session);
         Some(reply)
+    }
+
+    fn is_locked(&self, key: &[u8]) -> bool {
+        let claims = self.load::<eraft_proto::txn::Pending>(PENDING).unwrap_or_default().claims;
+        claims
+            .iter()
+            .flat_map(|claim| claim.written.iter().chain(&claim.read))
+            .any(|hash| *hash == change_hash(key))
     }
 
     /// Executes `operation`, unless its idempotency key has a record.
@@ -224,7 +240,7 @@ impl<'a> Step<'a> {
             Operation::Write(write) => (&write.key, write.kind(), &write.value[..]),
             Operation::Application(command) => return self.run_application(command),
             Operation::PutBatch(batch) => return Some(self.put_all(batch)),
-            Operation::Change(_) => return None,
+            Operation::Change(_) | Operation::Step(_) => return None,
         };
         if let Some(refused) = too_large("key", key.len(), self.limits.key_bytes_max) {
             return Some(refused);
@@ -282,6 +298,11 @@ impl<'a> Step<'a> {
 /// Returns the key that a client knows as `key`, or `None` for the state machine's own keys.
 pub fn client_key(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(USERS).or_else(|| key.strip_prefix(APPLICATION))
+}
+
+/// Whether `key` holds a record that a write adds or changes in a shard that keeps versions. The model does not predict those.
+pub fn is_versioning(key: &[u8]) -> bool {
+    matches!(key, [b't', b'd' | b'e' | b'm' | b'o' | b'z', ..])
 }
 
 /// Decodes `value` if `key` is the key of the session table.

@@ -2,6 +2,7 @@
 
 mod disk_usage;
 mod idle;
+mod serializable;
 mod settle;
 mod stored;
 

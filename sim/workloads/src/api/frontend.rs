@@ -183,7 +183,7 @@ impl ApiClient {
             (_, Operation::Delete(delete)) => deleted(result_of(client.delete(delete.key).await)?),
             (_, Operation::Cas(cas)) => swapped(result_of(client.cas(cas.key, cas.expected, cas.new).await)?),
             (_, Operation::Application(command)) => Did::Application(result_of(client.apply(command).await)?),
-            (_, Operation::Change(_) | Operation::PutBatch(_)) => {
+            (_, Operation::Change(_) | Operation::PutBatch(_) | Operation::Step(_)) => {
                 unreachable!("API clients send no config changes or batches")
             }
         };

@@ -69,6 +69,7 @@ fn value_bytes(operation: &Operation) -> usize {
     match operation {
         Operation::Put(put) => put.value.len(),
         Operation::PutBatch(batch) => batch.puts.iter().map(|put| put.value.len()).max().unwrap_or(0),
+        Operation::Step(_) => 0,
         Operation::Append(append) => append.value.len(),
         Operation::Cas(cas) => cas.new.len(),
         Operation::Write(write) => write.value.len(),

@@ -129,7 +129,10 @@ impl Calls {
             Some(command::Operation::OpenSession(open)) => (open.client, None),
             Some(command::Operation::CloseSession(close)) => (close.client, None),
             Some(command::Operation::Execute(execute)) => (execute.client, Some(execute)),
-            Some(command::Operation::Report(_) | command::Operation::Expire(_)) | None => return Ok(()),
+            Some(
+                command::Operation::Report(_) | command::Operation::Expire(_) | command::Operation::Step(_),
+            )
+            | None => return Ok(()),
         };
         let session = session_id(client);
         if let Some(limits) = command.limits.filter(|limits| !self.limits.contains(limits))
@@ -225,6 +228,7 @@ pub fn describe(operation: &Operation) -> String {
         }
         Operation::Put(put) => format!("put {:?} {:?}", put.key, put.value),
         Operation::PutBatch(batch) => format!("put {} keys", batch.puts.len()),
+        Operation::Step(step) => eraft_machine::txn::words_of(step).to_owned(),
         Operation::Append(append) => format!("append {:?} {:?}", append.key, append.value),
         Operation::Delete(delete) => format!("delete {:?}", delete.key),
         Operation::Cas(cas) => format!("cas {:?} from {:?} to {:?}", cas.key, cas.expected, cas.new),
@@ -251,7 +255,7 @@ pub fn grows(operation: &Operation) -> bool {
     match operation {
         Operation::Put(_) | Operation::PutBatch(_) | Operation::Append(_) | Operation::Cas(_) => true,
         Operation::Write(write) => write.kind() != WriteKind::WriteDelete,
-        Operation::Delete(_) | Operation::Application(_) | Operation::Change(_) => false,
+        Operation::Delete(_) | Operation::Step(_) | Operation::Application(_) | Operation::Change(_) => false,
     }
 }
 

@@ -83,7 +83,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         K::ClientCrash | K::ClientPause => Impact::Targets,
         K::NetPartition | K::NetRefuse => Impact::Links,
         K::DiskBitrot | K::DiskReplaced => Impact::TargetsPermanently,
-        K::ClientGateway => Impact::ClientsPermanently,
+        K::ClientGateway | K::ClientTransactions => Impact::ClientsPermanently,
         K::OpsOtherList | K::OpsNoMount | K::OpsOtherGroup | K::OpsOtherCluster | K::OpsRecover => {
             Impact::ClusterPermanently
         }
@@ -107,6 +107,8 @@ fn invalidates(kind: FaultKind, oracle: &str) -> bool {
         K::OpsSettings => matches!(oracle, RESOURCE_LOG | RESOURCE_IDLE),
         // API clients misuse sessions on purpose, and kv.model checks those instead.
         K::ClientApi | K::ClientApplication => matches!(oracle, RESOURCE_SESSIONS | RESOURCE_IDLE),
+        // These clients keep their connections and long polls.
+        K::ClientTransactions => oracle == RESOURCE_IDLE,
         // The operator keeps its connections and sessions, and periodic consistency checks write to the log.
         K::OpsBackup | K::OpsInspect | K::OpsCompare | K::OpsDrain => oracle == RESOURCE_IDLE,
         K::OpsShutdown | K::OpsReplace | K::OpsOldDisk => oracle == RESOURCE_IDLE,

@@ -46,6 +46,7 @@ use handover::Handovers;
 pub use impact::applies_to;
 use leadership::Leadership;
 use sessions::Sessions;
+pub(super) use sessions::command_in;
 #[doc(hidden)]
 pub use usage::Usage;
 

@@ -135,10 +135,11 @@ impl Table {
             Some(Operation::OpenSession(open)) => (id_of(open.client), true, false),
             Some(Operation::CloseSession(close)) => (id_of(close.client), false, true),
             Some(Operation::Execute(execute)) => (id_of(execute.client), false, false),
+            Some(Operation::Step(_)) => (None, false, false),
             _ => return Ok(()),
         };
-        let Some(id) = id else { return Ok(()) };
         self.time_ms = self.time_ms.max(command.time_ms);
+        let Some(id) = id else { return Ok(()) };
         let is_swept = opens && self.sessions.len() <= SWEEP_SESSIONS;
         for (evicted, _) in records.iter().filter(|(_, record)| record.is_none()) {
             if let Some(last) = self.sessions.remove(evicted)
@@ -206,7 +207,7 @@ fn retention(last: Activity, limits: Limits) -> (u64, u64) {
 }
 
 /// Returns the client command in `entry`, and its shard if the group serves shards.
-fn command_in(place: Place, entry: &Entry) -> Option<(Option<u64>, kv::Command)> {
+pub(in crate::observer) fn command_in(place: Place, entry: &Entry) -> Option<(Option<u64>, kv::Command)> {
     let Payload::Command(command) = &entry.payload else { return None };
     let (shard, command) = match place {
         Place::Alone | Place::Ctrlers => (None, command.clone()),

@@ -22,13 +22,12 @@ use super::entry::{Ends, Hits, Rules, catalogue, percent, profile_field, seconds
 use super::profile::{Numbers, Profile};
 use super::values::{Direction, RotStore, Shape, Stores};
 use crate::scenario::Target::{All, Client, Follower, Leader, Minority, Random};
-use crate::scenario::oracles::API_ORACLES;
 use crate::scenario::oracles::{
     ADMIN_BACKUP, ADMIN_BAD_START, ADMIN_CATCH_UP, ADMIN_COMPARE, ADMIN_DATA_LOST, ADMIN_DRAIN,
     ADMIN_SETTINGS, ADMIN_SHUTDOWN, ADMIN_STATUS, FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED,
     GATEWAY_ERROR_CODE, GATEWAY_IDEMPOTENCY, GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER,
 };
-use crate::scenario::oracles::{CLIENT_CONTRACT, MACHINE_CONTRACT};
+use crate::scenario::oracles::{API_ORACLES, CLIENT_CONTRACT, MACHINE_CONTRACT, TRANSACTION_ORACLES};
 use crate::scenario::oracles::{MEMBERSHIP_ADMISSION, MEMBERSHIP_CHANGES, MEMBERSHIP_IDENTITY};
 use crate::scenario::parameters::Indexed;
 use crate::scenario::parameters::{Choice, FaultParameter, Flag, Parameter, TIME_MS_MAX};
@@ -469,6 +468,24 @@ catalogue! {
         ends: Ends::Immediately,
         rules: Rules { requires: &[StandaloneGroup], ..API_CLIENTS },
         describe: |target| format!("a custom state machine serves {target}"),
+    }
+    72: "client.transactions" ClientTransactions {
+        about: "make the client also use transactions, leases, locks and prefix watches, on separate keys",
+        parameters: {
+            events_max: u64 in factor = Parameter {
+                key: "events_max",
+                about: "The number of events that each shard keeps, for the whole run; 0 means the default.",
+                bounds: 0..=8_192,
+                default: Setting::Fixed(0),
+            };
+        },
+        ends: Ends::Immediately,
+        rules: Rules { is_opt_in: true, oracles: |_| &TRANSACTION_ORACLES, ..CLIENTS },
+        describe: |target| match events_max {
+            0 => format!("transactions, leases and prefix watches are used by {target}"),
+            _ => format!("transactions, leases and prefix watches are used by {target}, and shards keep {events_max} events"),
+        },
+        simpler: [Action::ClientTransactions { events_max: 0 }],
     }
     90: "client.contract" ClientContract {
         about: "at the end of the run, test the client library against scripted servers",

@@ -1,0 +1,325 @@
+//! The applied writes, leases and locks, as the reference for the oracles of `client.transactions`.
+//!
+//! This module only records what the first application of each entry has stored. The workload checks its calls against the record.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft_base::types::Index;
+use eraft_machine::kv::USER_PREFIX;
+use eraft_machine::view::Batch;
+use eraft_proto::kv::{self, command, mutation};
+use eraft_proto::txn::{self as pb, Decision, step::Kind};
+use eraft_raft::Entry;
+use prost::Message;
+
+use super::Watcher;
+use super::health::command_in;
+use crate::invariants::shards::DataKey;
+use crate::reference::transaction::KeyState;
+use crate::reference::{KEY_RECORDS, LEASES, PENDING, STATE};
+use crate::scenario::places::Place;
+
+/// The prefix of all keys of the workload.
+pub const PREFIX: &str = "t/";
+/// The prefix of the keys that are only appended to. One digit follows.
+pub const LISTS: &str = "t/l";
+
+/// The most by which one step advances a lease clock.
+pub const CLOCK_STEP_MS_MAX: u64 = 2_000;
+/// The longest time by which a tick that meets a lock postpones an expiry.
+const POSTPONED_MS_MAX: u64 = 50;
+
+/// The kind of entry that has changed a key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cause {
+    #[default]
+    Write,
+    /// A tick of the lease clock, or the cleanup of a lease.
+    Expiry,
+}
+
+/// One state of a key.
+#[derive(Clone, Debug, Default)]
+pub struct Change {
+    /// It has no versions if the shard did not keep them yet.
+    pub written: KeyState,
+    /// The shard's first version, if the key was in this state when the shard started to keep versions.
+    pub inherited: Option<u64>,
+    pub cause: Cause,
+    pub shard: u64,
+    pub at: Duration,
+}
+
+impl Change {
+    /// Returns the state that reads see.
+    pub fn state(&self) -> KeyState {
+        match self.inherited {
+            Some(version) => KeyState { version, created: version, ..self.written.clone() },
+            None => self.written.clone(),
+        }
+    }
+}
+
+/// The times at which a lease's record has changed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LeaseLife {
+    pub shard: u64,
+    pub ttl_ms: u64,
+    pub renewed: Duration,
+    pub ended: Option<Duration>,
+    pub removed: Option<Duration>,
+}
+
+/// The progress of a call's latest attempt to commit across shards.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Commit {
+    pub parts: usize,
+    pub prepared: usize,
+    /// Whether the primary has been asked to commit.
+    pub is_decided: bool,
+    /// Whether the primary has been asked to abort.
+    pub is_aborted: bool,
+}
+
+#[derive(Default)]
+struct Shard {
+    is_versioned: bool,
+    claims: Vec<pb::Claim>,
+    /// The leadership and the clock reading of the latest tick.
+    anchor: Option<((Place, u64, u64), u64)>,
+    ticks: Vec<Tick>,
+    blocked_until_ms: u64,
+}
+
+struct Tick {
+    at: Duration,
+    /// The time that leaders have measured between their ticks so far. The lease clock has advanced at least this much.
+    measured_ms: u64,
+    may_be_blocked: bool,
+}
+
+/// The record of a run.
+#[derive(Default)]
+pub struct Applied {
+    /// The last entry of each group that was looked at; all replicas apply the same ones.
+    seen: BTreeMap<Place, Index>,
+    /// The states of each key that was ever written. The first one is the missing key.
+    pub keys: BTreeMap<Bytes, Vec<Change>>,
+    pub leases: BTreeMap<u64, LeaseLife>,
+    shards: BTreeMap<u64, Shard>,
+    commits: BTreeMap<u64, Commit>,
+    /// The key in `commits` of each call.
+    attempts: BTreeMap<usize, u64>,
+}
+
+impl Applied {
+    pub(super) fn record(&mut self, now: Duration, place: Place, entry: &Entry, batch: &Batch) {
+        let seen = self.seen.entry(place).or_default();
+        if entry.index <= *seen || place == Place::Ctrlers {
+            return;
+        }
+        *seen = entry.index;
+        let Some((shard, command)) = command_in(place, entry) else { return };
+        let (number, step) = (shard.unwrap_or_default(), step_in(command).unwrap_or_default());
+        let stored: BTreeMap<&[u8], Option<&[u8]>> = (batch.writes.iter())
+            .filter_map(|(key, value)| {
+                let key = if place == Place::Alone { &key[..] } else { DataKey::of(key)?.key };
+                Some((key, value.as_deref()))
+            })
+            .collect();
+        if stored.contains_key(PENDING) {
+            self.follow_commit(&step);
+        }
+        let shard = self.shards.entry(number).or_default();
+        if let Some(state) = stored.get(STATE) {
+            if !std::mem::replace(&mut shard.is_versioned, true) {
+                let latest = self.keys.values_mut().filter_map(|changes| changes.last_mut());
+                for change in latest.filter(|change| change.shard == number && change.written.value.is_some())
+                {
+                    change.inherited = Some(decoded::<pb::State>(*state).first_version);
+                }
+            }
+            if let (Some(Kind::Tick(tick)), Some(stamp)) = (&step.kind, step.stamp) {
+                shard.tick(now, (place, stamp.term, tick.data_epoch), stamp.monotonic_ms);
+            }
+        }
+        if let Some(pending) = stored.get(PENDING) {
+            shard.claims = decoded::<pb::Pending>(*pending).claims;
+        }
+        for (key, value) in &stored {
+            if let Some(id) = key.strip_prefix(LEASES).and_then(|id| id.try_into().ok()) {
+                let (life, lease) =
+                    (self.leases.entry(u64::from_be_bytes(id)).or_default(), decoded::<pb::Lease>(*value));
+                if matches!(step.kind, Some(Kind::Grant(_) | Kind::Renew(_))) {
+                    (life.shard, life.ttl_ms, life.renewed) = (number, lease.ttl_ms, now);
+                }
+                life.ended = life.ended.or((lease.has_ended || value.is_none()).then_some(now));
+                life.removed = value.is_none().then_some(now);
+            }
+            let Some(key) = key.strip_prefix(USER_PREFIX).filter(|key| key.starts_with(PREFIX.as_bytes()))
+            else {
+                continue;
+            };
+            let pb::KeyRecord { version, created, lease, deadline_ms, .. } =
+                decoded(stored.get(&[KEY_RECORDS, key].concat()[..]).copied().flatten());
+            let value = value.map(Bytes::copy_from_slice);
+            let changes =
+                self.keys.entry(Bytes::copy_from_slice(key)).or_insert_with(|| vec![Change::default()]);
+            if value.is_some() || changes.last().is_some_and(|last| last.written.value.is_some()) {
+                let expires = matches!(step.kind, Some(Kind::Tick(_) | Kind::Release(_) | Kind::Revoke(_)));
+                let cause = if expires { Cause::Expiry } else { Cause::Write };
+                let written = KeyState { value, version, created, lease, has_ttl: deadline_ms != 0 };
+                changes.push(Change { written, inherited: None, cause, shard: number, at: now });
+            }
+        }
+    }
+
+    /// Notes that the group at `place` has lost its log, and the locks of its shards.
+    pub(super) fn forget(&mut self, place: Place) {
+        self.seen.remove(&place);
+        self.shards.values_mut().for_each(|shard| shard.claims.clear());
+    }
+
+    fn follow_commit(&mut self, step: &pb::Step) {
+        match &step.kind {
+            Some(Kind::Prepare(pb::Prepare { id: Some(id), part: Some(part), others, .. })) => {
+                let commit = self.commits.entry(id.low).or_default();
+                (commit.parts, commit.prepared) = (commit.parts.max(others.len() + 1), commit.prepared + 1);
+                let writer =
+                    part.then.iter().find_map(|operation| writer_of(elements(&operation.value).first()?));
+                self.attempts.extend(writer.map(|(call, _)| (call, id.low)));
+            }
+            Some(Kind::Decide(decide @ pb::Decide { id: Some(id), .. })) => {
+                let commit = self.commits.entry(id.low).or_default();
+                commit.is_aborted |= decide.decision() == Decision::Abort;
+                commit.is_decided |= decide.decision() != Decision::Abort;
+            }
+            _ => {}
+        }
+    }
+
+    pub fn commit_of(&self, call: usize) -> Commit {
+        self.attempts.get(&call).and_then(|id| self.commits.get(id)).copied().unwrap_or_default()
+    }
+
+    /// Returns all states of `key`, oldest first.
+    pub fn changes(&self, key: &[u8]) -> &[Change] {
+        static MISSING: std::sync::LazyLock<Vec<Change>> =
+            std::sync::LazyLock::new(|| vec![Change::default()]);
+        self.keys.get(key).unwrap_or(&MISSING)
+    }
+
+    /// Returns the highest version of any key so far.
+    pub fn highest_version(&self) -> u64 {
+        self.keys.values().flatten().map(|change| change.state().version).max().unwrap_or_default()
+    }
+
+    /// Returns a shard that still has locks or a decision of some transaction.
+    pub fn shard_with_claims(&self) -> Option<u64> {
+        self.shards.iter().find(|(_, shard)| !shard.claims.is_empty()).map(|(number, _)| *number)
+    }
+
+    /// Returns the time that the leaders of `shard` have measured after `from`, up to their last tick before `until` that no lock
+    /// could have kept from expiring something.
+    pub fn measured_ms(&self, shard: u64, from: Duration, until: Duration) -> u64 {
+        let ticks = self.shards.get(&shard).into_iter().flat_map(|shard| &shard.ticks);
+        let mut between = ticks.filter(|tick| from < tick.at && tick.at < until);
+        let first = between.next().map_or(0, |tick| tick.measured_ms);
+        between.rfind(|tick| !tick.may_be_blocked).map_or(0, |last| last.measured_ms - first)
+    }
+}
+
+impl Shard {
+    fn tick(&mut self, at: Duration, leadership: (Place, u64, u64), reading_ms: u64) {
+        let earlier = self.anchor.filter(|(last, _)| *last == leadership).map_or(reading_ms, |(_, ms)| ms);
+        self.anchor = Some((leadership, reading_ms.max(earlier)));
+        let measured_ms = self.ticks.last().map_or(0, |last| last.measured_ms)
+            + reading_ms.saturating_sub(earlier).min(CLOCK_STEP_MS_MAX);
+        if self.claims.iter().any(|claim| claim.decision() == Decision::None) {
+            self.blocked_until_ms = measured_ms + POSTPONED_MS_MAX;
+        }
+        self.ticks.push(Tick { at, measured_ms, may_be_blocked: measured_ms < self.blocked_until_ms });
+    }
+}
+
+fn decoded<M: Message + Default>(value: Option<&[u8]>) -> M {
+    M::decode(value.unwrap_or_default()).unwrap_or_default()
+}
+
+fn step_in(command: kv::Command) -> Option<pb::Step> {
+    match command.operation? {
+        command::Operation::Step(step) => Some(*step),
+        command::Operation::Execute(execute) => match execute.mutation?.operation? {
+            mutation::Operation::Step(step) => Some(*step),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Returns the text that operation number `place` of a `call` writes. It names all `lists` to which its branch appends.
+pub fn element(call: usize, place: usize, lists: &str) -> Bytes {
+    format!("{call}.{place}:{lists},").into()
+}
+
+/// Splits a value into the elements that were written to it.
+pub fn elements(value: &[u8]) -> Vec<&str> {
+    str::from_utf8(value).unwrap_or("malformed").split_terminator(',').collect()
+}
+
+/// Returns the call that has written `element`, and the number of its operation.
+pub fn writer_of(element: &str) -> Option<(usize, usize)> {
+    let (call, place) = element.split_once(':')?.0.split_once('.')?;
+    Some((call.parse().ok()?, place.parse().ok()?))
+}
+
+/// Checks that `pairs` have either all or none of each transaction's appends to lists.
+pub fn check_whole(pairs: &BTreeMap<Bytes, Bytes>) -> Result<(), String> {
+    let writers = |value| elements(value).into_iter().filter_map(writer_of).map(|(call, _)| call).collect();
+    let lists = pairs.iter().filter(|(key, _)| key.starts_with(LISTS.as_bytes()));
+    let calls: BTreeMap<&[u8], Vec<usize>> =
+        lists.clone().map(|(key, value)| (&key[..], writers(value))).collect();
+    for element in lists.flat_map(|(_, value)| elements(value)) {
+        let (Some((call, _)), Some((_, lists))) = (writer_of(element), element.split_once(':')) else {
+            continue;
+        };
+        let has_call = |list: &String| calls.get(list.as_bytes()).is_some_and(|calls| calls.contains(&call));
+        if let Some(list) = lists.chars().map(|digit| format!("{LISTS}{digit}")).find(|list| !has_call(list))
+        {
+            return Err(format!(
+                "a part of transaction {call}: its element {element}, but not its append to {list}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Watcher {
+    /// Starts the record for `client.transactions`. Call this before the nodes start.
+    #[doc(hidden)]
+    pub fn track_transactions(&self) {
+        self.lock().transactions = Some(Applied::default());
+    }
+
+    /// Runs `access` on the record for `client.transactions`.
+    #[doc(hidden)]
+    pub fn applied<T>(&self, access: impl FnOnce(&Applied) -> T) -> T {
+        access(self.lock().transactions.get_or_insert_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_whole_rejects_a_part_of_a_transaction() {
+        let mut pairs =
+            BTreeMap::from([("t/l0".into(), element(7, 0, "01")), ("t/l1".into(), element(8, 0, "1"))]);
+        assert!(check_whole(&pairs).unwrap_err().ends_with("not its append to t/l1"));
+        pairs.insert("t/l1".into(), element(7, 1, "01"));
+        assert_eq!(check_whole(&pairs), Ok(()));
+    }
+}

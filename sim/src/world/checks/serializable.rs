@@ -1,0 +1,76 @@
+//! Checks txn.serializable: the isolation checker accepts the history of the lists of `client.transactions`.
+
+use eraft_checker::Options;
+use eraft_checker::transactions::{Consistency, Error, History, HistoryBuilder, MicroOp, Verdict};
+use eraft_sim_workloads::{ListCall, ListOp};
+
+use super::Checks;
+use crate::observer::calls::violation;
+use crate::scenario::oracles::TXN_SERIALIZABLE;
+
+impl Checks<'_> {
+    pub(crate) fn check_serializable(&self, calls: &[ListCall]) {
+        if self.world.watcher.checks(TXN_SERIALIZABLE) {
+            self.world
+                .judged(TXN_SERIALIZABLE, calls.iter().filter(|it| !it.operations.is_empty()).count() as u64);
+            if let Some(message) = anomaly(calls) {
+                self.world.watcher.violate(violation(TXN_SERIALIZABLE, message));
+            }
+        }
+    }
+}
+
+fn anomaly(calls: &[ListCall]) -> Option<String> {
+    let options = Options { timeout: None, jobs: 1, ..Options::default() };
+    let report = history(calls)
+        .expect("the workload's history is well formed")
+        .check(&[Consistency::StrictSerializable], &options);
+    (report.verdict != Verdict::Valid)
+        .then(|| format!("{report} (the process is the number of the call){}", report.explanation()))
+}
+
+fn history(calls: &[ListCall]) -> Result<History, Error> {
+    let numbered = (0..).zip(calls).filter(|(_, call)| !call.operations.is_empty());
+    let events = numbered.flat_map(|(process, call)| {
+        let end = call.end.map(|(at, is_executed)| (at, Some(is_executed), process, call));
+        [(call.begun, None, process, call)].into_iter().chain(end)
+    });
+    let mut events: Vec<_> = events.collect();
+    events.sort_by_key(|(at, is_executed, process, _)| (*at, *is_executed, *process));
+    let mut history = HistoryBuilder::new();
+    for (at, is_executed, process, call) in events {
+        let operations = call.operations.iter().map(|operation| match operation {
+            ListOp::Append(key, element) => MicroOp::Append(key, element),
+            ListOp::Read(key, _) if is_executed.is_none() => MicroOp::Read(key, None),
+            ListOp::Read(key, list) => MicroOp::ReadList(key, list.iter().collect()),
+        });
+        let (operations, time_ns): (Vec<_>, _) = (operations.collect(), u64::try_from(at.as_nanos()).ok());
+        match is_executed {
+            None => history.invoke(process, &operations, 0, time_ns),
+            Some(true) => history.ok(process, &operations, 0, time_ns),
+            Some(false) => history.fail(process, 0, time_ns),
+        }?;
+    }
+    history.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Violates txn.serializable.
+    #[test]
+    fn anomaly_finds_a_read_that_misses_an_acknowledged_append() {
+        let call = |operation, begun, ended| ListCall {
+            operations: vec![operation],
+            begun: Duration::from_secs(begun),
+            end: Some((Duration::from_secs(ended), true)),
+        };
+        let append = || call(ListOp::Append("x".into(), "1".into()), 1, 3);
+        let read = |begun| call(ListOp::Read("x".into(), Vec::new()), begun, 5);
+        assert_eq!(anomaly(&[append(), read(2)]), None);
+        assert!(anomaly(&[append(), read(4)]).is_some());
+    }
+}

@@ -1,0 +1,320 @@
+//! Makes the calls of the workload and records them. Most are checked at the end of the run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft_client::store::Item;
+use eraft_client::{Error, ErrorCode};
+use eraft_env::random::Draw;
+use eraft_proto::txn::{self as pb, Action, compare::Expected};
+use futures_util::TryStreamExt as _;
+use madsim::time::{sleep, timeout};
+
+use super::inputs::{self, GUARDED, MUTEX, REGISTERS, compare, lease_id, lease_number, only, operation};
+use super::{Call, Caller, Lease, Outcome};
+use crate::observer::transactions::LISTS;
+use crate::reference::transaction::KeyState;
+use crate::scenario::oracles::{LEASE_NOT_EARLY, TXN_SERIALIZABLE};
+use crate::scenario::places;
+use crate::scene::command::transaction_words;
+
+/// Stands for the lease that a lock grants for itself.
+pub(super) const LEASE_OF_LOCK: u64 = u64::MAX;
+/// The attempts of a transaction with an idempotency key.
+const ATTEMPTS: usize = 3;
+/// The longest wait for the lock.
+const LOCK_WAIT: Duration = Duration::from_millis(600);
+
+#[derive(Clone, Copy, Debug)]
+enum Activity {
+    Transact,
+    Plain,
+    GetItem,
+    Scan,
+    Grant,
+    Renew,
+    Revoke,
+    AttachAndRevoke,
+    Lock,
+    InterruptCoordinator,
+}
+
+/// The weight of each activity. A run leaves out some of them.
+const ACTIVITIES: [(Activity, usize); 10] = [
+    (Activity::Transact, 40),
+    (Activity::Plain, 20),
+    (Activity::GetItem, 10),
+    (Activity::Scan, 4),
+    (Activity::Grant, 6),
+    (Activity::Renew, 8),
+    (Activity::Revoke, 2),
+    (Activity::AttachAndRevoke, 3),
+    (Activity::Lock, 4),
+    (Activity::InterruptCoordinator, 4),
+];
+const ACTIVITIES_SHARE: f64 = 0.8;
+
+fn state_of(item: Option<Item>) -> KeyState {
+    item.map_or_else(KeyState::default, |item| KeyState {
+        value: Some(item.value),
+        version: item.version,
+        created: item.created,
+        lease: item.lease.map_or(0, lease_number),
+        has_ttl: item.ttl.is_some(),
+    })
+}
+
+/// Returns the outcome of a call that has read or deleted this `value`, or that has written.
+fn plain(value: Option<Bytes>) -> Outcome {
+    Outcome::Executed { succeeded: true, results: vec![KeyState { value, ..KeyState::default() }] }
+}
+
+/// Returns the outcome of a conditional put.
+fn conditional(succeeded: bool) -> Outcome {
+    if succeeded { plain(Some(Bytes::new())) } else { Outcome::Executed { succeeded, results: Vec::new() } }
+}
+
+impl Caller {
+    /// Does one random thing.
+    pub(super) async fn act(&self, draw: &mut Draw) {
+        let mut swarm = self.world.draws.draw("transaction activities", 0, 0);
+        let enabled = ACTIVITIES.into_iter().filter(|_| swarm.chance(ACTIVITIES_SHARE));
+        let choices: Vec<_> =
+            enabled.flat_map(|(activity, weight)| std::iter::repeat_n(activity, weight)).collect();
+        let lease = self.record(|record| record.recent_lease(draw));
+        match (draw.pick(&choices).copied().unwrap_or(Activity::Transact), lease) {
+            (Activity::Transact, _) => {
+                let transaction = self.record(|record| record.random_transaction(draw));
+                self.transact(transaction, draw.chance(0.4).then(|| draw.chance(0.3))).await;
+            }
+            (Activity::Plain, _) => self.use_one_key(draw).await,
+            (Activity::GetItem, _) => {
+                let key = inputs::key(draw, 0.5);
+                let (call, _) = self.begin(only([operation(Action::Get, key.clone())]), false);
+                let results = self.store.get_item(key).await.map(|item| vec![state_of(item)]);
+                self.end(call, results.map(|results| Outcome::Executed { succeeded: true, results }));
+            }
+            (Activity::Scan, _) => {
+                self.scan(if draw.chance(0.5) { LISTS } else { REGISTERS }, draw.chance(0.5)).await
+            }
+            (Activity::Renew, Some(lease)) => self.renew(lease).await,
+            (Activity::Revoke, Some(lease)) => self.revoke(lease).await,
+            (Activity::AttachAndRevoke, Some(lease)) => {
+                // The revocation races with the second phase of the commit.
+                let put = |_| pb::Operation { lease, ..operation(Action::Put, inputs::key(draw, 0.0)) };
+                let transaction = only((0..3).map(put));
+                self.transact(transaction, None).await;
+                self.revoke(lease).await;
+            }
+            (Activity::Grant | Activity::Renew | Activity::Revoke | Activity::AttachAndRevoke, _) => {
+                self.grant(inputs::ttl(draw)).await;
+            }
+            (Activity::Lock, _) => self.hold_lock(draw).await,
+            (Activity::InterruptCoordinator, _) => self.interrupt_coordinator(draw),
+        }
+    }
+
+    pub(super) fn note(&self, kind: &str, text: &str) {
+        self.world.watcher.note(&places::client_name(self.number), kind, text);
+    }
+
+    /// Records the start of a call. Returns its number, and the transaction with its values.
+    fn begin(&self, mut transaction: pb::Transaction, is_plain: bool) -> (usize, pb::Transaction) {
+        let call = self.record(|record| {
+            inputs::fill_values(&mut transaction, record.calls.len());
+            let (client, transaction) = (self.number, transaction.clone());
+            record.calls.push(Call { client, transaction, is_plain, begun: self.now(), end: None });
+            record.calls.len() - 1
+        });
+        self.note("client.call", &format!("call {call}: {}", transaction_words(&transaction)));
+        (call, transaction)
+    }
+
+    /// Records the end of a call, and returns whether its comparisons held if it was executed.
+    fn end(&self, call: usize, result: Result<Outcome, Error>) -> Option<bool> {
+        let (succeeded, words) = match &result {
+            Ok(Outcome::Executed { succeeded: false, .. }) => (Some(false), "a comparison failed".to_owned()),
+            Ok(_) => (Some(true), "ok".to_owned()),
+            Err(error) => (None, error.to_string()),
+        };
+        self.note("client.result", &format!("call {call}: {words}"));
+        let outcome = match result {
+            Ok(outcome) => outcome,
+            Err(error) if error.code() == ErrorCode::LeaseNotFound => Outcome::LeaseNotFound,
+            Err(Error::NotExecuted { .. }) => Outcome::NotExecuted,
+            Err(_) => return None,
+        };
+        self.record(|record| {
+            let call = &mut record.calls[call];
+            if let (Outcome::Executed { succeeded, results }, false) = (&outcome, call.is_plain) {
+                let reads =
+                    call.branch(*succeeded).iter().zip(results).filter(|(it, _)| it.action() == Action::Get);
+                record.known.extend(reads.map(|(read, state)| (read.key.clone(), state.clone())));
+            }
+            call.end = Some((self.now(), outcome));
+        });
+        succeeded
+    }
+
+    /// Executes a transaction, and returns whether its comparisons held. With `repeats`, it has an idempotency key and is retried;
+    /// with `Some(true)`, it is even repeated after it was executed.
+    pub(super) async fn transact(&self, transaction: pb::Transaction, repeats: Option<bool>) -> Option<bool> {
+        let (call, transaction) = self.begin(transaction, false);
+        let mut built = inputs::build(&transaction);
+        if repeats.is_some() {
+            built = built.idempotency_key(call.to_string());
+        }
+        let mut result = self.store.transact(built.clone()).await;
+        for _ in 1..repeats.map_or(1, |_| ATTEMPTS) {
+            if matches!(result, Err(Error::Unknown { .. })) {
+                // A retry that is not executed says nothing about the first attempt.
+                result = self.store.transact(built.clone()).await.or(result);
+            }
+        }
+        let outcome = result.clone().map(|committed| Outcome::Executed {
+            succeeded: committed.succeeded,
+            results: committed.results.into_iter().map(state_of).collect(),
+        });
+        let succeeded = self.end(call, outcome);
+        if let (Ok(first), Some(true)) = (result, repeats) {
+            match self.store.transact(built).await {
+                Ok(second) if second == first => {}
+                Err(error)
+                    if ![ErrorCode::LeaseNotFound, ErrorCode::IdempotencyKeyReused]
+                        .contains(&error.code()) => {}
+                second => {
+                    self.report((
+                        TXN_SERIALIZABLE,
+                        format!("call {call} returned {first:?}, but its repetition {second:?}"),
+                    ));
+                }
+            }
+        }
+        succeeded
+    }
+
+    /// Calls the API without versions.
+    async fn use_one_key(&self, draw: &mut Draw) {
+        let (drawn, known) = self.record(|record| {
+            let drawn = record.random_operation(draw, 0.6);
+            let known = record.known.get(&drawn.key).and_then(|state| state.value.clone());
+            (drawn, known)
+        });
+        let (store, action, key) = (&self.store, drawn.action(), drawn.key);
+        let mut transaction = only([operation(action, key.clone())]);
+        let is_conditional = action == Action::Put && draw.chance(0.4);
+        let expected = known.clone().map_or(Expected::Exists(false), Expected::Value);
+        transaction.compares.extend(is_conditional.then(|| compare(key.clone(), expected)));
+        let (call, mut transaction) = self.begin(transaction, true);
+        let value = transaction.then.remove(0).value;
+        let result = match (action, known) {
+            (Action::Get | Action::Attach, _) => store.get(key).await.map(plain),
+            (Action::Delete, _) => store.delete(key).await.map(|existed| plain(existed.then(Bytes::new))),
+            (Action::Append, _) => store.append(key, value).await.map(|()| conditional(true)),
+            (Action::Put, _) if !is_conditional => store.put(key, value).await.map(|()| conditional(true)),
+            (Action::Put, None) => store.put_if_absent(key, value).await.map(conditional),
+            (Action::Put, Some(known)) => store.compare_and_set(key, known, value).await.map(conditional),
+        };
+        self.end(call, result);
+    }
+
+    /// A scan is not a snapshot, so it counts as one read of each key.
+    async fn scan(&self, prefix: &'static str, is_plain: bool) {
+        let begin = |key: Bytes| (self.begin(only([operation(Action::Get, key.clone())]), is_plain).0, key);
+        let calls: Vec<_> = inputs::keys(prefix).map(begin).collect();
+        let found: Result<BTreeMap<Bytes, KeyState>, Error> = if is_plain {
+            let state = |(key, value)| (key, KeyState { value: Some(value), ..KeyState::default() });
+            self.store.scan(prefix).map_ok(state).try_collect().await
+        } else {
+            self.store
+                .scan_items(prefix)
+                .map_ok(|(key, item)| (key, state_of(Some(item))))
+                .try_collect()
+                .await
+        };
+        for (call, key) in calls {
+            let results = found.clone().map(|mut found| vec![found.remove(&key).unwrap_or_default()]);
+            self.end(call, results.map(|results| Outcome::Executed { succeeded: true, results }));
+        }
+    }
+
+    pub(super) async fn grant(&self, ttl: Duration) -> Option<u64> {
+        let renewed = self.now();
+        let lease = lease_number(self.store.grant(ttl).await.ok()?);
+        self.note("client.result", &format!("granted lease {lease:016x} for {} ms", ttl.as_millis()));
+        self.record(|record| {
+            record.leases.insert(lease, Lease { ttl, renewed, ..Lease::default() });
+            record.granted.push(lease);
+        });
+        Some(lease)
+    }
+
+    fn change_lease(&self, lease: u64, change: impl FnOnce(&mut Lease)) {
+        self.record(|record| record.leases.get_mut(&lease).map(change));
+    }
+
+    async fn renew(&self, lease: u64) {
+        let begun = self.now();
+        let result = self.store.renew(lease_id(lease)).await.map_err(|error| error.code());
+        self.note("client.result", &format!("renew lease {lease:016x}: {result:?}"));
+        self.change_lease(lease, |lease| match result {
+            Ok(_) => lease.renewed = lease.renewed.max(begun),
+            Err(ErrorCode::LeaseNotFound) => lease.missed = lease.missed.or(Some(self.now())),
+            Err(_) => {}
+        });
+    }
+
+    async fn revoke(&self, lease: u64) {
+        self.note("client.call", &format!("revoke lease {lease:016x}"));
+        self.change_lease(lease, |lease| lease.revoking = lease.revoking.or(Some(self.now())));
+        if self.store.revoke(lease_id(lease)).await.is_ok() {
+            self.change_lease(lease, |lease| lease.revoked = lease.revoked.or(Some(self.now())));
+        }
+    }
+
+    /// Takes the lock, and writes under its guard. The last write may come after the lock has expired.
+    async fn hold_lock(&self, draw: &mut Draw) {
+        let (ttl, begun) = (inputs::ttl(draw).min(LOCK_WAIT), self.now());
+        let mut create = only([pb::Operation { lease: LEASE_OF_LOCK, ..operation(Action::Put, MUTEX) }]);
+        create.compares.push(compare(MUTEX, Expected::Exists(false)));
+        let (call, mut create) = self.begin(create, true);
+        let value = create.then.remove(0).value;
+        let taken = match draw.chance(0.5) {
+            true => self.store.try_lock(MUTEX, value, ttl).await.ok(),
+            false => timeout(LOCK_WAIT, self.store.lock(MUTEX, value, ttl))
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .map(Some),
+        };
+        // After an error the key may exist, although the caller does not hold the lock.
+        let Some(taken) = taken else { return };
+        self.end(call, Ok(conditional(taken.is_some())));
+        let Some(lock) = taken else { return };
+        let (lease, token) = (lease_number(lock.lease()), lock.token());
+        self.record(|record| record.leases.insert(lease, Lease { ttl, renewed: begun, ..Lease::default() }));
+        let mut guarded = only([operation(Action::Append, GUARDED)]);
+        guarded.compares.push(compare(MUTEX, Expected::Created(token)));
+
+        sleep(ttl.mul_f64(draw.below(3) as f64 * 0.6)).await;
+        if self.transact(guarded.clone(), None).await == Some(false)
+            && timeout(Duration::from_millis(1), lock.lost()).await.is_err()
+            && self.clock_gain(begun, self.now()).is_zero()
+        {
+            self.report((
+                LEASE_NOT_EARLY,
+                format!("the lock of call {call} has ended, but its holder was not told"),
+            ));
+        }
+        drop(lock);
+        if draw.chance(0.6) {
+            self.revoke(lease).await;
+        } else {
+            sleep(ttl).await;
+        }
+        if draw.chance(0.5) {
+            self.transact(guarded, None).await;
+        }
+    }
+}

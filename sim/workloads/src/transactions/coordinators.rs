@@ -1,0 +1,100 @@
+//! Short-lived client processes that are killed or paused between two steps of a commit. The faults `client.crash` and
+//! `client.pause` do that too, but rarely at such a moment or for long enough.
+
+use std::time::Duration;
+
+use eraft_env::link::Party;
+use eraft_env::random::Draw;
+use eraft_proto::txn::{self as pb, Action};
+use madsim::task::NodeId;
+use madsim::time::sleep;
+use tokio::sync::oneshot;
+
+use super::Caller;
+use super::inputs::{key, only, operation};
+use crate::observer::transactions::Commit;
+use crate::scenario::places;
+use crate::world::{Phase, World};
+
+/// Each interruption blocks some keys for seconds, so a run has only a few.
+const COORDINATORS_MAX: u64 = 3;
+/// The number of the first one as a client, which no client of the workload has.
+const FIRST_NUMBER: u64 = 80;
+/// The range of a pause. Leaders abort a transaction after two seconds.
+const PAUSE_MS: (u64, u64) = (1_800, 3_500);
+const DEADLINE_MS: u64 = 5_000;
+/// The range of the time to live of a coordinator's leases, which end while its keys are locked.
+const TTL_MS: (u64, u64) = (300, 1_500);
+/// No reply reaches a client in less time, unless the scenario has no latency.
+const POLL_EVERY: Duration = Duration::from_millis(1);
+
+impl Caller {
+    pub(super) fn interrupt_coordinator(&self, draw: &mut Draw) {
+        let nth = self.record(|record| {
+            record.coordinators += 1;
+            record.coordinators - 1
+        });
+        if nth >= COORDINATORS_MAX || !self.world.is_sharded() {
+            return;
+        }
+        let (number, mut own) = (FIRST_NUMBER + nth, self.world.draws.draw("coordinator", nth, 0));
+        let (world, shared, machine) =
+            (self.world.clone(), self.shared.clone(), self.world.client_machine(number));
+        let (begins, call) = oneshot::channel();
+        machine.spawn(async move {
+            let (busy, caller) = (shared.busy.clone(), Caller::new(world, shared, number, 1, DEADLINE_MS));
+            let mut operations: Vec<_> =
+                (0..2).map(|_| operation(Action::Append, key(&mut own, 1.0))).collect();
+            for _ in 0..2 {
+                let lease =
+                    caller.grant(Duration::from_millis(own.between(TTL_MS.0, TTL_MS.1))).await.unwrap_or(0);
+                operations.push(pb::Operation { lease, ..operation(Action::Put, key(&mut own, 0.0)) });
+            }
+            let _ = begins.send(caller.record(|record| record.calls.len()));
+            caller.transact(only(operations), own.chance(0.5).then_some(false)).await;
+            caller.store.close().await;
+            drop(busy);
+            std::future::pending::<()>().await;
+        });
+        let (world, draw) = (self.world.clone(), draw.clone());
+        self.world.spawn(async move {
+            if let Ok(call) = call.await {
+                interrupt(&world, number, machine.id(), call, draw).await;
+            }
+        });
+    }
+}
+
+async fn interrupt(world: &World, number: u64, machine: NodeId, call: usize, mut draw: Draw) {
+    let (party, name) = (Party::Client(number), places::client_name(number));
+    let until = async |ms: u64, is_reached: fn(Commit) -> bool| {
+        let end = world.time.elapsed() + Duration::from_millis(ms);
+        while world.time.elapsed() < end
+            && !is_reached(world.watcher.applied(|applied| applied.commit_of(call)))
+        {
+            sleep(POLL_EVERY).await;
+        }
+    };
+    let (moment, is_killed): (fn(Commit) -> bool, _) = match draw.below(5) {
+        0 => (|commit| commit.prepared > 0, draw.chance(0.3)),
+        1 | 2 => (|commit| commit.prepared >= commit.parts.max(1), draw.chance(0.2)),
+        _ => (|commit| commit.is_decided, draw.chance(0.7)),
+    };
+    until(DEADLINE_MS, moment).await;
+    if world.phases.now() != Phase::Safety {
+        return;
+    }
+    if is_killed {
+        world.watcher.note(&name, "node.end", "process");
+        world.net.process_death(party);
+        return world.handle.kill(machine);
+    }
+    world.watcher.note(&name, "client.call", "stall");
+    world.net.pause(party);
+    // Most continue just when a leader has given up on them, and so race with its recovery.
+    match draw.chance(0.7) {
+        true => until(PAUSE_MS.1, |commit| commit.is_aborted).await,
+        false => sleep(Duration::from_millis(draw.between(PAUSE_MS.0, PAUSE_MS.1))).await,
+    }
+    world.net.resume(party);
+}

@@ -1,0 +1,172 @@
+//! Checks when keys and leases end.
+//!
+//! lease.not_early counts true time from the sending of a call, and allows for the clock faults of the run. lease.expires counts
+//! the time that leaders have measured between their ticks, so an outage postpones its bound but does not restart it.
+
+use std::time::Duration;
+
+use super::{Caller, Failure, Lease, Outcome, Record};
+use crate::observer::transactions::{Applied, CLOCK_STEP_MS_MAX, Cause, Change, elements, writer_of};
+use crate::scenario::Action;
+use crate::scenario::oracles::{LEASE_EXPIRES, LEASE_NOT_EARLY};
+use crate::world::lock;
+
+/// Clock readings are whole milliseconds.
+const ROUNDING: Duration = Duration::from_millis(2);
+/// The most by which a tick may come after a deadline and still leave its key or lease.
+const LATE_MS_MAX: u64 = 100;
+
+impl Caller {
+    /// Returns the most that clock faults can have added to a lease clock between two true times.
+    pub(super) fn clock_gain(&self, from: Duration, to: Duration) -> Duration {
+        let (mut speed, mut jumps_ms) = (1.0, 0);
+        for hit in lock(&self.world.hits).iter() {
+            let Some(fault) = self.world.plan.faults.iter().find(|fault| fault.id == hit.fault) else {
+                continue;
+            };
+            let lasts = |ms: u64| {
+                Duration::from_millis(hit.at_ms) <= to
+                    && from <= Duration::from_millis(hit.at_ms.saturating_add(ms)) + ROUNDING
+            };
+            match fault.action {
+                Action::ClockJump { jump_ms } if lasts(0) => {
+                    jumps_ms += jump_ms.min(CLOCK_STEP_MS_MAX) * hit.parties.len() as u64
+                }
+                Action::ClockSkew { speed: factor } if lasts(fault.duration_ms.unwrap_or(u64::MAX)) => {
+                    speed *= factor.max(1.0)
+                }
+                _ => {}
+            }
+        }
+        to.saturating_sub(from).mul_f64(speed - 1.0) + Duration::from_millis(jumps_ms)
+    }
+
+    /// Whether a time to live that was requested at `sent` can have passed at `now`.
+    fn may_have_passed(&self, ttl: Duration, sent: Duration, now: Duration) -> bool {
+        sent + ttl <= now + self.clock_gain(sent, now) + ROUNDING
+    }
+
+    fn may_have_ended(&self, lease: &Lease, now: Duration) -> bool {
+        lease.revoking.is_some_and(|revoking| revoking <= now)
+            || self.may_have_passed(lease.ttl, lease.renewed, now)
+    }
+
+    pub(super) fn check_leases(&self, record: &Record, applied: &Applied) -> Result<(), Failure> {
+        let ended = |id: u64| applied.leases.get(&id).and_then(|life| life.ended);
+        for (id, lease) in &record.leases {
+            let ms = lease.renewed.as_millis();
+            if let Some(at) = ended(*id).into_iter().chain(lease.missed).min() {
+                if !self.may_have_ended(lease, at) {
+                    let (ttl, at) = (lease.ttl.as_millis(), at.as_millis());
+                    let message = format!(
+                        "lease {id:016x} of {ttl} ms was granted or renewed after {ms} ms, and ended at {at} ms"
+                    );
+                    return Err((LEASE_NOT_EARLY, message));
+                }
+                if at < lease.renewed {
+                    return Err((
+                        LEASE_EXPIRES,
+                        format!("lease {id:016x} was renewed after {ms} ms, when it had ended"),
+                    ));
+                }
+            }
+        }
+        for (id, life) in &applied.leases {
+            let lived_ms = applied.measured_ms(life.shard, life.renewed, life.ended.unwrap_or(Duration::MAX));
+            if lived_ms > life.ttl_ms + LATE_MS_MAX {
+                let message = format!(
+                    "lease {id:016x} of {} ms has lasted {lived_ms} ms without a renewal",
+                    life.ttl_ms
+                );
+                return Err((LEASE_EXPIRES, message));
+            }
+        }
+        for (number, call) in record.calls.iter().enumerate() {
+            let leases = |succeeded| call.branch(succeeded).iter().map(|operation| operation.lease);
+            let ended_before = |id: u64, time: Duration| ended(id).is_some_and(|ended| ended <= time);
+            let may_have_ended =
+                |id, time| record.leases.get(&id).is_some_and(|lease| self.may_have_ended(lease, time));
+            match &call.end {
+                Some((at, Outcome::LeaseNotFound))
+                    if !leases(true).chain(leases(false)).any(|id| may_have_ended(id, *at)) =>
+                {
+                    return Err((
+                        LEASE_NOT_EARLY,
+                        format!("call {number} did not find a lease that cannot have ended"),
+                    ));
+                }
+                Some((_, Outcome::Executed { succeeded, .. }))
+                    if leases(*succeeded).any(|id| ended_before(id, call.begun)) =>
+                {
+                    return Err((
+                        LEASE_EXPIRES,
+                        format!("call {number} attached a key to a lease that had ended"),
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_expiring_keys(&self, record: &Record, applied: &Applied) -> Result<(), Failure> {
+        for (key, changes) in &applied.keys {
+            // The time at which the key got its latest time to live, and the put that gave it.
+            let mut put = (Duration::ZERO, None);
+            for (number, change) in changes.iter().enumerate() {
+                let writer =
+                    change.written.value.as_ref().and_then(|value| writer_of(elements(value).first()?));
+                if writer != put.1 {
+                    put = (change.at, writer);
+                }
+                let request = writer.and_then(|(call, place)| {
+                    let call = record.calls.get(call)?;
+                    Some((call.begun, call.branch(true).iter().chain(call.branch(false)).nth(place)?.ttl_ms))
+                });
+                let checked =
+                    self.check_state(record, applied, (change, changes.get(number + 1)), put.0, request);
+                checked.map_err(|(oracle, what)| {
+                    (oracle, format!("{} with {:?} {what}", key.escape_ascii(), change.written))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the end of one state of a key. `request` is the start of its put and the requested time to live, and `put` is the time
+    /// at which that put was applied.
+    fn check_state(
+        &self,
+        record: &Record,
+        applied: &Applied,
+        (change, next): (&Change, Option<&Change>),
+        put: Duration,
+        request: Option<(Duration, u64)>,
+    ) -> Result<(), Failure> {
+        let (until, lease) = (next.map_or(Duration::MAX, |next| next.at), change.written.lease);
+        let (life, request) = (applied.leases.get(&lease), request.filter(|(_, ttl_ms)| *ttl_ms != 0));
+        let is_due = request.is_some_and(|(sent, ms)| {
+            next.is_some() && self.may_have_passed(Duration::from_millis(ms), sent, until)
+        }) || life.and_then(|life| life.ended).is_some_and(|ended| ended <= until);
+        if next.is_some_and(|next| next.cause == Cause::Expiry) && !is_due {
+            let ttl =
+                request.map(|(sent, ms)| format!("; it was put after {} ms for {ms} ms", sent.as_millis()));
+            return Err((
+                LEASE_NOT_EARLY,
+                format!("expired at {} ms{}", until.as_millis(), ttl.unwrap_or_default()),
+            ));
+        }
+        let lived_ms = applied.measured_ms(change.shard, put, until);
+        if let Some((_, ttl_ms)) = request.filter(|(_, ttl_ms)| lived_ms > ttl_ms + LATE_MS_MAX) {
+            return Err((LEASE_EXPIRES, format!("has lasted {lived_ms} ms, but was put for {ttl_ms} ms")));
+        }
+        let revoked = record.leases.get(&lease).and_then(|lease| lease.revoked);
+        match revoked.into_iter().chain(life.and_then(|life| life.removed)).min() {
+            Some(cleaned) if cleaned < until => Err((
+                LEASE_EXPIRES,
+                format!("has outlived the cleanup of its lease at {} ms", cleaned.as_millis()),
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The end of a run: all locks and leases must end without the help of clients, and then the recorded calls are checked.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eraft_proto::txn::{Action, compare::Expected};
+use madsim::time::{sleep, timeout};
+
+use super::inputs::{TTL_MS_MAX, all_keys, is_list, keys, only, operation};
+use super::{Call, Caller, Failure, Outcome, model};
+use crate::Clients;
+use crate::observer::transactions::{Applied, LISTS, elements};
+use crate::scenario::oracles::{
+    LEASE_EXPIRES, LEASE_NOT_EARLY, TXN_LOCKS_END, TXN_SERIALIZABLE, VERSION_RISES, WATCH_EVENTS,
+};
+use crate::world::{AGAIN, lock};
+
+/// The number of the last client, which no client of the workload has.
+const NUMBER: u64 = 98;
+const POLL_EVERY: Duration = Duration::from_millis(50);
+/// The number of watches that have to catch up.
+const WATCHES: usize = 4;
+
+/// The part of a call that concerns lists, for the isolation checker.
+pub struct ListCall {
+    pub operations: Vec<ListOp>,
+    pub begun: Duration,
+    /// The time of the reply and whether the call was executed, if the outcome is known.
+    pub end: Option<(Duration, bool)>,
+}
+
+/// An operation, with its key.
+pub enum ListOp {
+    Append(String, String),
+    Read(String, Vec<String>),
+}
+
+impl Clients {
+    /// Runs the checks of `client.transactions`. Returns the history of its lists; the position of a call is its number.
+    pub async fn check_transactions(&self) -> Vec<ListCall> {
+        let (world, shared) = (self.world.clone(), self.transactions.clone());
+        let deadline_ms = world.plan.configuration.phases.acknowledge_ms;
+        let finish = self.world.client_machine(NUMBER).spawn(async move {
+            let caller = Caller::new(world, shared, NUMBER, 1, deadline_ms);
+            caller.finish(Duration::from_millis(deadline_ms)).await;
+        });
+        let _ = finish.await;
+        let record = lock(&self.transactions.record);
+        self.world.watcher.applied(|applied| record.calls.iter().map(|call| call.on_lists(applied)).collect())
+    }
+}
+
+impl Caller {
+    async fn finish(&self, limit: Duration) {
+        let busy =
+            || (Arc::strong_count(&self.shared.busy) > 1).then(|| "a call has not returned".to_owned());
+        self.expect("sim.no_lost_wakeup", 2 * limit, busy).await;
+        let claims = || {
+            let shard = self.world.watcher.applied(Applied::shard_with_claims)?;
+            Some(format!("shard {shard} still has the locks or the decision of a transaction"))
+        };
+        self.expect(TXN_LOCKS_END, limit, claims).await;
+        let ttl = Duration::from_millis(TTL_MS_MAX);
+        self.expect(LEASE_EXPIRES, limit + ttl, || self.world.watcher.applied(expiring)).await;
+
+        let last = keys(LISTS).map(|key| operation(Action::Append, key));
+        let last = only(last.chain(all_keys().map(|key| operation(Action::Get, key))));
+        let until = self.now() + limit;
+        while self.transact(last.clone(), Some(false)).await.is_none() {
+            if self.now() >= until {
+                return self.report((
+                    TXN_LOCKS_END,
+                    "a transaction on all keys fails after the faults have stopped".to_owned(),
+                ));
+            }
+            sleep(AGAIN).await;
+        }
+        self.expect(TXN_LOCKS_END, limit, claims).await;
+        self.check_record();
+
+        let positions = self.record(|record| std::mem::take(&mut record.positions));
+        let step = positions.len().div_ceil(WATCHES).max(1);
+        for position in
+            positions.into_iter().step_by(step).filter(|_| self.world.watcher.checks(WATCH_EVENTS))
+        {
+            let mut position = Some(position);
+            if timeout(limit, self.catch_up(&mut position)).await.is_err() {
+                let behind = self.world.watcher.applied(|applied| position?.behind(applied));
+                self.report((WATCH_EVENTS, behind.unwrap_or_else(|| "a watch does not start".to_owned())));
+            }
+        }
+    }
+
+    /// Waits until `problem` returns nothing.
+    async fn expect(&self, oracle: &'static str, limit: Duration, problem: impl Fn() -> Option<String>) {
+        let until = self.now() + limit;
+        self.world.judged(oracle, 1);
+        while let Some(problem) = problem().filter(|_| self.world.watcher.checks(oracle)) {
+            if self.now() >= until {
+                return self.report((
+                    oracle,
+                    format!("{problem}, {} ms after the faults have stopped", limit.as_millis()),
+                ));
+            }
+            sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn check_record(&self) {
+        let record = lock(&self.shared.record);
+        let (results, changes): ([Result<(), Failure>; 4], usize) = self.world.watcher.applied(|applied| {
+            let results = [
+                model::check_versions(applied),
+                model::check_calls(&record.calls, applied),
+                self.check_leases(&record, applied),
+                self.check_expiring_keys(&record, applied),
+            ];
+            (results, applied.keys.values().map(Vec::len).sum())
+        });
+        self.world.judged(VERSION_RISES, changes as u64);
+        self.world.judged(TXN_SERIALIZABLE, record.calls.len() as u64);
+        self.world.judged(LEASE_NOT_EARLY, record.leases.len() as u64);
+        results.into_iter().filter_map(Result::err).for_each(|failure| self.report(failure));
+    }
+}
+
+/// Names a lease or a key that has yet to expire.
+fn expiring(applied: &Applied) -> Option<String> {
+    let lease = applied.leases.iter().find(|(_, life)| life.removed.is_none());
+    let mut latest = applied.keys.iter().filter_map(|(key, changes)| Some((key, &changes.last()?.written)));
+    let key = latest.find(|(_, state)| state.has_ttl || state.lease != 0);
+    let key = key.map(|(key, state)| format!("{} with {state:?} has not expired", key.escape_ascii()));
+    lease.map(|(id, _)| format!("lease {id:016x} still exists")).or(key)
+}
+
+impl Call {
+    fn on_lists(&self, applied: &Applied) -> ListCall {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches(',').to_owned();
+        let read = |key: &[u8], value: Option<&[u8]>| {
+            ListOp::Read(
+                text(key),
+                elements(value.unwrap_or_default()).into_iter().map(str::to_owned).collect(),
+            )
+        };
+        let (succeeded, results) = match &self.end {
+            Some((_, Outcome::Executed { succeeded, results })) => (*succeeded, Some(results)),
+            // The lists show which branch a call without a reply has executed, if any.
+            _ => {
+                let latest =
+                    |key| applied.changes(key).last().and_then(|change| change.written.value.clone());
+                let mut appends =
+                    self.branch(false).iter().filter(|it| is_list(&it.key) && !it.value.is_empty());
+                let is_stored = |value: &[u8], list: &[u8]| elements(list).contains(&&text(value)[..]);
+                (!appends.any(|it| latest(&it.key).is_some_and(|list| is_stored(&it.value, &list))), None)
+            }
+        };
+        let mut operations = Vec::new();
+        // A comparison that has held is a read, if it identifies one state of its list.
+        let mut compared = BTreeSet::new();
+        for compare in
+            self.transaction.compares.iter().filter(|it| is_list(&it.key) && succeeded && results.is_some())
+        {
+            let is_exact = !matches!(compare.expected, Some(Expected::Exists(true) | Expected::Created(1..)));
+            let state =
+                applied.changes(&compare.key).iter().map(|it| it.state()).find(|it| it.satisfies(compare));
+            if let Some(state) = state.filter(|_| is_exact && compared.insert(&compare.key)) {
+                operations.push(read(&compare.key, state.value.as_deref()));
+            }
+        }
+        for (place, operation) in self.branch(succeeded).iter().enumerate().filter(|(_, it)| is_list(&it.key))
+        {
+            match (operation.action(), results.and_then(|results| results.get(place))) {
+                (Action::Append, _) => {
+                    operations.push(ListOp::Append(text(&operation.key), text(&operation.value)))
+                }
+                (_, Some(result)) => operations.push(read(&operation.key, result.value.as_deref())),
+                (_, None) => {}
+            }
+        }
+        let end = self.end.as_ref().map(|(at, _)| (*at, results.is_some()));
+        ListCall { operations, begun: self.begun, end }
+    }
+}

@@ -1,0 +1,222 @@
+//! The workload of `client.transactions`: transactions, leases, locks and prefix watches through `Store`, on keys of their own.
+//! It runs in the processes of the workload's clients, next to their usual operations.
+//!
+//! | File | Responsibility |
+//! |---|---|
+//! | `inputs.rs` | keys and random transactions |
+//! | `calls.rs` | makes the calls and records them |
+//! | `coordinators.rs` | processes that are killed or paused during a commit |
+//! | `watches.rs` | runs prefix watches and checks their events |
+//! | `model.rs`, `expiry.rs` | check the recorded calls against the applied writes |
+//! | `finish.rs` | the end of a run |
+
+mod calls;
+mod coordinators;
+mod expiry;
+mod finish;
+mod inputs;
+mod model;
+mod watches;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft_client::{Client, Store};
+use eraft_env::link::Party;
+use eraft_proto::txn::{self as pb, step::Kind};
+use madsim::time::sleep;
+use tokio::sync::Notify;
+
+use crate::Clients;
+use crate::observer::calls::violation;
+use crate::reference::transaction::KeyState;
+use crate::scenario::{Action, FaultKind};
+use crate::schedule::Operation;
+use crate::world::{AGAIN, Phase, World, lock};
+pub use finish::{ListCall, ListOp};
+
+/// The number of concurrent calls of each client.
+const WORKERS: usize = 2;
+
+/// The state that all clients share. It survives their processes.
+#[derive(Default)]
+pub(crate) struct Shared {
+    record: Mutex<Record>,
+    started: Notify,
+    /// Each operation in flight holds a clone.
+    busy: Arc<()>,
+}
+
+#[derive(Default)]
+struct Record {
+    /// The remaining operations of each client that has started. They only pace the calls and seed their choices.
+    operations: BTreeMap<u64, VecDeque<Operation>>,
+    calls: Vec<Call>,
+    leases: BTreeMap<u64, Lease>,
+    /// The leases that clients may use, oldest first.
+    granted: Vec<u64>,
+    /// The latest state of each key that some client has read.
+    known: BTreeMap<Bytes, KeyState>,
+    /// Recent positions of watches, from which any client may resume.
+    positions: VecDeque<watches::Position>,
+    has_sized_rings: bool,
+    coordinators: u64,
+}
+
+/// A transaction with all its retries, or a single-key operation in the form of a transaction.
+#[derive(Clone, Debug, Default)]
+struct Call {
+    client: u64,
+    transaction: pb::Transaction,
+    /// Whether it used the API without versions.
+    is_plain: bool,
+    begun: Duration,
+    /// `None` while the outcome is unknown.
+    end: Option<(Duration, Outcome)>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Outcome {
+    Executed { succeeded: bool, results: Vec<KeyState> },
+    NotExecuted,
+    LeaseNotFound,
+}
+
+/// The calls on one lease.
+#[derive(Clone, Debug, Default)]
+struct Lease {
+    ttl: Duration,
+    /// The start of the latest grant or renewal that succeeded.
+    renewed: Duration,
+    /// The start of the first revocation.
+    revoking: Option<Duration>,
+    /// The end of the first revocation that succeeded.
+    revoked: Option<Duration>,
+    /// The end of the first renewal that did not find the lease.
+    missed: Option<Duration>,
+}
+
+/// The violated oracle and a description.
+type Failure = (&'static str, String);
+
+/// A client process.
+#[derive(Clone)]
+struct Caller {
+    world: Arc<World>,
+    shared: Arc<Shared>,
+    number: u64,
+    store: Store,
+}
+
+impl Clients {
+    pub fn has_transactions(&self) -> bool {
+        self.world.plans(FaultKind::ClientTransactions)
+    }
+
+    /// Starts the workload at the clients in `hit`.
+    pub fn start_transactions(&self, hit: &[Party]) {
+        let (all, mut has_started) = (&mut lock(&self.transactions.record).operations, false);
+        for (number, operations) in (1..).zip(&self.world.plan.operations) {
+            if hit.contains(&Party::Client(number)) && !all.contains_key(&number) {
+                all.insert(number, operations.iter().cloned().collect());
+                has_started = true;
+            }
+        }
+        self.transactions.started.notify_waiters();
+        self.world.count(FaultKind::ClientTransactions, has_started);
+    }
+
+    /// Runs the workload in process number `start` of a client, once the client has started it.
+    pub(crate) fn run_transactions(&self, number: u64, start: u64) -> impl Future<Output = ()> + use<> {
+        let (world, shared) = (self.world.clone(), self.transactions.clone());
+        async move {
+            loop {
+                let started = shared.started.notified();
+                if lock(&shared.record).operations.contains_key(&number) {
+                    break;
+                }
+                started.await;
+            }
+            let deadline_ms = world.plan.configuration.workload.deadline_ms;
+            let caller = Caller::new(world, shared, number, start, deadline_ms);
+            for _ in 0..WORKERS {
+                tokio::spawn(caller.clone().work());
+            }
+            tokio::spawn(caller.clone().size_rings());
+            caller.keep_watching(start).await;
+        }
+    }
+}
+
+impl Caller {
+    /// Call this on the client's machine.
+    fn new(world: Arc<World>, shared: Arc<Shared>, number: u64, start: u64, deadline_ms: u64) -> Self {
+        let options = world.client_options(number, deadline_ms);
+        let env = world.client_surroundings(&format!("transactions start {start}"), number);
+        let client = if world.is_sharded() {
+            Client::sharded(options, env, None)
+        } else {
+            Client::new(options, env, None)
+        };
+        Self { world, shared, number, store: client.into() }
+    }
+
+    async fn work(self) {
+        loop {
+            let next = self.record(|record| record.operations.get_mut(&self.number)?.pop_front());
+            let Some(operation) = next else { return };
+            sleep(Duration::from_millis(operation.think_ms)).await;
+            self.world.net.gate_of(Party::Client(self.number)).await;
+            if self.world.phases.now() != Phase::Safety {
+                return;
+            }
+            let _busy = self.shared.busy.clone();
+            // The choices depend on the operation alone, so the shrinker can remove other operations.
+            self.act(&mut self.world.draws.draw(&format!("transactions {operation}"), self.number, 0)).await;
+        }
+    }
+
+    /// Returns the size of the event rings, or 0 for the default.
+    fn events_max(&self) -> u64 {
+        let sizes = self.world.plan.faults.iter().filter_map(|fault| match fault.action {
+            Action::ClientTransactions { events_max } => Some(events_max),
+            _ => None,
+        });
+        sizes.max().unwrap_or_default()
+    }
+
+    async fn size_rings(self) {
+        let track = Kind::Track(pb::Track { events_max: self.events_max(), ..Default::default() });
+        let attempt = async || {
+            for shard in self.store.shards().await? {
+                self.store.step(shard, track.clone(), self.store.deadline(Default::default())).await?;
+            }
+            Ok::<(), eraft_client::Error>(())
+        };
+        while self.events_max() != 0
+            && self.world.phases.now() == Phase::Safety
+            && !self.record(|record| record.has_sized_rings)
+        {
+            match attempt().await {
+                Ok(()) => self.record(|record| record.has_sized_rings = true),
+                Err(_) => sleep(AGAIN).await,
+            }
+        }
+    }
+
+    fn record<T>(&self, access: impl FnOnce(&mut Record) -> T) -> T {
+        access(&mut lock(&self.shared.record))
+    }
+
+    fn now(&self) -> Duration {
+        self.world.time.elapsed()
+    }
+
+    fn report(&self, (oracle, message): Failure) {
+        if self.world.watcher.checks(oracle) {
+            self.world.watcher.violate(violation(oracle, message));
+        }
+    }
+}

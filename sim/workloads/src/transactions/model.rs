@@ -1,0 +1,211 @@
+//! Checks the calls against the applied writes, key by key.
+//!
+//! For each key of a call, there must be a state that the key had during the call, and in which the reference model gives the
+//! call's results and the key's next state. Every applied write must belong to one call. The isolation checker covers the order
+//! between different keys.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft_proto::txn::{self as pb, Action, compare::Expected};
+
+use super::calls::LEASE_OF_LOCK;
+use super::inputs::GUARDED;
+use super::{Call, Failure, Outcome};
+use crate::observer::transactions::{Applied, Cause, Change, elements, writer_of};
+use crate::reference::transaction::KeyState;
+use crate::scenario::oracles::{TXN_SERIALIZABLE, VERSION_RISES};
+use crate::scenario::places;
+use crate::scene::command::transaction_words;
+
+/// Changes, as their keys and numbers.
+type Changes = BTreeSet<(Bytes, usize)>;
+
+impl Call {
+    pub(super) fn branch(&self, succeeded: bool) -> &[pb::Operation] {
+        if succeeded { &self.transaction.then } else { &self.transaction.otherwise }
+    }
+
+    /// Returns the states that a key had during the call, with their numbers.
+    pub(super) fn states<'a>(
+        &self,
+        changes: &'a [Change],
+    ) -> impl Iterator<Item = (usize, &'a Change)> + use<'a> {
+        let first = changes.partition_point(|change| change.at < self.begun).saturating_sub(1);
+        let ended = self.end.as_ref().map_or(Duration::MAX, |(ended, _)| *ended);
+        changes.iter().enumerate().skip(first).take_while(move |(_, change)| change.at <= ended)
+    }
+
+    /// Returns the changes that the call may have made if it has executed the given branch.
+    fn explain(
+        &self,
+        succeeded: bool,
+        results: Option<&[KeyState]>,
+        applied: &Applied,
+    ) -> Result<Changes, String> {
+        let (compares, branch) = (&self.transaction.compares, self.branch(succeeded));
+        if results.is_some_and(|results| results.len() != branch.len()) {
+            return Err("it has another number of operations".to_owned());
+        }
+        let keys: BTreeSet<&Bytes> =
+            compares.iter().map(|it| &it.key).chain(branch.iter().map(|it| &it.key)).collect();
+        let (mut made, mut may_fail) = (Changes::new(), false);
+        for key in keys {
+            let (changes, mut fits) = (applied.changes(key), false);
+            for (number, change) in self.states(changes) {
+                let state = change.state();
+                let holds = compares.iter().filter(|it| it.key == key).all(|it| state.satisfies(it));
+                let next = changes
+                    .get(number + 1)
+                    .filter(|next| next.cause == Cause::Write)
+                    .map(|next| &next.written);
+                if let Some(writes) =
+                    self.execute(branch, results, key, change, next).filter(|_| holds || !succeeded)
+                {
+                    (fits, may_fail) = (true, may_fail || !holds);
+                    made.extend(writes.then(|| (key.clone(), number + 1)));
+                }
+            }
+            if !fits {
+                let states: Vec<_> = self.states(changes).map(|(_, change)| change.state()).collect();
+                let next = self.states(changes).last().and_then(|(number, _)| changes.get(number + 1));
+                let (key, next) = (key.escape_ascii(), next.map(Change::state));
+                return Err(format!("{key} had the states {states:?} during the call, and then {next:?}"));
+            }
+        }
+        if succeeded || may_fail { Ok(made) } else { Err("all its comparisons held".to_owned()) }
+    }
+
+    /// Executes the operations on `key` in the state `before`. Returns whether they write, or `None` if they contradict the
+    /// `results` or the key's `next` state.
+    fn execute(
+        &self,
+        branch: &[pb::Operation],
+        results: Option<&[KeyState]>,
+        key: &Bytes,
+        before: &Change,
+        next: Option<&KeyState>,
+    ) -> Option<bool> {
+        let (stored, mut state) = (next.cloned().unwrap_or_default(), before.state());
+        for (place, operation) in branch.iter().enumerate().filter(|(_, it)| it.key == key) {
+            let reported = results.map(|results| &results[place]);
+            // A value that the same transaction deletes again is never stored, so only its result has its version.
+            let version =
+                reported.filter(|_| !writes_value(branch, key)).map_or(stored.version, |it| it.version);
+            let lease = if operation.lease == LEASE_OF_LOCK { stored.lease } else { operation.lease };
+            let result = state.execute(&pb::Operation { lease, ..operation.clone() }, version);
+            if reported.is_some_and(|it| if self.is_plain { it.value != result.value } else { *it != result })
+            {
+                return None;
+            }
+        }
+        let writes = state != before.state();
+        (!writes || next == Some(&state)).then_some(writes)
+    }
+}
+
+/// Whether the last write to `key` leaves a value.
+fn writes_value(branch: &[pb::Operation], key: &Bytes) -> bool {
+    let last = branch.iter().rfind(|it| it.key == key && it.action() != Action::Get);
+    last.is_some_and(|last| last.action() != Action::Delete)
+}
+
+/// The part of txn.serializable that needs no order between keys.
+pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failure> {
+    let mut explained = Changes::new();
+    for (number, call) in calls.iter().enumerate() {
+        match &call.end {
+            Some((_, Outcome::Executed { succeeded, results })) => {
+                explained.extend(call.explain(*succeeded, Some(results), applied).map_err(|why| {
+                    let (client, words) = (places::client_name(call.client), transaction_words(&call.transaction));
+                    let branch = if *succeeded { "first" } else { "second" };
+                    (TXN_SERIALIZABLE, format!("call {number} of {client} ({words}) returned {results:?} from its {branch} branch, but {why}"))
+                })?);
+            }
+            Some(_) => {}
+            None => explained
+                .extend([true, false].into_iter().flat_map(|it| call.explain(it, None, applied)).flatten()),
+        }
+    }
+    for (key, changes) in &applied.keys {
+        let mut writers = BTreeSet::new();
+        for (number, change) in changes.iter().enumerate().skip(1).filter(|(_, it)| it.cause == Cause::Write)
+        {
+            let what = match last_writer(change) {
+                Some(call) if !writers.insert(call) => {
+                    format!("for which call {call} was executed a second time")
+                }
+                _ if explained.contains(&(key.clone(), number)) => continue,
+                Some(call) => format!("although call {call} was refused, or was not executed as a whole"),
+                None => "which no call explains".to_owned(),
+            };
+            return Err((
+                TXN_SERIALIZABLE,
+                format!("{} got the state {:?}, {what}", key.escape_ascii(), change.written),
+            ));
+        }
+    }
+    let token = |change| match calls.get(last_writer(change)?)?.transaction.compares.first()?.expected {
+        Some(Expected::Created(token)) => Some(token),
+        _ => None,
+    };
+    let tokens: Vec<u64> = applied.changes(GUARDED.as_bytes()).iter().filter_map(token).collect();
+    match tokens.is_sorted() {
+        true => Ok(()),
+        false => Err((
+            TXN_SERIALIZABLE,
+            format!("guarded writes were executed with the fencing tokens {tokens:?}"),
+        )),
+    }
+}
+
+fn last_writer(change: &Change) -> Option<usize> {
+    Some(writer_of(elements(change.written.value.as_ref()?).last()?)?.0)
+}
+
+/// version.rises. The model has compared these versions with those that clients got.
+pub(super) fn check_versions(applied: &Applied) -> Result<(), Failure> {
+    for (key, changes) in &applied.keys {
+        let versions: Vec<u64> =
+            changes.iter().map(|it| it.state().version).filter(|version| *version != 0).collect();
+        if let Some(pair) = versions.windows(2).find(|pair| pair[0] >= pair[1]) {
+            let key = key.escape_ascii();
+            return Err((VERSION_RISES, format!("{key} had the version {}, and later {}", pair[0], pair[1])));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::inputs::{fill_values, only, operation};
+    use super::*;
+
+    /// Violates txn.serializable.
+    #[test]
+    fn check_calls_rejects_partial_repeated_and_refused_writes() {
+        let mut transaction = only([operation(Action::Append, "t/l0"), operation(Action::Append, "t/l1")]);
+        fill_values(&mut transaction, 0);
+        let check = |end: Option<Outcome>, appends: [usize; 2]| {
+            let mut applied = Applied::default();
+            for (operation, appends) in transaction.then.iter().zip(appends) {
+                let (mut state, mut changes) = (KeyState::default(), vec![Change::default()]);
+                for version in 1..=appends as u64 {
+                    state.execute(operation, version);
+                    changes.push(Change {
+                        written: state.clone(),
+                        at: Duration::from_secs(1),
+                        ..Change::default()
+                    });
+                }
+                applied.keys.insert(operation.key.clone(), changes);
+            }
+            let end = end.map(|outcome| (Duration::from_secs(2), outcome));
+            check_calls(&[Call { transaction: transaction.clone(), end, ..Call::default() }], &applied)
+                .is_ok()
+        };
+        assert!(check(None, [0, 0]) && check(None, [1, 1]) && check(Some(Outcome::NotExecuted), [0, 0]));
+        assert!(!check(None, [1, 0]) && !check(None, [2, 2]) && !check(Some(Outcome::NotExecuted), [1, 1]));
+    }
+}

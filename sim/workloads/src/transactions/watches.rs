@@ -1,0 +1,166 @@
+//! Prefix watches. watch.events requires that a watch delivers exactly the applied writes of each key, in their order, also after
+//! another client has resumed it from a cursor.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft_client::store::{Cursor, Event, Events};
+use eraft_client::{Error, ErrorCode};
+use madsim::time::{sleep, timeout};
+
+use super::inputs::{MUTEX, REGISTERS, all_keys};
+use super::{Caller, Failure};
+use crate::observer::transactions::{Applied, Change, LISTS, PREFIX};
+use crate::scenario::oracles::WATCH_EVENTS;
+use crate::world::Phase;
+
+const PREFIXES: [&str; 6] = [PREFIX, PREFIX, LISTS, REGISTERS, "t/r1", MUTEX];
+/// The number of positions that are kept for resuming.
+const POSITIONS_MAX: usize = 12;
+/// The longest duration of one watch during the faults, and the longest pause between two.
+const WATCH_MS_MAX: u64 = 800;
+
+/// A cursor, and what has to follow it.
+#[derive(Clone)]
+pub(super) struct Position {
+    prefix: &'static str,
+    cursor: Cursor,
+    /// For each key, the numbers of the changes that may come next. There are several until the key's first event, if the key
+    /// changed while the watch was starting.
+    next: BTreeMap<Bytes, RangeInclusive<usize>>,
+}
+
+impl Position {
+    /// Returns the position of a watch that was requested at `begun` and has just started.
+    fn new(prefix: &'static str, cursor: Cursor, begun: Duration, applied: &Applied) -> Self {
+        let next = |key: Bytes| {
+            let changes = applied.changes(&key);
+            (key, changes.partition_point(|change| change.at < begun).max(1)..=changes.len())
+        };
+        Self {
+            prefix,
+            cursor,
+            next: all_keys().filter(|key| key.starts_with(prefix.as_bytes())).map(next).collect(),
+        }
+    }
+
+    fn advance(&mut self, event: &Event, applied: &Applied) -> Result<(), Failure> {
+        let (prefix, changes) = (self.prefix, applied.changes(&event.key));
+        let failure =
+            |what: String| (WATCH_EVENTS, format!("a watch of {prefix} delivered {event:?}, {what}"));
+        let next = self
+            .next
+            .get_mut(&event.key)
+            .ok_or_else(|| failure("which is not under its prefix".to_owned()))?;
+        let Some(found) = next.clone().find(|number| describes(event, changes, *number)) else {
+            return Err(failure(match changes.get(*next.end()) {
+                Some(due) => format!("but the key's next state was {:?}", due.written),
+                None => "but the key has no further write".to_owned(),
+            }));
+        };
+        *next = found + 1..=found + 1;
+        Ok(())
+    }
+
+    /// Returns a key with a write that has not been delivered.
+    pub(super) fn behind(&self, applied: &Applied) -> Option<String> {
+        let (key, _) = self.next.iter().find(|(key, next)| *next.end() < applied.changes(key).len())?;
+        Some(format!("a watch of {} has not delivered the last write to {}", self.prefix, key.escape_ascii()))
+    }
+}
+
+/// Whether `event` describes the change with this `number`. The version of a deletion is not stored, but lies between its neighbors.
+fn describes(event: &Event, changes: &[Change], number: usize) -> bool {
+    let Some(change) = changes.get(number).filter(|change| change.written.value == event.value) else {
+        return false;
+    };
+    match event.value {
+        Some(_) => change.written.version == event.version,
+        None => {
+            changes[number - 1].state().version < event.version
+                && changes.get(number + 1).is_none_or(|next| event.version < next.written.version)
+        }
+    }
+}
+
+impl Caller {
+    /// Starts or resumes one watch after another, until the faults end.
+    pub(super) async fn keep_watching(&self, start: u64) {
+        for round in 0.. {
+            let mut draw = self.world.draws.draw(&format!("prefix watch {start}"), self.number, round);
+            sleep(Duration::from_millis(draw.below(WATCH_MS_MAX))).await;
+            if self.world.phases.now() != Phase::Safety {
+                return;
+            }
+            let mut position = self.record(|record| draw.pick(record.positions.make_contiguous()).cloned());
+            position.take_if(|_| draw.chance(0.3));
+            let prefix = position
+                .as_ref()
+                .map_or(PREFIXES[draw.below(PREFIXES.len() as u64) as usize], |it| it.prefix);
+            let duration = Duration::from_millis(draw.below(WATCH_MS_MAX));
+            let ended = timeout(duration, self.watch(prefix, &mut position, false)).await;
+            if !matches!(ended, Ok(Err(error)) if error.code() == ErrorCode::EventsGone) {
+                self.record(|record| {
+                    record.positions.extend(position);
+                    record.positions.drain(..record.positions.len().saturating_sub(POSITIONS_MAX));
+                });
+            }
+        }
+    }
+
+    /// Resumes a watch until it has delivered all writes, or its events are gone.
+    pub(super) async fn catch_up(&self, position: &mut Option<Position>) {
+        let prefix = position.as_ref().map_or(PREFIX, |position| position.prefix);
+        while self
+            .watch(prefix, position, true)
+            .await
+            .is_err_and(|error| error.code() != ErrorCode::EventsGone)
+        {
+            sleep(crate::world::AGAIN).await;
+        }
+    }
+
+    /// Checks the events after `position` and advances it.
+    async fn watch(
+        &self,
+        prefix: &'static str,
+        position: &mut Option<Position>,
+        ends: bool,
+    ) -> Result<(), Error> {
+        // A cursor must survive its text form.
+        let after = position.as_ref().map(|position| position.cursor.to_string().parse()).transpose()?;
+        let (begun, mut watch) = (self.now(), self.store.watch_prefix(prefix, after));
+        while let Some(item) = watch.next().await {
+            let Events { events, cursor, .. } = item.inspect_err(|error| self.check_error(prefix, error))?;
+            self.world.judged(WATCH_EVENTS, events.len() as u64);
+            self.note("client.result", &format!("watch {prefix}: {} events up to {cursor}", events.len()));
+            let is_behind = self.world.watcher.applied(|applied| {
+                let position =
+                    position.get_or_insert_with(|| Position::new(prefix, cursor.clone(), begun, applied));
+                position.cursor = cursor;
+                events.iter().try_for_each(|event| position.advance(event, applied))?;
+                Ok(position.behind(applied).is_some())
+            });
+            match is_behind {
+                Ok(false) if ends => break,
+                Ok(_) => {}
+                Err(failure) => self.report(failure),
+            }
+        }
+        Ok(())
+    }
+
+    /// Events can only be gone if a ring is full.
+    fn check_error(&self, prefix: &str, error: &Error) {
+        self.note("client.result", &format!("watch {prefix}: {error}"));
+        let writes = self.world.watcher.applied(|applied| applied.keys.values().map(Vec::len).sum::<usize>());
+        if error.code() == ErrorCode::EventsGone && !(1..=writes as u64).contains(&self.events_max()) {
+            self.report((
+                WATCH_EVENTS,
+                format!("a watch of {prefix} has lost its events after only {writes} writes"),
+            ));
+        }
+    }
+}
