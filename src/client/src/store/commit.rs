@@ -34,6 +34,9 @@ struct Coordinator {
     deadline: Moment,
 }
 
+/// The channel to the caller. It is closed if the caller has gone away.
+type Reply = oneshot::Sender<Result<pb::Outcome, Error>>;
+
 /// The end of an attempt.
 enum Attempted {
     /// Another transaction or a backup was in the way, and the attempt has no effect.
@@ -156,14 +159,14 @@ impl Part {
 }
 
 impl Coordinator {
-    async fn run(self, reply: oneshot::Sender<Result<pb::Outcome, Error>>) {
+    async fn run(self, reply: Reply) {
         let (store, primary) = (&self.store, self.parts[0].shard);
         let others = || self.parts[1..].iter().map(|part| part.shard);
         let mut is_ordered = false;
         loop {
             let mut draw = store.0.client.context.draw_id();
             let id = pb::TransactionId { high: draw.bits(), low: draw.bits() };
-            let (attempted, decision) = self.attempt(id, is_ordered).await;
+            let (attempted, decision) = self.attempt(id, is_ordered, &reply).await;
             let finish = async {
                 // Only the primary knows whether a decision whose reply was lost has taken effect.
                 let decision = match decision {
@@ -200,15 +203,20 @@ impl Coordinator {
     /// Makes one attempt. Also returns the primary's decision, if it is known.
     ///
     /// An attempt that holds locks waits for further ones only if it takes them in the order of the shards, which rules out deadlocks.
-    async fn attempt(&self, id: pb::TransactionId, is_ordered: bool) -> (Attempted, Option<Decision>) {
-        let mut results = vec![self.prepare(id, 0, true).await];
+    async fn attempt(
+        &self,
+        id: pb::TransactionId,
+        is_ordered: bool,
+        reply: &Reply,
+    ) -> (Attempted, Option<Decision>) {
+        let mut results = vec![self.prepare(id, 0, Some(reply)).await];
         let has_vote =
             |result: &Result<pb::StepResult, Error>| result.as_ref().is_ok_and(|it| it.vote.is_some());
         if !is_ordered && has_vote(&results[0]) {
-            results.extend(join_all((1..self.parts.len()).map(|nth| self.prepare(id, nth, false))).await);
+            results.extend(join_all((1..self.parts.len()).map(|nth| self.prepare(id, nth, None))).await);
         }
         while results.len() < self.parts.len() && results.iter().all(has_vote) {
-            results.push(self.prepare(id, results.len(), true).await);
+            results.push(self.prepare(id, results.len(), Some(reply)).await);
         }
         let mut votes = Vec::new();
         for result in results {
@@ -246,8 +254,14 @@ impl Coordinator {
         }
     }
 
-    /// Prepares one part. With `waits`, repeats that while its keys are locked, until the deadline.
-    async fn prepare(&self, id: pb::TransactionId, nth: usize, waits: bool) -> Result<pb::StepResult, Error> {
+    /// Prepares one part. With a `waiter`, repeats that while its keys are locked, until the deadline or until the waiter has gone
+    /// away. Each repetition is a log entry, so the coordinators of a caller that times out and retries must not accumulate.
+    async fn prepare(
+        &self,
+        id: pb::TransactionId,
+        nth: usize,
+        waiter: Option<&Reply>,
+    ) -> Result<pb::StepResult, Error> {
         let (part, is_primary) = (&self.parts[nth], nth == 0);
         let prepare = pb::Prepare {
             id: Some(id),
@@ -260,10 +274,11 @@ impl Coordinator {
         let mut pause = Duration::ZERO;
         loop {
             let result = self.store.step_once(part.shard, step.clone(), self.options, self.deadline).await?;
-            if !waits || result.vote.is_some() || result.outcome.is_some() {
+            if waiter.is_none() || result.vote.is_some() || result.outcome.is_some() {
                 return Ok(result);
             }
-            if !self.store.0.client.context.wait_for_lock(&mut pause, self.deadline).await {
+            let has_time = self.store.0.client.context.wait_for_lock(&mut pause, self.deadline).await;
+            if !has_time || waiter.is_some_and(Reply::is_closed) {
                 return Err(locked());
             }
         }
