@@ -79,7 +79,9 @@ mod tests {
             let kind = mutant.oracle.split_once('.').map(|(kind, _)| kind);
             let kinds =
                 ["raft", "kv", "ctrler", "shard", "fencing", "gateway", "availability", "resource", "sim"];
-            assert!(kind.is_some_and(|kind| kinds.contains(&kind)), "{}", mutant.id);
+            let is_known =
+                |kind| kinds.contains(&kind) || ["txn", "lease", "watch", "version"].contains(&kind);
+            assert!(kind.is_some_and(is_known), "{}", mutant.id);
             assert!(mutant.layers.is_sorted() && !mutant.layers.is_empty(), "{}: cheapest first", mutant.id);
         }
     }

@@ -114,10 +114,6 @@ impl<'a> Attempts<'a> {
         let (attempt, detail) = match called {
             Ok(reply) => match self.judge(group, node, reply) {
                 (Some(done @ Attempt::Ended(Outcome::Ok(_))), _) => return done,
-                (None, detail) if detail == TOO_OLD => {
-                    self.too_old_at.insert(connection.address());
-                    (None, detail)
-                }
                 other => other,
             },
             // Quick retries at one dead node must not discredit the client's whole list.
@@ -272,6 +268,7 @@ impl<'a> Attempts<'a> {
                 return (None, detail.to_owned());
             }
             RefusedReason::RefusedMalformed if self.request.needs_versions() => {
+                self.too_old_at.extend(group.lock().get(&node).map(|connection| connection.address()));
                 return (None, TOO_OLD.to_owned());
             }
             RefusedReason::RefusedNotServed => return (None, refused.detail),
