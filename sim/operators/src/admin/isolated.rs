@@ -36,9 +36,10 @@ impl Admin {
         let mut options = NodeOptions::new(identity);
         (options.replica.heartbeat_ms, options.replica.election_timeout_ms) = (20, (40, 40));
         let (surroundings, (opened, ready)) = (self.isolated_surroundings(), oneshot::channel());
+        let machine =
+            KvMachine::new(Default::default(), self.world.mutants).expect("the default limits are valid");
         let node: BoxFuture<()> = Box::pin(async move {
             let never: BoxFuture<()> = Box::pin(std::future::pending());
-            let machine = KvMachine::default();
             let _ = serve(machine, options, volume(), surroundings, observer, Some(opened), never).await;
         });
         let machine = self.world.handle.create_node().name("isolated").ip(address.ip()).build();

@@ -16,10 +16,8 @@ use crate::observer::transactions::Commit;
 use crate::scenario::places;
 use crate::world::{Phase, World};
 
-/// Each interruption blocks some keys for seconds, so a run has only a few.
-const COORDINATORS_MAX: u64 = 3;
-/// The number of the first one as a client, which no client of the workload has.
-const FIRST_NUMBER: u64 = 80;
+/// Their numbers as clients, which no client of the workload has. Each blocks some keys for seconds, so a run has only a few.
+pub(super) const NUMBERS: std::ops::Range<u64> = 80..83;
 /// The range of a pause. Leaders abort a transaction after two seconds.
 const PAUSE_MS: (u64, u64) = (1_800, 3_500);
 const DEADLINE_MS: u64 = 5_000;
@@ -34,10 +32,10 @@ impl Caller {
             record.coordinators += 1;
             record.coordinators - 1
         });
-        if nth >= COORDINATORS_MAX || !self.world.is_sharded() {
+        if !NUMBERS.contains(&(NUMBERS.start + nth)) || !self.world.is_sharded() {
             return;
         }
-        let (number, mut own) = (FIRST_NUMBER + nth, self.world.draws.draw("coordinator", nth, 0));
+        let (number, mut own) = (NUMBERS.start + nth, self.world.draws.draw("coordinator", nth, 0));
         let (world, shared, machine) =
             (self.world.clone(), self.shared.clone(), self.world.client_machine(number));
         let (begins, call) = oneshot::channel();

@@ -61,6 +61,10 @@ impl Caller {
             Some(format!("shard {shard} still has the locks or the decision of a transaction"))
         };
         self.expect(TXN_LOCKS_END, limit, claims).await;
+        // A partial commit can also keep a key from expiring, so it is reported first.
+        let checked =
+            self.record(|record| self.world.watcher.applied(|it| model::check_calls(&record.calls, it)));
+        checked.unwrap_or_else(|failure| self.report(failure));
         let ttl = Duration::from_millis(TTL_MS_MAX);
         self.expect(LEASE_EXPIRES, limit + ttl, || self.world.watcher.applied(expiring)).await;
 
