@@ -25,7 +25,8 @@ fn anomaly(calls: &[ListCall]) -> Option<String> {
     let report = history(calls)
         .expect("the workload's history is well formed")
         .check(&[Consistency::StrictSerializable], &options);
-    (report.verdict != Verdict::Valid)
+    // A run in which few transactions commit is undecided, because none depends on another.
+    (report.verdict == Verdict::Violation)
         .then(|| format!("{report} (the process is the number of the call){}", report.explanation()))
 }
 
@@ -70,6 +71,7 @@ mod tests {
         };
         let append = || call(ListOp::Append("x".into(), "1".into()), 1, 3);
         let read = |begun| call(ListOp::Read("x".into(), Vec::new()), begun, 5);
+        assert_eq!(anomaly(&[append()]), None);
         assert_eq!(anomaly(&[append(), read(2)]), None);
         assert!(anomaly(&[append(), read(4)]).is_some());
     }
