@@ -26,7 +26,7 @@ pub(super) fn typed_method(request: &Request<Incoming>) -> Option<&str> {
     path.strip_prefix("KeyValue/").or_else(|| path.strip_prefix("Coordination/"))
 }
 
-/// Whether `request` is a unary call of the typed API that needs little processor time.
+/// Whether `request` is a unary call of the typed API that uses little CPU time.
 pub(super) fn is_short_call(request: &Request<Incoming>) -> bool {
     matches!(
         typed_method(request),
