@@ -25,9 +25,12 @@ impl Frame<'_> {
     }
 
     fn is_noise(&self) -> bool {
+        // One allocation can have more frames than a message lists.
+        let path = self.function.trim_start_matches('<');
         matches!(self.function, "<unknown>" | "syscall")
-            || self.function.trim_start_matches('<').starts_with("core::")
-            || self.place.contains("/library/core/")
+            || ["core::", "alloc::", "__rustc::", "libc.so.6+"].iter().any(|start| path.starts_with(start))
+            || path.contains(" as alloc::")
+            || ["/library/core/", "/library/alloc/"].iter().any(|directory| self.place.contains(directory))
     }
 
     /// With only line tables, a function has no module path, so its file is added.
@@ -58,6 +61,14 @@ pub(crate) fn callers(backtrace: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn callers_skips_the_frames_of_an_allocation() {
+        let backtrace = "0: libc.so.6+0x974e3\n1: __libc_calloc\n2: __rustc::__rdl_alloc_zeroed\n\
+            3: <alloc::raw_vec::RawVecInner>::try_allocate_in\n4: <u8 as alloc::vec::SpecFromElem>::from_elem\n\
+            5: alloc::vec::from_elem\n6: app::spin";
+        assert!(callers(backtrace).starts_with("__libc_calloc < app::spin;"), "{}", callers(backtrace));
+    }
 
     #[test]
     fn callers_skips_the_simulator_also_with_only_line_tables() {

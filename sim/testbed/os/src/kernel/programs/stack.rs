@@ -81,7 +81,11 @@ impl Elf {
         let saved = |register| {
             if let Some(RegisterRule::Offset(offset)) = row.register(register) { Some(offset) } else { None }
         };
-        let CfaRule::RegisterAndOffset { register, offset } = *row.cfa() else { return None };
+        // The stubs that call a shared library describe their frame with an expression. It has only the return address.
+        let (register, offset) = match *row.cfa() {
+            CfaRule::RegisterAndOffset { register, offset } => (register, offset),
+            CfaRule::Expression(_) => (X86_64::RSP, 8),
+        };
         let (saved_pointer, is_outermost) = (saved(X86_64::RBP), saved(X86_64::RA).is_none());
         Some(Rule { end: (register == X86_64::RBP, offset), saved_pointer, is_outermost })
     }
