@@ -6,11 +6,12 @@ use std::time::Duration;
 use eraft::client::store::{Compare, Events, Op, PrefixWatch, Transaction};
 use eraft::client::{Bytes, Error, ErrorCode, Store};
 use eraft::machine::kv::KvMachine;
+use eraft::proto::txn::{Hold, step::Kind};
 use futures_util::TryStreamExt as _;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::cluster::CTRLERS;
-use super::common::PATIENCE;
+use super::common::{PATIENCE, status_at};
 use super::store::{patient, sharded, unsharded};
 
 async fn next(watch: &mut PrefixWatch) -> Events {
@@ -102,6 +103,50 @@ fn store_coordinates_in_one_group() {
         let store = patient(nodes[0]).await;
         exercise_transactions(&store).await.unwrap();
         exercise_leases(&store).await.unwrap();
+    });
+}
+
+#[test]
+fn concurrent_renewals_share_log_entries_and_get_their_own_results() {
+    let (runtime, nodes) = unsharded(KvMachine::default(), 1);
+    runtime.block_on(async {
+        let store = patient(nodes[0]).await;
+        let ttls: Vec<_> = (0..300).map(|nth| Duration::from_secs(1_000 + nth)).collect();
+        let leases = try_join_all(ttls.iter().map(|ttl| store.grant(*ttl))).await.unwrap();
+        store.revoke(leases[7]).await.unwrap();
+        let mut expected: Vec<_> = ttls.into_iter().map(Ok).collect();
+        expected[7] = Err(ErrorCode::LeaseNotFound);
+
+        let (commit, mut fewest) = (async || status_at(nodes[0]).await.unwrap().commit, u64::MAX);
+        // Callers stop waiting for each other if the machine stalls, so only the best round counts.
+        for _ in 0..5 {
+            let before = commit().await;
+            let renew = async |lease| store.renew(lease).await.map_err(|error| error.code());
+            assert_eq!(join_all(leases.iter().copied().map(renew)).await, expected);
+            fewest = fewest.min(commit().await - before);
+        }
+        assert!(fewest < 100, "{fewest} entries");
+    });
+}
+
+#[test]
+fn coordinator_stops_waiting_once_its_caller_has_gone() {
+    let cluster = sharded(&[100]);
+    cluster.run(async {
+        let store = patient(cluster.address(CTRLERS, 1)).await;
+        let hold = async |ends| {
+            for shard in store.shards().await.unwrap() {
+                let deadline = store.deadline(Default::default());
+                store.step(shard, Kind::Hold(Hold { id: 1, ends }), deadline).await.unwrap();
+            }
+        };
+        hold(false).await;
+        let puts = (0..6).fold(Transaction::new(), |all, it| all.then(Op::put(format!("key/{it}"), "")));
+        assert!(tokio::time::timeout(Duration::from_millis(100), store.transact(puts)).await.is_err());
+        store.close().await;
+        hold(true).await;
+        store.close().await;
+        assert!(store.scan("key/").next().await.is_none());
     });
 }
 

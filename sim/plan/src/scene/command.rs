@@ -168,7 +168,10 @@ fn of_step(step: &txn::Step) -> String {
         Some(Kind::Resolve(decide)) => format!("resolve {}: {}", name(decide.id), decision(decide)),
         Some(Kind::Forget(id)) => format!("forget {}", name(Some(*id))),
         Some(Kind::Grant(grant)) => format!("grant lease {:016x} for {} ms", grant.lease, grant.ttl_ms),
-        Some(Kind::Renew(lease)) => format!("renew lease {lease:016x}"),
+        Some(Kind::Renew(list)) => {
+            let leases: Vec<String> = list.leases.iter().map(|lease| format!("{lease:016x}")).collect();
+            format!("renew lease {}", leases.join(", "))
+        }
         Some(Kind::Revoke(lease)) => format!("revoke lease {lease:016x}"),
         Some(Kind::Release(ended)) => format!("delete the keys of {} ended leases", ended.leases.len()),
         Some(Kind::Remove(ended)) => format!("remove {} ended leases", ended.leases.len()),

@@ -1,6 +1,7 @@
 //! The coordinator of a transaction. `docs/internals/DESIGN_TRANSACTIONS.md` describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +13,21 @@ use super::{CallOptions, Committed, ETag, Error, Item, Store, Transaction};
 use crate::ErrorCode;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
-use eraft_machine::txn::{self, EXPIRING_MAX, RESULT_BYTES_MAX, keys_of};
+use eraft_machine::txn::{self, EXPIRING_MAX, PREPARED_MAX, RESULT_BYTES_MAX, keys_of};
 use eraft_proto::txn::{self as pb, Action, Decision, Failure, step::Kind};
+
+/// The time for which a commit waits for another prepare at its primary, which saves the log entry that forgets it.
+const FORGET_DELAY: Duration = Duration::from_millis(100);
+
+/// The commits that all shards have applied, and that their primaries may forget. If one is lost, a leader recovers it.
+#[derive(Default)]
+pub(super) struct Resolved(Mutex<Vec<(Option<ShardId>, pb::TransactionId)>>);
+
+impl Resolved {
+    fn lock(&self) -> MutexGuard<'_, Vec<(Option<ShardId>, pb::TransactionId)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The part of a transaction on one shard.
 #[derive(Default)]
@@ -63,8 +77,10 @@ impl Store {
             let running = self.0.coordinators.clone().try_read_owned();
             let coordinator = Coordinator { store: self.clone(), parts, idempotency, options, deadline };
             eraft_env::spawn(async move {
-                coordinator.run(reply).await;
-                drop(running);
+                let (id, store) = (coordinator.run(reply).await, coordinator.store.clone());
+                drop((running, coordinator));
+                store.clock().sleep(FORGET_DELAY).await;
+                store.forget(|resolved| *resolved == id, store.deadline(CallOptions::default())).await;
             });
             outcome
                 .await
@@ -114,22 +130,25 @@ impl Store {
         Ok(parts)
     }
 
-    /// Applies the primary's `decision` at the `others`. Once all have applied a commit, lets the primary forget it.
-    pub(super) async fn resolve(
+    /// Applies the primary's `decision` at the `others`. Returns whether the primary has a commit that it may forget now.
+    async fn resolve(
         &self,
         id: pb::TransactionId,
         decision: Decision,
-        primary: Option<ShardId>,
         others: impl Iterator<Item = Option<ShardId>>,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let deadline = self.deadline(CallOptions::default());
         let resolved =
             join_all(others.map(|shard| self.step(shard, Kind::Resolve(decide(id, decision)), deadline)));
         resolved.await.into_iter().try_for_each(|result| result.map(drop))?;
-        if decision != Decision::Abort {
-            self.step(primary, Kind::Forget(id), deadline).await?;
-        }
-        Ok(())
+        Ok(decision != Decision::Abort)
+    }
+
+    /// Makes the primaries forget the selected commits, unless a prepare has already taken them along.
+    pub(super) async fn forget(&self, selects: impl Fn(&pb::TransactionId) -> bool, deadline: Moment) {
+        let selected: Vec<_> = self.0.resolved.lock().extract_if(.., |(_, id)| selects(id)).collect();
+        join_all(selected.into_iter().map(|(primary, id)| self.step(primary, Kind::Forget(id), deadline)))
+            .await;
     }
 
     /// Ends a transaction whose coordinator has left `claim` behind at `shard`.
@@ -139,12 +158,15 @@ impl Store {
         let deadline = self.deadline(CallOptions::default());
         let decision =
             self.step(primary, Kind::Decide(decide(id, Decision::Abort)), deadline).await?.decision();
-        if shard == primary {
-            self.resolve(id, decision, primary, claim.others.into_iter().map(|other| Some(ShardId(other))))
-                .await
-        } else {
-            self.step(shard, Kind::Resolve(decide(id, decision)), deadline).await.map(drop)
+        if shard != primary {
+            self.step(shard, Kind::Resolve(decide(id, decision)), deadline).await?;
+        } else if self
+            .resolve(id, decision, claim.others.into_iter().map(|other| Some(ShardId(other))))
+            .await?
+        {
+            self.step(primary, Kind::Forget(id), self.deadline(CallOptions::default())).await?;
         }
+        Ok(())
     }
 }
 
@@ -159,7 +181,8 @@ impl Part {
 }
 
 impl Coordinator {
-    async fn run(self, reply: Reply) {
+    /// Returns the ID of the last attempt.
+    async fn run(&self, reply: Reply) -> pb::TransactionId {
         let (store, primary) = (&self.store, self.parts[0].shard);
         let others = || self.parts[1..].iter().map(|part| part.shard);
         let mut is_ordered = false;
@@ -179,7 +202,10 @@ impl Coordinator {
                             .decision()
                     }
                 };
-                store.resolve(id, decision, primary, others()).await
+                if store.resolve(id, decision, others()).await? {
+                    store.0.resolved.lock().push((primary, id));
+                }
+                Ok::<(), Error>(())
             };
             // If finishing fails, the leaders of the shards do it.
             match attempted {
@@ -187,14 +213,16 @@ impl Coordinator {
                     let left = self.deadline.since(store.clock().now());
                     if left.is_zero() {
                         drop(reply.send(Err(locked())));
-                        return drop(finish.await);
+                        drop(finish.await);
+                        return id;
                     }
                     store.clock().timeout(left, finish).await;
                     is_ordered = true;
                 }
                 Attempted::Ended(outcome) => {
                     drop(reply.send(outcome));
-                    return drop(finish.await);
+                    drop(finish.await);
+                    return id;
                 }
             }
         }
@@ -268,6 +296,10 @@ impl Coordinator {
             part: Some(part.transaction.clone()),
             primary: self.parts[0].number(),
             others: self.parts[1..].iter().filter(|_| is_primary).map(Part::number).collect(),
+            forget: (self.store.0.resolved.lock().extract_if(.., |(primary, _)| *primary == part.shard))
+                .take(PREPARED_MAX)
+                .map(|(_, id)| id)
+                .collect(),
         };
         let idempotency = self.idempotency.clone().filter(|_| is_primary);
         let step = pb::Step { stamp: None, idempotency, kind: Some(Kind::Prepare(prepare)) };

@@ -13,11 +13,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Shared};
+use futures_util::future::{BoxFuture, Join, Ready, Shared, join, ready};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, Stream};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 
-use super::feeds::{FEEDS_PER_LANE, POLL, SILENCE_MAX};
+use super::feeds::{POLL, SILENCE_MAX};
+use super::lanes::Lanes;
 use super::{CallOptions, Error, IntoBytes, Store};
 use crate::group::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, unexpected};
@@ -119,8 +120,7 @@ pub(super) struct Polls(Arc<Mutex<PollsInFlight>>);
 #[derive(Default)]
 struct PollsInFlight {
     polls: BTreeMap<(Option<ShardId>, (u64, u32)), SharedPoll>,
-    /// Long polls have their own connections, for the reasons given at [`FEEDS_PER_LANE`].
-    lanes: BTreeMap<u64, Arc<Client>>,
+    lanes: Lanes,
 }
 
 impl Polls {
@@ -128,8 +128,7 @@ impl Polls {
     fn after(&self, client: &Client, shard: Option<ShardId>, at: (u64, u32)) -> SharedPoll {
         let PollsInFlight { polls, lanes } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let start = || {
-            let lane = lanes.entry(shard.unwrap_or_default().0 / FEEDS_PER_LANE);
-            let (client, all) = (lane.or_insert_with(|| Arc::new(client.sibling())).clone(), self.clone());
+            let (client, all) = (lanes.of(client, shard), self.clone());
             // The poll is a task, so that its deadline does not depend on how fast a watch is consumed.
             let task = eraft_env::spawn(async move {
                 let after = Some(pb::Cursor { number: at.0, checksum: at.1 });
@@ -170,6 +169,47 @@ fn gone() -> Error {
     Error::permanent(ErrorCode::EventsGone, message)
 }
 
+/// A watch that has started.
+struct Watching {
+    store: Store,
+    prefix: Bytes,
+    shards: Vec<Option<ShardId>>,
+    cursor: Cursor,
+    /// Set whenever the cursor changes.
+    has_advanced: bool,
+    /// One poll for each shard, with the shard's position in the cursor.
+    polls: FuturesUnordered<Join<Ready<usize>, SharedPoll>>,
+}
+
+impl Watching {
+    async fn start(store: Store, prefix: Bytes, after: Option<Cursor>) -> Result<Self, Error> {
+        let shards = store.shards().await?;
+        let cursor = store.start_watch(&prefix, &shards, after).await?;
+        Ok(Self { store, prefix, shards, cursor, has_advanced: false, polls: FuturesUnordered::new() })
+    }
+
+    fn poll(&self, nth: usize) {
+        let poll = self.store.0.polls.after(&self.store.0.client, self.shards[nth], self.cursor.shards[nth]);
+        self.polls.push(join(ready(nth), poll));
+    }
+
+    /// Waits for the next reply of any shard, and returns its events under the prefix. Cancel safe.
+    async fn next(&mut self) -> Result<Vec<Event>, Error> {
+        if self.polls.is_empty() {
+            (0..self.shards.len()).for_each(|nth| self.poll(nth));
+        }
+        let (nth, polled) = self.polls.next().await.ok_or_else(gone)?;
+        let polled = polled?;
+        let at = position(&polled)?;
+        self.has_advanced |= std::mem::replace(&mut self.cursor.shards[nth], at) != at;
+        self.poll(nth);
+        let wanted = polled.events.iter().filter(|event| event.key.starts_with(&self.prefix));
+        Ok(wanted
+            .map(|it| Event { key: it.key.clone(), value: it.value.clone(), version: it.version })
+            .collect())
+    }
+}
+
 impl Store {
     /// Returns every write to a key that starts with `prefix`, once and in order for each key. The watch starts `after` a cursor
     /// of an earlier watch of the same prefix, or else now. It continues across failovers and shard migrations.
@@ -195,24 +235,15 @@ impl Store {
     pub fn watch_prefix(&self, prefix: impl IntoBytes, after: Option<Cursor>) -> PrefixWatch {
         let (store, prefix) = (self.clone(), prefix.into_bytes());
         PrefixWatch(Box::pin(async_stream::try_stream! {
-            let shards = store.shards().await?;
-            let mut cursor = Box::pin(store.start_watch(&prefix, &shards, after)).await?;
-            let poll = |nth: usize, at| store.0.polls.after(&store.0.client, shards[nth], at).map(move |events| (nth, events));
-            let mut polls: FuturesUnordered<_> = cursor.shards.iter().enumerate().map(|(nth, at)| poll(nth, *at)).collect();
-            yield Events { events: Vec::new(), cursor: cursor.clone() };
-            let (mut reported, mut has_advanced) = (store.clock().now(), false);
-            while let Some((nth, polled)) = polls.next().await {
-                let polled = polled?;
-                let at = position(&polled)?;
-                has_advanced |= std::mem::replace(&mut cursor.shards[nth], at) != at;
-                polls.push(poll(nth, at));
-                let wanted = polled.events.iter().filter(|event| event.key.starts_with(&prefix));
-                let events: Vec<Event> =
-                    wanted.map(|it| Event { key: it.key.clone(), value: it.value.clone(), version: it.version }).collect();
-                let now = store.clock().now();
-                if !events.is_empty() || (has_advanced && now.since(reported) >= PROGRESS_INTERVAL) {
-                    (reported, has_advanced) = (now, false);
-                    yield Events { events, cursor: cursor.clone() };
+            let mut watch = Box::pin(Watching::start(store, prefix, after)).await?;
+            yield Events { events: Vec::new(), cursor: watch.cursor.clone() };
+            let mut reported = watch.store.clock().now();
+            loop {
+                let events = watch.next().await?;
+                let now = watch.store.clock().now();
+                if !events.is_empty() || (watch.has_advanced && now.since(reported) >= PROGRESS_INTERVAL) {
+                    (reported, watch.has_advanced) = (now, false);
+                    yield Events { events, cursor: watch.cursor.clone() };
                 }
             }
         }))
@@ -227,32 +258,21 @@ impl Store {
         after: Option<Cursor>,
         wait: Duration,
     ) -> Result<Events, Error> {
-        let (clock, is_start, shards) = (self.clock(), after.is_none(), self.shards().await?);
-        let (mut cursor, mut events) =
-            (Box::pin(self.start_watch(&prefix, &shards, after)).await?, Vec::new());
-        if is_start {
-            return Ok(Events { events, cursor });
-        }
-        let poll = |nth: usize, at| {
-            self.0.polls.after(&self.0.client, shards[nth], at).map(move |events| (nth, events))
-        };
-        let mut polls: FuturesUnordered<_> =
-            cursor.shards.iter().enumerate().map(|(nth, at)| poll(nth, *at)).collect();
-        let (start, mut bytes) = (clock.now(), 0);
-        while bytes < POLLED_BYTES_ENOUGH {
+        let (clock, is_start) = (self.clock(), after.is_none());
+        let mut watch = Box::pin(Watching::start(self.clone(), prefix, after)).await?;
+        let (start, mut events, mut bytes) = (clock.now(), Vec::new(), 0);
+        while !is_start && bytes < POLLED_BYTES_ENOUGH {
             let until = start.after(if events.is_empty() { wait.max(GATHER) } else { GATHER });
-            let Some(Some((nth, polled))) = clock.within(until.since(clock.now()), polls.next()).await else {
+            let Some(next) = clock.within(until.since(clock.now()), std::pin::pin!(watch.next())).await
+            else {
                 break;
             };
-            let polled = polled?;
-            cursor.shards[nth] = position(&polled)?;
-            polls.push(poll(nth, cursor.shards[nth]));
-            for it in polled.events.iter().filter(|event| event.key.starts_with(&prefix)) {
-                bytes += size_of::<Event>() + it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
-                events.push(Event { key: it.key.clone(), value: it.value.clone(), version: it.version });
+            for event in next? {
+                bytes += size_of::<Event>() + event.key.len() + event.value.as_ref().map_or(0, Bytes::len);
+                events.push(event);
             }
         }
-        Ok(Events { events, cursor })
+        Ok(Events { events, cursor: watch.cursor })
     }
 
     /// Checks the cursor from which a watch continues, or returns the current one.

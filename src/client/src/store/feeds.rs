@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
 
 use super::Error;
+use super::lanes::Lanes;
 use crate::group::{Request, Router as _};
 use crate::{Client, ErrorCode, Outcome, unexpected};
 use eraft_base::mutants::mutate;
@@ -34,10 +35,6 @@ pub(super) const POLL: Duration = Duration::from_secs(5);
 /// The time without an answer after which a watch fails. It leaves ten seconds for a failover after a whole poll.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// The number of feeds that share connections. It stays below the nodes' limit of in-flight requests per stream. Feeds do not
-/// use the connections of ordinary requests, where a long poll would delay the detection of a dead connection.
-pub(super) const FEEDS_PER_LANE: u64 = 128;
-
 /// The maximum number of concurrent reads by the watchers of one shard, which all read their keys after a failover. Each shard has
 /// its own limit, so that the reads of an unavailable shard do not delay the others.
 pub(super) const READS_MAX: usize = 64;
@@ -52,7 +49,7 @@ struct Shared(Mutex<State>);
 #[derive(Default)]
 struct State {
     feeds: BTreeMap<Option<ShardId>, Feed>,
-    lanes: BTreeMap<u64, Arc<Client>>,
+    lanes: Lanes,
 }
 
 struct Feed {
@@ -89,8 +86,7 @@ impl Feeds {
     pub(super) fn subscribe(&self, client: &Client, shard: Option<ShardId>, key: Bytes) -> Subscription {
         let State { feeds, lanes } = &mut *self.0.lock();
         let feed = feeds.entry(shard).or_insert_with(|| {
-            let lane = lanes.entry(shard.map_or(0, |shard| shard.0 / FEEDS_PER_LANE));
-            let client = lane.or_insert_with(|| Arc::new(client.sibling())).clone();
+            let client = lanes.of(client, shard);
             let reads = Arc::new(Semaphore::new(READS_MAX));
             Feed { keys: BTreeMap::new(), reads, task: eraft_env::spawn(run(self.0.clone(), client, shard)) }
         });

@@ -114,14 +114,14 @@ impl Store {
 
     pub async fn renew_with(&self, lease: LeaseId, options: CallOptions) -> Result<Duration, Error> {
         let deadline = self.deadline(options);
-        let result =
-            self.step(self.home_of(lease, deadline).await?, Kind::Renew(lease.get()), deadline).await?;
-        result.leases.first().map(|renewed| Duration::from_millis(renewed.ttl_ms)).ok_or_else(|| {
-            Error::permanent(
-                ErrorCode::LeaseNotFound,
-                format!("lease {lease} has ended or never existed; grant a new one"),
-            )
-        })
+        self.renew_in_batch(self.home_of(lease, deadline).await?, lease.get(), deadline).await?.ok_or_else(
+            || {
+                Error::permanent(
+                    ErrorCode::LeaseNotFound,
+                    format!("lease {lease} has ended or never existed; grant a new one"),
+                )
+            },
+        )
     }
 
     pub async fn revoke_with(&self, lease: LeaseId, options: CallOptions) -> Result<(), Error> {

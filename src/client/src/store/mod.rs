@@ -8,9 +8,11 @@ mod events;
 mod feeds;
 mod into_bytes;
 mod items;
+mod lanes;
 mod leases;
 mod locks;
 mod operations;
+mod renewals;
 mod routing;
 mod sessions;
 mod steps;
@@ -29,6 +31,7 @@ use crate::session::Session;
 use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};
 #[cfg(not(madsim))]
 pub use builder::{Builder, connect};
+use commit::Resolved;
 use eraft_env::names::written;
 use eraft_env::timers::{Clock, Moment};
 use eraft_env::trace::TraceParent;
@@ -42,6 +45,7 @@ use feeds::Feeds;
 pub use into_bytes::IntoBytes;
 pub use leases::LeaseId;
 pub use locks::Lock;
+use renewals::Renewals;
 use sessions::SessionPool;
 pub use streams::{Scan, Watch};
 pub use transaction::{Committed, Compare, Item, Op, Transaction};
@@ -64,6 +68,8 @@ struct Inner {
     sessions: SessionPool,
     feeds: Feeds,
     polls: Polls,
+    renewals: Renewals,
+    resolved: Resolved,
     /// Each running coordinator of a transaction holds a read lock.
     coordinators: Arc<tokio::sync::RwLock<()>>,
 }
@@ -95,8 +101,9 @@ pub enum Written {
 impl From<Client> for Store {
     /// Wraps `client`. Operations through the store are not added to the client's recorded history.
     fn from(client: Client) -> Self {
-        let (client, (sessions, feeds, polls, coordinators)) = (Arc::new(client), Default::default());
-        Self(Arc::new(Inner { client, sessions, feeds, polls, coordinators }))
+        let (client, (sessions, feeds, polls, renewals, resolved, coordinators)) =
+            (Arc::new(client), Default::default());
+        Self(Arc::new(Inner { client, sessions, feeds, polls, renewals, resolved, coordinators }))
     }
 }
 
@@ -140,9 +147,11 @@ impl Store {
     /// session then fail with [`ErrorCode::TooManySessions`](crate::ErrorCode::TooManySessions), while open sessions keep
     /// working. The metric `eraft_session_active` shows the number of open sessions.
     pub async fn close(&self) {
+        let deadline = self.0.client.context.deadline_within(CLOSE_MS);
         if self.0.coordinators.try_write().is_err() {
             self.clock().timeout(Duration::from_millis(CLOSE_MS), self.0.coordinators.write()).await;
         }
+        self.forget(|_| true, deadline).await;
         close_sessions(&self.0.client, &self.0.sessions.all()).await;
     }
 }

@@ -22,6 +22,7 @@ use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use super::table::{damaged, load_table};
+use crate::txn::load;
 use crate::view::{Batch, View, ViewError};
 use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_proto::kv::mutation::Operation;
@@ -199,10 +200,4 @@ fn record_key(id: &[u8]) -> Vec<u8> {
 
 fn queue_key(number: u64) -> Vec<u8> {
     [QUEUE_PREFIX, &number.to_be_bytes()].concat()
-}
-
-fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
-    view.peek(key)?
-        .map(|bytes| M::decode(&*bytes).map_err(|error| damaged(key, &error.to_string())))
-        .transpose()
 }

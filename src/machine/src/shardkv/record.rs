@@ -80,6 +80,7 @@ pub(super) fn own_prefixes(view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
 }
 
 /// The prefix of all data of `shard` at the group.
+#[cfg(any(test, feature = "mutants"))]
 pub(super) fn shard_prefix(shard: ShardId) -> Vec<u8> {
     [DATA_PREFIX, &shard_bytes(shard)[..]].concat()
 }

@@ -24,7 +24,8 @@ pub(super) fn prepared_key(slot: u32) -> Vec<u8> {
 impl Edit<'_> {
     /// Locks the keys of a part and returns the shard's vote, or returns `None` if the transaction has to wait.
     pub(super) fn prepare(&mut self, prepare: pb::Prepare) -> Result<Option<pb::Vote>, ViewError> {
-        let pb::Prepare { id, part, primary, others } = prepare;
+        let pb::Prepare { id, part, primary, others, forget } = prepare;
+        forget.into_iter().for_each(|earlier| self.forget(earlier));
         let (part, claims) = (part.unwrap_or_default(), &self.pending.claims);
         // A hold lets the transactions finish that their primary has already admitted.
         let is_held = self.state.hold != 0 && !others.is_empty();

@@ -42,7 +42,7 @@ pub(crate) struct Edit<'a> {
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
-pub(super) fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
+pub(crate) fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
     decode(key, view.peek(key)?)
 }
 

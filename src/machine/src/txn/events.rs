@@ -84,13 +84,16 @@ impl Edit<'_> {
             (Some(pb::Cursor { number: 0, checksum }), EVENTS_MAX);
     }
 
-    pub(super) fn track(&mut self, pb::Track { prefix, version_min, events_max }: pb::Track) {
+    pub(super) fn track(&mut self, pb::Track { prefix, version_min, events_max, expired_max }: pb::Track) {
         if let Some(prefix) = prefix.filter(|prefix| !covers(&self.state, prefix)) {
             add_prefix(&mut self.state.prefixes, &prefix[..prefix.len().min(PREFIX_BYTES_MAX)]);
         }
         self.lift_versions(version_min);
         if events_max != 0 {
             self.state.events_max = events_max.min(EVENTS_MAX);
+        }
+        if expired_max != 0 {
+            self.state.expired_max = expired_max;
         }
     }
 

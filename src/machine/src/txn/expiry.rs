@@ -23,8 +23,8 @@ const LOCKED_MS: u64 = 20;
 /// The time after which the cleanup of an ended lease is repeated.
 const CLEANUP_MS: u64 = 1_000;
 
-/// The work of one entry. The bytes also limit the values that it deletes.
-const BUDGET: PageLimit = PageLimit { pairs_max: EXPIRED_MAX, bytes_max: 4 << 20 };
+/// The size of the keys, and of the values, at which one entry stops deleting.
+const EXPIRED_BYTES_MAX: usize = 4 << 20;
 
 const KEY: u8 = b'k';
 const LEASE: u8 = b'l';
@@ -49,6 +49,13 @@ fn lease_key(id: u64) -> Vec<u8> {
 }
 
 impl Edit<'_> {
+    /// The work of one entry.
+    fn budget(&self) -> PageLimit {
+        let lower =
+            usize::try_from(self.state.expired_max).ok().filter(|pairs| (1..EXPIRED_MAX).contains(pairs));
+        PageLimit { pairs_max: lower.unwrap_or(EXPIRED_MAX), bytes_max: EXPIRED_BYTES_MAX }
+    }
+
     /// Moves an entry of the queue. The time 0 stands for no entry.
     fn requeue(&mut self, kind: u8, name: &[u8], from_ms: u64, to_ms: u64) {
         if from_ms != 0 {
@@ -150,11 +157,11 @@ impl Edit<'_> {
             has_more |=
                 mutate!(self.context.mutants, self.is_attaching(*lease), LeaseCleanupMissesKey => false);
             let prefix = member_key(*lease, b"");
-            let (members, is_all) = collect(self.view, KeyRange::prefix(&prefix), BUDGET)?;
+            let (members, is_all) = collect(self.view, KeyRange::prefix(&prefix), self.budget())?;
             has_more |= !is_all;
             for (member, _) in members {
                 let key = &member[prefix.len()..];
-                if !BUDGET.has_room(pairs, bytes) {
+                if !self.budget().has_room(pairs, bytes) {
                     return Ok(true);
                 } else if self.is_locked([key].into_iter()) {
                     has_more = true;
@@ -186,12 +193,12 @@ impl Edit<'_> {
         // The start skips the tombstones of earlier entries, and the end those of later ones.
         let range =
             KeyRange { start: queue_start(self.state.due_ms), end: Some(queue_start(now_ms + TICK_MS)) };
-        let (entries, is_all) = collect(self.view, range, BUDGET)?;
+        let (entries, is_all) = collect(self.view, range, self.budget())?;
         let last = entries.last().filter(|_| !is_all).and_then(|(key, _)| queued(key));
         self.state.due_ms = last.map_or(now_ms + TICK_MS, |(time_ms, ..)| time_ms);
         let (mut result, mut bytes) = (pb::StepResult::default(), 0);
         for (time_ms, kind, name) in entries.iter().filter_map(|(key, _)| queued(key)) {
-            if time_ms >= now_ms || bytes >= BUDGET.bytes_max {
+            if time_ms >= now_ms || bytes >= EXPIRED_BYTES_MAX {
                 self.state.due_ms = self.state.due_ms.min(time_ms);
                 break;
             }

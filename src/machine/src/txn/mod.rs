@@ -37,7 +37,7 @@ use eraft_proto::kv::RefusedReason;
 use eraft_proto::txn::{self as pb, Action, step::Kind};
 
 pub use clock::needs_tick;
-pub(crate) use edit::{Context, Edit};
+pub(crate) use edit::{Context, Edit, load};
 pub use edit::{STATE_KEY, load_pending, load_state};
 pub use events::{covers, events_after};
 pub use read::{Expiring, activity, describe, unlocked};
@@ -69,11 +69,11 @@ pub const EVENT_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of transactions that are prepared at a shard. Further ones wait.
 pub const PREPARED_MAX: usize = 256;
 
-/// The maximum number of keys and leases that one entry expires or releases.
+/// The maximum number of keys and leases that one entry renews, expires or releases.
 pub const EXPIRED_MAX: usize = 256;
 
 /// The maximum size of an idempotency key.
-const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The message of a request that has met a lock.
 pub const LOCKED: &str = "a transaction has locked the key";
@@ -160,10 +160,13 @@ pub fn check_step(step: &pb::Step) -> Result<(), Invalid> {
     step.idempotency.iter().try_for_each(|idempotency| check_idempotency_key(&idempotency.key))?;
     match step.kind.as_ref().ok_or(Invalid::Malformed)? {
         Kind::Grant(grant) => check_ttl(grant.ttl_ms),
-        Kind::Prepare(prepare) if prepare.others.len() > KEYS_MAX + 2 * OPERATIONS_MAX => {
+        Kind::Prepare(prepare)
+            if prepare.others.len() > KEYS_MAX + 2 * OPERATIONS_MAX
+                || prepare.forget.len() > PREPARED_MAX =>
+        {
             Err(Invalid::Malformed)
         }
-        Kind::Release(ended) | Kind::Remove(ended) if ended.leases.len() > EXPIRED_MAX => {
+        Kind::Renew(list) | Kind::Release(list) | Kind::Remove(list) if list.leases.len() > EXPIRED_MAX => {
             Err(Invalid::Malformed)
         }
         Kind::Decide(decide) if decide.encoded_len() > 2 * RESULT_BYTES_MAX => Err(Invalid::Malformed),
@@ -189,7 +192,7 @@ pub fn words_of(step: &pb::Step) -> &'static str {
         Some(Kind::Resolve(_)) => "resolve a transaction",
         Some(Kind::Forget(_)) => "forget a transaction",
         Some(Kind::Grant(_)) => "grant a lease",
-        Some(Kind::Renew(_)) => "renew a lease",
+        Some(Kind::Renew(_)) => "renew leases",
         Some(Kind::Revoke(_)) => "revoke a lease",
         Some(Kind::Release(_)) => "delete the keys of ended leases",
         Some(Kind::Remove(_)) => "remove ended leases",
@@ -269,7 +272,11 @@ impl Edit<'_> {
             Kind::Resolve(decide) => self.resolve(&decide)?,
             Kind::Forget(id) => self.forget(id),
             Kind::Grant(grant) => result = self.grant(grant)?,
-            Kind::Renew(id) => result.leases.extend(self.renew(id)?),
+            Kind::Renew(list) => {
+                for id in list.leases {
+                    result.leases.extend(self.renew(id)?);
+                }
+            }
             Kind::Revoke(id) if self.is_attaching(id) => return Ok(Err(locked())),
             Kind::Revoke(id) => result.leases.extend(self.revoke(id)?),
             Kind::Release(ended) => result.has_more = self.release(&ended.leases)?,

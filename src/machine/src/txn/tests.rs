@@ -84,7 +84,14 @@ impl Shard {
     fn prepare(&mut self, id: u64, is_primary: bool, operations: &[pb::Operation]) -> Option<pb::Vote> {
         let others = if is_primary { vec![1] } else { Vec::new() };
         let id = Some(pb::TransactionId { high: 0, low: id });
-        self.step(Kind::Prepare(pb::Prepare { id, part: Some(branch(operations)), primary: 0, others })).vote
+        self.step(Kind::Prepare(pb::Prepare {
+            id,
+            part: Some(branch(operations)),
+            primary: 0,
+            others,
+            forget: Vec::new(),
+        }))
+        .vote
     }
 
     fn state(&self) -> pb::State {
@@ -126,8 +133,12 @@ fn decide(id: u64, decision: Decision) -> pb::Decide {
     pb::Decide { id: Some(pb::TransactionId { high: 0, low: id }), decision: decision.into(), outcome: None }
 }
 
+fn renew(leases: &[u64]) -> Kind {
+    Kind::Renew(pb::Leases { leases: leases.to_vec() })
+}
+
 fn watch(prefix: &str, events_max: u64) -> Kind {
-    Kind::Track(pb::Track { prefix: Some(prefix.to_owned().into()), version_min: 0, events_max })
+    Kind::Track(pb::Track { prefix: Some(prefix.to_owned().into()), events_max, ..Default::default() })
 }
 
 #[test]
@@ -201,6 +212,19 @@ fn primary_keeps_its_first_decision_until_it_may_forget_it() {
 }
 
 #[test]
+fn prepare_forgets_earlier_decisions_even_if_it_has_to_wait() {
+    let mut shard = Shard::default();
+    shard.prepare(1, true, &[put("a")]);
+    shard.step(Kind::Decide(decide(1, Decision::Then)));
+    shard.prepare(2, true, &[put("a")]);
+    let forget = [1, 2].map(|low| pb::TransactionId { high: 0, low }).to_vec();
+    let waiting = pb::Prepare { part: Some(branch(&[put("a")])), forget, ..Default::default() };
+    assert_eq!(shard.step(Kind::Prepare(waiting)).vote, None);
+    let claims = load_pending(&shard.map).unwrap().claims;
+    assert_eq!(claims.iter().map(|claim| claim.id.unwrap().low).collect::<Vec<_>>(), [2]);
+}
+
+#[test]
 fn lease_clock_ignores_wall_clocks_and_the_time_between_leaders() {
     let mut shard = Shard::default();
     shard.execute(&[pb::Operation { ttl_ms: 3_000, ..put("a") }]);
@@ -213,7 +237,7 @@ fn lease_clock_ignores_wall_clocks_and_the_time_between_leaders() {
     assert!(shard.has("a"));
     shard.tick(1);
     assert_eq!(["k/", "td", "tm"].map(|prefix| shard.count(prefix)), [0; 3]);
-    let stale = pb::Step { stamp: Some(pb::Stamp::default()), idempotency: None, kind: Some(Kind::Renew(7)) };
+    let stale = pb::Step { stamp: Some(pb::Stamp::default()), idempotency: None, kind: Some(renew(&[7])) };
     let reply = shard.apply(command::Operation::Step(Box::new(stale)));
     assert!(matches!(reply, Reply::Refused { reason: RefusedReason::RefusedNotLeader, .. }));
 }
@@ -227,10 +251,10 @@ fn lease_deletes_only_its_own_keys_and_waits_for_attachments() {
     shard.mutate(plain_put("kept"));
     shard.mutate(Operation::Append(kv::Append { key: "appended".into(), value: "more".into() }));
     shard.tick(900);
-    assert_eq!(shard.step(Kind::Renew(7)).leases.len(), 1);
+    assert_eq!(shard.step(renew(&[6, 7, 8])).leases.len(), 1);
     assert!(shard.tick(900).leases.is_empty());
     shard.prepare(1, false, &leased("late"));
-    assert!(shard.tick(900).leases.is_empty() && shard.step(Kind::Renew(7)).leases.is_empty());
+    assert!(shard.tick(900).leases.is_empty() && shard.step(renew(&[7])).leases.is_empty());
     assert_eq!(shard.try_step(Kind::Revoke(7)), locked());
     let ended = || pb::Leases { leases: vec![7] };
     assert!(shard.clone().step(Kind::Release(ended())).has_more);

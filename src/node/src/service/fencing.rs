@@ -98,9 +98,9 @@ impl<M: Served> ClientService<M> {
         }
     }
 
-    /// Waits until this node has applied everything that was acknowledged before. Fails unless it leads.
-    async fn catch_up(&self, deadline: Moment) -> Result<(), Denial> {
-        match self.handle.query(M::status_query(), false, deadline).await {
+    /// Waits until this node has applied everything that was acknowledged before. Fails unless it leads, and answers `query`.
+    pub(super) async fn catch_up(&self, query: M::Query, deadline: Moment) -> Result<(), Denial> {
+        match self.handle.query(query, false, deadline).await {
             Decision::Done(..) => Ok(()),
             Decision::Refused(denial) => Err(denial),
             Decision::Unknown(_) => Err(Denial::Unhealthy),
@@ -109,7 +109,7 @@ impl<M: Served> ClientService<M> {
 
     /// Answers a linearizable query for the identities that the controllers have recorded.
     pub(super) async fn registry(&self, id: u64, query: &Query, deadline: Moment) -> pb::Reply {
-        if let Err(denial) = self.catch_up(deadline).await {
+        if let Err(denial) = self.catch_up(M::status_query(), deadline).await {
             return denied(id, &denial);
         }
         let Some(Ok(state)) = self.handle.copy_state().await else { return denied(id, &Denial::Unhealthy) };
@@ -154,7 +154,7 @@ impl<M: Served> ClientService<M> {
         let Some(ctrlers) = &self.ctrlers_client else { return Ok(()) };
         // A follower refers the sender to the leader instead.
         if self.handle.leadership().term().is_none() {
-            self.catch_up(deadline).await.map_err(|denial| denied(id, &denial))?;
+            self.catch_up(M::status_query(), deadline).await.map_err(|denial| denied(id, &denial))?;
         }
         let clock = &self.surroundings.clock;
         let groups = [group];

@@ -6,11 +6,9 @@ use eraft_env::caller::Caller;
 use eraft_machine::StateMachine;
 use eraft_machine::kv::keys_of;
 use eraft_machine::session::IDEMPOTENCY_KEPT_MS;
+pub use eraft_machine::txn::IDEMPOTENCY_KEY_BYTES_MAX;
 use eraft_proto::ctrler::{Change, change};
 use eraft_proto::kv::{self as pb, RefusedReason, command, mutation, request};
-
-/// The maximum size of an idempotency key.
-pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The maximum number of ETags in one condition.
 pub const ETAGS_MAX: usize = 64;

@@ -2,7 +2,7 @@
 //!
 //! hyper normally spawns a task for each request. Each of those tasks locks the connection's state and wakes the connection,
 //! which then writes the responses a few at a time. Polling the calls together with the connection avoids the hand-overs
-//! between threads, and sends all responses that are ready in one write. Streams and slow calls still get their own tasks.
+//! between threads, and sends all responses that are ready in one write. Slow calls and most streams still get their own tasks.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;

@@ -26,11 +26,14 @@ pub(super) fn typed_method(request: &Request<Incoming>) -> Option<&str> {
     path.strip_prefix("KeyValue/").or_else(|| path.strip_prefix("Coordination/"))
 }
 
-/// Whether `request` is a unary call of the typed API that uses little CPU time.
+/// Whether `request` is a call of the typed API that uses little CPU time for each response. One write wakes all watches of its
+/// prefix, so they gain the most from sharing a task.
 pub(super) fn is_short_call(request: &Request<Incoming>) -> bool {
     matches!(
         typed_method(request),
-        Some("Get" | "Put" | "Append" | "Delete" | "Transact" | "GetEntry" | "Grant" | "Renew")
+        Some(
+            "Get" | "Put" | "Append" | "Delete" | "Transact" | "GetEntry" | "Grant" | "Renew" | "WatchPrefix"
+        )
     )
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::replica::{Decision, Denial};
+use crate::replica::Denial;
 use crate::service::kv::query_of;
 use crate::service::replies::{accepted, denied, refusal_of};
 use crate::service::{ClientService, DEADLINE_MS_MAX, Refusal, Served};
@@ -152,13 +152,9 @@ impl<M: Served> ClientService<M> {
         }
     }
 
-    /// Waits until this node has applied everything that was acknowledged before. Fails unless it leads.
     async fn catch_up_with(&self, Asked { id, shard, deadline }: Asked) -> Continued<()> {
-        match self.handle.query(M::time_query(shard).unwrap_or_else(M::status_query), false, deadline).await {
-            Decision::Done(..) => Ok(()),
-            Decision::Refused(denial) => Err(denied(id, &denial).into()),
-            Decision::Unknown(_) => Err(denied(id, &Denial::Unhealthy).into()),
-        }
+        let query = M::time_query(shard).unwrap_or_else(M::status_query);
+        self.catch_up(query, deadline).await.map_err(|denial| denied(id, &denial).into())
     }
 
     /// Fails unless this node still leads in `term`. A former leader may discard a corrupt state, and then has less than it had.
