@@ -117,7 +117,7 @@ async fn phases(run: Arc<Run>) -> Option<Duration> {
     }
     settle(&run).await;
     if run.clients.has_transactions() {
-        let calls = run.clients.check_transactions().await;
+        let calls = run.clients.check_transactions(&healthy.concat()).await;
         run.checks().check_serializable(&calls);
     }
     run.clients.check_gateways(&healthy.concat()).await;

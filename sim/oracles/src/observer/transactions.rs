@@ -48,6 +48,8 @@ pub struct Change {
     /// The shard's first version, if the key was in this state when the shard started to keep versions.
     pub inherited: Option<u64>,
     pub cause: Cause,
+    /// Whether another transaction had been prepared with this key, and was still undecided.
+    pub was_locked: bool,
     pub shard: u64,
     pub at: Duration,
 }
@@ -110,6 +112,8 @@ pub struct Applied {
     pub leases: BTreeMap<u64, LeaseLife>,
     shards: BTreeMap<u64, Shard>,
     commits: BTreeMap<u64, Commit>,
+    /// The keys that each attempt has named at each shard. They come from the requests, and not from the stored locks.
+    prepared: BTreeMap<(u64, u64), Vec<Bytes>>,
     /// The key in `commits` of each call.
     attempts: BTreeMap<usize, u64>,
 }
@@ -132,6 +136,11 @@ impl Applied {
         if stored.contains_key(PENDING) {
             self.follow_commit(&step);
         }
+        if let Some(Kind::Prepare(pb::Prepare { id: Some(id), part: Some(part), .. })) = &step.kind {
+            let operations = part.then.iter().chain(&part.otherwise).map(|it| it.key.clone());
+            let keys = part.compares.iter().map(|it| it.key.clone()).chain(operations);
+            self.prepared.insert((id.low, number), keys.collect());
+        }
         let shard = self.shards.entry(number).or_default();
         if let Some(state) = stored.get(STATE) {
             if !std::mem::replace(&mut shard.is_versioned, true) {
@@ -142,7 +151,8 @@ impl Applied {
                 }
             }
             if let (Some(Kind::Tick(tick)), Some(stamp)) = (&step.kind, step.stamp) {
-                shard.tick(now, (place, stamp.term, tick.data_epoch), stamp.monotonic_ms);
+                let pb::State { due_ms, clock_ms, .. } = decoded(*state);
+                shard.tick(now, (place, stamp.term, tick.data_epoch), stamp.monotonic_ms, due_ms < clock_ms);
             }
         }
         if let Some(pending) = stored.get(PENDING) {
@@ -171,7 +181,10 @@ impl Applied {
                 let expires = matches!(step.kind, Some(Kind::Tick(_) | Kind::Release(_) | Kind::Revoke(_)));
                 let cause = if expires { Cause::Expiry } else { Cause::Write };
                 let written = KeyState { value, version, created, lease, has_ttl: deadline_ms != 0 };
-                changes.push(Change { written, inherited: None, cause, shard: number, at: now });
+                let was_locked = (shard.claims.iter().filter(|claim| claim.decision() == Decision::None))
+                    .filter_map(|claim| self.prepared.get(&(claim.id?.low, number)))
+                    .any(|keys| keys.iter().any(|locked| locked == key));
+                changes.push(Change { written, inherited: None, cause, was_locked, shard: number, at: now });
             }
         }
     }
@@ -221,8 +234,8 @@ impl Applied {
         self.shards.iter().find(|(_, shard)| !shard.claims.is_empty()).map(|(number, _)| *number)
     }
 
-    /// Returns the time that the leaders of `shard` have measured after `from`, up to their last tick before `until` that no lock
-    /// could have kept from expiring something.
+    /// Returns the time that the leaders of `shard` have measured after `from`, up to their last tick before `until` that neither
+    /// a lock nor its budget could have kept from expiring something.
     pub fn measured_ms(&self, shard: u64, from: Duration, until: Duration) -> u64 {
         let ticks = self.shards.get(&shard).into_iter().flat_map(|shard| &shard.ticks);
         let mut between = ticks.filter(|tick| from < tick.at && tick.at < until);
@@ -232,7 +245,7 @@ impl Applied {
 }
 
 impl Shard {
-    fn tick(&mut self, at: Duration, leadership: (Place, u64, u64), reading_ms: u64) {
+    fn tick(&mut self, at: Duration, leadership: (Place, u64, u64), reading_ms: u64, is_full: bool) {
         let earlier = self.anchor.filter(|(last, _)| *last == leadership).map_or(reading_ms, |(_, ms)| ms);
         self.anchor = Some((leadership, reading_ms.max(earlier)));
         let measured_ms = self.ticks.last().map_or(0, |last| last.measured_ms)
@@ -240,7 +253,11 @@ impl Shard {
         if self.claims.iter().any(|claim| claim.decision() == Decision::None) {
             self.blocked_until_ms = measured_ms + POSTPONED_MS_MAX;
         }
-        self.ticks.push(Tick { at, measured_ms, may_be_blocked: measured_ms < self.blocked_until_ms });
+        self.ticks.push(Tick {
+            at,
+            measured_ms,
+            may_be_blocked: is_full || measured_ms < self.blocked_until_ms,
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use eraft_client::{Error, ErrorCode};
 use eraft_env::random::Draw;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
 use futures_util::TryStreamExt as _;
+use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{self, GUARDED, MUTEX, REGISTERS, compare, lease_id, lease_number, only, operation};
@@ -38,10 +39,11 @@ enum Activity {
     AttachAndRevoke,
     Lock,
     InterruptCoordinator,
+    InterruptHolder,
 }
 
 /// The weight of each activity. A run leaves out some of them.
-const ACTIVITIES: [(Activity, usize); 10] = [
+const ACTIVITIES: [(Activity, usize); 11] = [
     (Activity::Transact, 40),
     (Activity::Plain, 20),
     (Activity::GetItem, 10),
@@ -52,6 +54,7 @@ const ACTIVITIES: [(Activity, usize); 10] = [
     (Activity::AttachAndRevoke, 3),
     (Activity::Lock, 4),
     (Activity::InterruptCoordinator, 4),
+    (Activity::InterruptHolder, 2),
 ];
 const ACTIVITIES_SHARE: f64 = 0.8;
 
@@ -98,7 +101,12 @@ impl Caller {
             (Activity::Scan, _) => {
                 self.scan(if draw.chance(0.5) { LISTS } else { REGISTERS }, draw.chance(0.5)).await
             }
-            (Activity::Renew, Some(lease)) => self.renew(lease).await,
+            (Activity::Renew, Some(lease)) => {
+                // Concurrent renewals share an entry.
+                let others: Vec<_> = self
+                    .record(|record| (0..draw.below(4)).filter_map(|_| record.recent_lease(draw)).collect());
+                join_all(others.into_iter().chain([lease]).map(|lease| self.renew(lease))).await;
+            }
             (Activity::Revoke, Some(lease)) => self.revoke(lease).await,
             (Activity::AttachAndRevoke, Some(lease)) => {
                 // The revocation races with the second phase of the commit.
@@ -110,8 +118,12 @@ impl Caller {
             (Activity::Grant | Activity::Renew | Activity::Revoke | Activity::AttachAndRevoke, _) => {
                 self.grant(inputs::ttl(draw)).await;
             }
-            (Activity::Lock, _) => self.hold_lock(draw).await,
+            (Activity::Lock, _) => {
+                let ttl = inputs::ttl(draw).min(LOCK_WAIT);
+                self.hold_lock(ttl, ttl.mul_f64(draw.below(3) as f64 * 0.6), draw).await;
+            }
             (Activity::InterruptCoordinator, _) => self.interrupt_coordinator(draw),
+            (Activity::InterruptHolder, _) => self.interrupt_holder(draw),
         }
     }
 
@@ -273,9 +285,9 @@ impl Caller {
         }
     }
 
-    /// Takes the lock, and writes under its guard. The last write may come after the lock has expired.
-    async fn hold_lock(&self, draw: &mut Draw) {
-        let (ttl, begun) = (inputs::ttl(draw).min(LOCK_WAIT), self.now());
+    /// Takes the lock, and writes under its guard after `duration`. The last write may come after the lock has expired.
+    pub(super) async fn hold_lock(&self, ttl: Duration, duration: Duration, draw: &mut Draw) {
+        let begun = self.now();
         let mut create = only([pb::Operation { lease: LEASE_OF_LOCK, ..operation(Action::Put, MUTEX) }]);
         create.compares.push(compare(MUTEX, Expected::Exists(false)));
         let (call, mut create) = self.begin(create, true);
@@ -297,7 +309,9 @@ impl Caller {
         let mut guarded = only([operation(Action::Append, GUARDED)]);
         guarded.compares.push(compare(MUTEX, Expected::Created(token)));
 
-        sleep(ttl.mul_f64(draw.below(3) as f64 * 0.6)).await;
+        self.record(|record| record.held.insert(self.number, lease));
+        let _ = timeout(duration, lock.lost()).await;
+        self.check_holder(call, lease).unwrap_or_else(|failure| self.report(failure));
         if self.transact(guarded.clone(), None).await == Some(false)
             && timeout(Duration::from_millis(1), lock.lost()).await.is_err()
             && self.clock_gain(begun, self.now()).is_zero()

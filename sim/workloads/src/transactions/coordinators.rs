@@ -1,5 +1,5 @@
-//! Short-lived client processes that are killed or paused between two steps of a commit. The faults `client.crash` and
-//! `client.pause` do that too, but rarely at such a moment or for long enough.
+//! Short-lived client processes that are killed or paused between two steps of a commit, or while they hold a lock. The
+//! faults `client.crash` and `client.pause` do that too, but rarely at such a moment or for long enough.
 
 use std::time::Duration;
 
@@ -14,10 +14,12 @@ use super::Caller;
 use super::inputs::{key, only, operation};
 use crate::observer::transactions::Commit;
 use crate::scenario::places;
-use crate::world::{Phase, World};
+use crate::world::{Phase, World, lock};
 
 /// Their numbers as clients, which no client of the workload has. Each blocks some keys for seconds, so a run has only a few.
 pub(super) const NUMBERS: std::ops::Range<u64> = 80..83;
+const HOLDERS: std::ops::Range<u64> = 83..85;
+const HOLDER_TTL: Duration = Duration::from_millis(300);
 /// The range of a pause. Leaders abort a transaction after two seconds.
 const PAUSE_MS: (u64, u64) = (1_800, 3_500);
 const DEADLINE_MS: u64 = 5_000;
@@ -58,6 +60,49 @@ impl Caller {
         self.world.spawn(async move {
             if let Ok(call) = call.await {
                 interrupt(&world, number, machine.id(), call, draw).await;
+            }
+        });
+    }
+
+    /// Starts the holder of a lock, and delays the reply to a renewal. Soon afterwards, it gets no replies for a whole time to live.
+    pub(super) fn interrupt_holder(&self, draw: &mut Draw) {
+        let nth = self.record(|record| {
+            record.holders += 1;
+            record.holders - 1
+        });
+        let (number, mut own) = (HOLDERS.start + nth, self.world.draws.draw("holder", nth, 0));
+        if !HOLDERS.contains(&number) {
+            return;
+        }
+        let (world, shared, (running, mut ended)) =
+            (self.world.clone(), self.shared.clone(), oneshot::channel::<()>());
+        self.world.client_machine(number).spawn(async move {
+            let (busy, caller) = (shared.busy.clone(), Caller::new(world, shared, number, 1, DEADLINE_MS));
+            caller.hold_lock(HOLDER_TTL, 3 * HOLDER_TTL, &mut own).await;
+            caller.store.close().await;
+            drop((busy, running));
+            std::future::pending::<()>().await;
+        });
+        let (world, shared, party) = (self.world.clone(), self.shared.clone(), Party::Client(number));
+        let pauses = [HOLDER_TTL.mul_f64(draw.below(6) as f64 / 10.0), 2 * HOLDER_TTL];
+        self.world.spawn(async move {
+            let renewed = || {
+                let lease = lock(&shared.record).held.get(&number).copied()?;
+                world.watcher.applied(|applied| Some(applied.leases.get(&lease)?.renewed))
+            };
+            let mut first = None;
+            while first.is_none() || first == renewed() {
+                if ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) {
+                    return;
+                }
+                first = first.or_else(renewed);
+                sleep(POLL_EVERY).await;
+            }
+            for pause in pauses.into_iter().filter(|_| world.phases.now() == Phase::Safety) {
+                world.net.pause(party);
+                sleep(pause).await;
+                world.net.resume(party);
+                sleep(HOLDER_TTL / 20).await;
             }
         });
     }

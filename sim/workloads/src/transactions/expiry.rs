@@ -51,6 +51,22 @@ impl Caller {
             || self.may_have_passed(lease.ttl, lease.renewed, now)
     }
 
+    /// Checks the holder of a lock that has relied on its `lease` until now. An outage may happen to keep the lease alive, but a
+    /// holder cannot know that.
+    pub(super) fn check_holder(&self, call: usize, lease: u64) -> Result<(), Failure> {
+        let life = self.world.watcher.applied(|applied| applied.leases.get(&lease).copied());
+        match life.map(|life| (life.ttl_ms, self.now() - life.renewed)) {
+            Some((ttl_ms, since)) if since > Duration::from_millis(ttl_ms) + ROUNDING => {
+                let ms = since.as_millis();
+                let message = format!(
+                    "call {call} has relied on its lock of {ttl_ms} ms for {ms} ms after the last renewal"
+                );
+                Err((LEASE_NOT_EARLY, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn check_leases(&self, record: &Record, applied: &Applied) -> Result<(), Failure> {
         let ended = |id: u64| applied.leases.get(&id).and_then(|life| life.ended);
         for (id, lease) in &record.leases {

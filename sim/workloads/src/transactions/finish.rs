@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eraft_base::types::NodeId;
+use eraft_env::random::Draw;
 use eraft_proto::txn::{Action, compare::Expected};
 use madsim::time::{sleep, timeout};
 
@@ -14,13 +16,15 @@ use crate::observer::transactions::{Applied, LISTS, elements};
 use crate::scenario::oracles::{
     LEASE_EXPIRES, LEASE_NOT_EARLY, TXN_LOCKS_END, TXN_SERIALIZABLE, VERSION_RISES, WATCH_EVENTS,
 };
-use crate::world::{AGAIN, lock};
+use crate::world::{AGAIN, End, lock};
 
 /// The number of the last client, which no client of the workload has.
 const NUMBER: u64 = 98;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The number of watches that have to catch up.
 const WATCHES: usize = 4;
+/// The share of the runs that restart their cluster once it is idle.
+const RESTARTS_SHARE: f64 = 0.15;
 
 /// The part of a call that concerns lists, for the isolation checker.
 pub struct ListCall {
@@ -38,12 +42,12 @@ pub enum ListOp {
 
 impl Clients {
     /// Runs the checks of `client.transactions`. Returns the history of its lists; the position of a call is its number.
-    pub async fn check_transactions(&self) -> Vec<ListCall> {
-        let (world, shared) = (self.world.clone(), self.transactions.clone());
+    pub async fn check_transactions(&self, healthy: &[NodeId]) -> Vec<ListCall> {
+        let (world, shared, healthy) = (self.world.clone(), self.transactions.clone(), healthy.to_vec());
         let deadline_ms = world.plan.configuration.phases.acknowledge_ms;
         let finish = self.world.client_machine(NUMBER).spawn(async move {
             let caller = Caller::new(world, shared, NUMBER, 1, deadline_ms);
-            caller.finish(Duration::from_millis(deadline_ms)).await;
+            caller.finish(Duration::from_millis(deadline_ms), &healthy).await;
         });
         let _ = finish.await;
         let record = lock(&self.transactions.record);
@@ -52,10 +56,14 @@ impl Clients {
 }
 
 impl Caller {
-    async fn finish(&self, limit: Duration) {
+    async fn finish(&self, limit: Duration, healthy: &[NodeId]) {
         let busy =
             || (Arc::strong_count(&self.shared.busy) > 1).then(|| "a call has not returned".to_owned());
         self.expect("sim.no_lost_wakeup", 2 * limit, busy).await;
+        let mut draw = self.world.draws.draw("idle restart", 0, 0);
+        if draw.chance(RESTARTS_SHARE) {
+            self.restart_idle_cluster(healthy, &mut draw).await;
+        }
         let claims = || {
             let shard = self.world.watcher.applied(Applied::shard_with_claims)?;
             Some(format!("shard {shard} still has the locks or the decision of a transaction"))
@@ -93,6 +101,17 @@ impl Caller {
                 let behind = self.world.watcher.applied(|applied| position?.behind(applied));
                 self.report((WATCH_EVENTS, behind.unwrap_or_else(|| "a watch does not start".to_owned())));
             }
+        }
+    }
+
+    /// Restarts all nodes while a lease has yet to expire. No client writes afterwards, so they must find their work on their disks.
+    async fn restart_idle_cluster(&self, healthy: &[NodeId], draw: &mut Draw) {
+        self.grant(Duration::from_millis(TTL_MS_MAX / 2)).await;
+        sleep(Duration::from_millis(draw.below(TTL_MS_MAX / 3))).await;
+        let stopped: Vec<_> = healthy.iter().filter(|id| self.world.stop(**id, End::Process, None)).collect();
+        sleep(AGAIN).await;
+        for id in stopped {
+            self.world.start(*id);
         }
     }
 

@@ -68,7 +68,16 @@ impl Record {
         let lists_share = [0.0, 0.5, 1.0][draw.below(3) as usize];
         let compares = draw.below(4).saturating_sub(1);
         let branch = |draw: &mut Draw, least: u64| -> Vec<_> {
-            (0..draw.between(least, 4)).map(|_| self.random_operation(draw, lists_share)).collect()
+            let mut operations: Vec<_> =
+                (0..draw.between(least, 4)).map(|_| self.random_operation(draw, lists_share)).collect();
+            // Applications often give related keys the same time to live, so they expire at the same instant.
+            if draw.chance(0.25) {
+                let ttl_ms = ttl(draw).as_millis() as u64;
+                for it in operations.iter_mut().filter(|it| !is_list(&it.key)) {
+                    *it = pb::Operation { ttl_ms, ..operation(Action::Put, it.key.clone()) };
+                }
+            }
+            operations
         };
         pb::Transaction {
             compares: (0..compares).map(|_| self.random_compare(draw, lists_share)).collect(),

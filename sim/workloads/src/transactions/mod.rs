@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `inputs.rs` | keys and random transactions |
 //! | `calls.rs` | makes the calls and records them |
-//! | `coordinators.rs` | processes that are killed or paused during a commit |
+//! | `coordinators.rs` | processes that are killed or paused during a commit, or while they hold a lock |
 //! | `watches.rs` | runs prefix watches and checks their events |
 //! | `model.rs`, `expiry.rs` | check the recorded calls against the applied writes |
 //! | `finish.rs` | the end of a run |
@@ -61,8 +61,11 @@ struct Record {
     known: BTreeMap<Bytes, KeyState>,
     /// Recent positions of watches, from which any client may resume.
     positions: VecDeque<watches::Position>,
-    has_sized_rings: bool,
+    has_lowered_limits: bool,
+    /// The lease of the lock that each client has taken last.
+    held: BTreeMap<u64, u64>,
     coordinators: u64,
+    holders: u64,
 }
 
 /// A transaction with all its retries, or a single-key operation in the form of a transaction.
@@ -144,7 +147,7 @@ impl Clients {
             for _ in 0..WORKERS {
                 tokio::spawn(caller.clone().work());
             }
-            tokio::spawn(caller.clone().size_rings());
+            tokio::spawn(caller.clone().lower_limits());
             caller.keep_watching(start).await;
         }
     }
@@ -191,20 +194,23 @@ impl Caller {
         sizes.max().unwrap_or_default()
     }
 
-    async fn size_rings(self) {
-        let track = Kind::Track(pb::Track { events_max: self.events_max(), ..Default::default() });
+    /// Lowers the limits that a short run could not reach otherwise.
+    async fn lower_limits(self) {
+        let (events_max, expired_max) =
+            (self.events_max(), self.world.draws.draw("expiry budget", 0, 0).below(4).saturating_sub(1));
+        let track = Kind::Track(pb::Track { events_max, expired_max, ..Default::default() });
         let attempt = async || {
             for shard in self.store.shards().await? {
                 self.store.step(shard, track.clone(), self.store.deadline(Default::default())).await?;
             }
             Ok::<(), eraft_client::Error>(())
         };
-        while self.events_max() != 0
+        while events_max + expired_max != 0
             && self.world.phases.now() == Phase::Safety
-            && !self.record(|record| record.has_sized_rings)
+            && !self.record(|record| record.has_lowered_limits)
         {
             match attempt().await {
-                Ok(()) => self.record(|record| record.has_sized_rings = true),
+                Ok(()) => self.record(|record| record.has_lowered_limits = true),
                 Err(_) => sleep(AGAIN).await,
             }
         }

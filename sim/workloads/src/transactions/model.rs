@@ -129,6 +129,13 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
         }
     }
     for (key, changes) in &applied.keys {
+        if let Some(Change { written, .. }) = changes.iter().find(|change| change.was_locked) {
+            let key = key.escape_ascii();
+            let message = format!(
+                "{key} got the state {written:?} between the prepare and the decision of another transaction"
+            );
+            return Err((TXN_SERIALIZABLE, message));
+        }
         let mut writers = BTreeSet::new();
         for (number, change) in changes.iter().enumerate().skip(1).filter(|(_, it)| it.cause == Cause::Write)
         {
