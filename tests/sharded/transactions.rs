@@ -107,6 +107,21 @@ fn store_coordinates_in_one_group() {
 }
 
 #[test]
+fn versions_stay_off_until_a_request_needs_them() {
+    let (runtime, nodes) = unsharded(KvMachine::default(), 1);
+    runtime.block_on(async {
+        let store = patient(nodes[0]).await;
+        store.put("key", "1").await.unwrap();
+        assert!(store.compare_and_set("key", "1", "2").await.unwrap());
+        assert_eq!(store.scan_keys("").try_collect::<Vec<_>>().await.unwrap(), ["key"]);
+        assert!(store.get("key").await.unwrap().is_some());
+        assert_eq!(status_at(nodes[0]).await.unwrap().txn, None);
+        assert!(store.get_item("key").await.unwrap().is_some_and(|item| item.version > 0));
+        assert!(status_at(nodes[0]).await.unwrap().txn.is_some());
+    });
+}
+
+#[test]
 fn concurrent_renewals_share_log_entries_and_get_their_own_results() {
     let (runtime, nodes) = unsharded(KvMachine::default(), 1);
     runtime.block_on(async {

@@ -63,3 +63,22 @@ impl Counter {
 fn end(problem: Problem) -> Frame<Bytes> {
     trailers(&problem.into()).expect("the message is plain text")
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+
+    use super::*;
+    use eraft_env::timers::Clock;
+
+    #[tokio::test]
+    async fn dropped_results_of_a_transaction_are_an_unknown_outcome() {
+        let (unsent, close) = (Unsent::new(Clock::default()), Arc::default());
+        let _unread = unsent.count(vec![0; 1 << 28].into(), &close);
+        let status = |is_transaction| {
+            let counter = Counter { unsent: unsent.clone(), close: close.clone(), is_transaction };
+            counter.http(vec![0u8; COUNTED_BYTES_MIN].into_response()).status()
+        };
+        assert_eq!([false, true].map(status), [StatusCode::TOO_MANY_REQUESTS, StatusCode::GATEWAY_TIMEOUT]);
+    }
+}
