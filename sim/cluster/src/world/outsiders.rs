@@ -23,7 +23,7 @@ use prost::Message as _;
 
 use super::World;
 use crate::net::SimNet;
-use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_HANDOVER};
+use crate::scenario::oracles::{FENCING_FOREIGN, FENCING_HANDOVER, FENCING_SUPERSEDED};
 use crate::scenario::places::{self, Place};
 
 /// Why a node is outside the cluster's history.
@@ -59,7 +59,25 @@ impl Hook for OutsiderNet {
     }
 
     fn outbound(&self, route: Route, frames: Frames) -> Frames {
-        self.net.outbound(route, frames)
+        // Other old members cannot know that they are outsiders until they are fenced.
+        let is_rival = |id| {
+            self.world.upgrade().is_some_and(|world| world.is_survivor(id) && world.superseded(id).is_some())
+        };
+        let (world, from) = match (route.from, route.channel) {
+            (Party::Node(from), Channel::Client) if is_rival(from) => (self.world.clone(), from),
+            _ => return self.net.outbound(route, frames),
+        };
+        let check = move |frame: &Result<Bytes, String>| {
+            let operation = frame.as_ref().ok().and_then(operation_on_shard);
+            if let (Some(request::Operation::Step(_)), Some(world)) = (operation, world.upgrade()) {
+                let message = format!(
+                    "{} was recovered beside its group, and ends the cluster's transactions or leases",
+                    places::name(from)
+                );
+                world.check(FENCING_SUPERSEDED, Some(message));
+            }
+        };
+        self.net.outbound(route, frames.inspect(check).boxed())
     }
 
     fn inbound(&self, route: Route, frames: Frames) -> Frames {
@@ -91,14 +109,18 @@ impl Hook for OutsiderNet {
     }
 }
 
-/// Whether `frame` is a request that a node forwards for a client, and no part of the node's own work.
+/// Whether `frame` is a request that a node's gateway sends, for a client or to end a transaction or a lease.
 fn is_for_keys(frame: &Bytes) -> bool {
-    use request::Operation::{Changes, Execute, Get, Scan};
-    let request =
-        Joiner::default().join(frame.clone()).ok().flatten().and_then(|bytes| Request::decode(bytes).ok());
-    request.is_some_and(|it| {
-        it.shard.is_some() && matches!(it.operation, Some(Get(_) | Scan(_) | Execute(_) | Changes(_)))
-    })
+    use request::Operation::{Changes, Execute, Get, Lookup, Poll, Scan, Step};
+    matches!(
+        operation_on_shard(frame),
+        Some(Get(_) | Scan(_) | Execute(_) | Changes(_) | Lookup(_) | Poll(_) | Step(_))
+    )
+}
+
+fn operation_on_shard(frame: &Bytes) -> Option<request::Operation> {
+    let request = Request::decode(Joiner::default().join(frame.clone()).ok()??).ok()?;
+    request.shard.and(request.operation)
 }
 
 /// Checks that an outsider has no effect on the cluster.

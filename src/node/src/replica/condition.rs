@@ -35,6 +35,8 @@ pub(super) struct Condition {
     concern: Mutex<String>,
     /// Whether the replica may still be replaying old shard configs after a loss of data.
     pub is_replaying: AtomicBool,
+    /// Whether the controllers have recorded this group's identity, if this node has asked them.
+    pub is_registered: Mutex<Option<bool>>,
     pub txn_monitor: OnceLock<Arc<dyn TxnMonitor>>,
     /// The probes for the round-trip times, which are piggybacked on the same batches.
     pub round_trips: RoundTrips,

@@ -33,8 +33,8 @@ mod whereabouts;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use tokio::sync::futures::Notified;
@@ -473,6 +473,18 @@ impl<M: StateMachine> Handle<M> {
     /// node's status.
     pub(crate) fn set_concern(&self, concern: String) {
         self.context.condition.set_concern(concern);
+    }
+
+    pub(crate) fn set_registered(&self, is_registered: bool) {
+        *self.context.condition.is_registered.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(is_registered);
+    }
+
+    /// Whether this shard group may be a copy that was force-recovered beside the group that the controllers have recorded.
+    pub(crate) fn may_be_a_copy(&self) -> bool {
+        let is_registered =
+            *self.context.condition.is_registered.lock().unwrap_or_else(PoisonError::into_inner);
+        !is_registered.unwrap_or_else(|| self.identities().of_group().epoch == 0)
     }
 
     pub(crate) fn set_txn_monitor(&self, monitor: Arc<dyn TxnMonitor>) {

@@ -147,12 +147,15 @@ impl<M: Served> Worker<M> {
         if can_expire || state.hold != 0 || !pending.claims.is_empty() {
             self.monitor.mark(shard);
         }
-        if can_expire
+        // A copy gets no renewals and no decisions, so it would delete the keys of live leases and abort commits in other groups.
+        let may_work = shard.is_none() || !self.handle.may_be_a_copy();
+        if may_work
+            && can_expire
             && stamp(&self.handle, &self.clock).is_ok_and(|stamp| needs_tick(&state, stamp, data_epoch))
         {
             tasks.want((shard, Task::Tick), now, Duration::ZERO, || self.expire(shard, data_epoch));
         }
-        if state.hold != 0 {
+        if may_work && state.hold != 0 {
             let end = Kind::Hold(pb::Hold { id: state.hold, ends: true });
             let step = || self.store.step(shard, end, now.after(HOLD_PATIENCE));
             tasks.want((shard, Task::EndHold(state.hold)), now, HOLD_PATIENCE, step);
@@ -163,12 +166,12 @@ impl<M: Served> Worker<M> {
             events: state.next_event.unwrap_or_default().number - state.first_event,
             ..pb::Status::default()
         };
+        let patience = if may_work { LOCK_PATIENCE } else { Duration::MAX };
         for claim in pending.claims {
             let (pb::TransactionId { high, low }, is_decided) =
                 (claim.id.unwrap_or_default(), claim.decision != 0);
-            let age = tasks.want((shard, Task::Recover(high, low)), now, LOCK_PATIENCE, || {
-                self.store.recover(shard, claim)
-            });
+            let age = tasks
+                .want((shard, Task::Recover(high, low)), now, patience, || self.store.recover(shard, claim));
             if !is_decided {
                 status.prepared += 1;
                 status.oldest_prepared_ms = status.oldest_prepared_ms.max(age.as_millis() as u64);

@@ -38,6 +38,7 @@ impl Worker {
         if checked.is_ok() && (own.cluster.is_some() || registration.current().is_some()) {
             self.join_cluster(own, controllers).await;
         }
+        self.handle.set_registered(checked.is_ok());
         let conflict = checked.err().map(|recorded| explain(self.group, group, recorded));
         let concerns: Concerns = conflict.iter().map(|words| (Topic::Identity, words.clone())).collect();
         self.tell(|topic| *topic == Topic::Identity, concerns);
