@@ -55,6 +55,7 @@ impl World {
     pub(crate) fn set_mistake(&self, id: NodeId, mistake: Option<Mistake>) {
         if let Some(node) = lock(&self.nodes).get_mut(&id) {
             node.mistake = mistake;
+            node.has_missed_its_disk |= mistake == Some(Mistake::NoMount);
         }
     }
 
@@ -64,6 +65,11 @@ impl World {
             self.mistake_of(id),
             Some(Mistake::NoMount | Mistake::OtherGroup | Mistake::OtherCluster { .. })
         )
+    }
+
+    /// Whether `id` has ever started without its disk.
+    pub fn has_missed_its_disk(&self, id: NodeId) -> bool {
+        lock(&self.nodes).get(&id).is_some_and(|node| node.has_missed_its_disk)
     }
 
     /// Restarts the running members among `hit` with `mistake`. Returns the nodes that were restarted.

@@ -55,6 +55,7 @@ pub(crate) struct NodeState {
     pub owner: Option<String>,
     /// Whether the node stays as it is to the end of the run.
     is_retired: bool,
+    pub has_missed_its_disk: bool,
     /// The counters of its disk when it was started.
     met_at_start: DiskCounters,
     /// Access to its replica without the network, for scripts and operators.
@@ -167,6 +168,7 @@ impl World {
             is_up: true,
             owner: None,
             is_retired: false,
+            has_missed_its_disk: false,
             met_at_start: DiskCounters::default(),
             reach: Reach::Not,
             clock,

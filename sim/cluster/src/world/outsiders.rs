@@ -111,11 +111,8 @@ impl Hook for OutsiderNet {
 
 /// Whether `frame` is a request that a node's gateway sends, for a client or to end a transaction or a lease.
 fn is_for_keys(frame: &Bytes) -> bool {
-    use request::Operation::{Changes, Execute, Get, Lookup, Poll, Scan, Step};
-    matches!(
-        operation_on_shard(frame),
-        Some(Get(_) | Scan(_) | Execute(_) | Changes(_) | Lookup(_) | Poll(_) | Step(_))
-    )
+    use request::Operation::{Arrived, Pull, Query, Report};
+    operation_on_shard(frame).is_some_and(|it| !matches!(it, Query(_) | Report(_) | Pull(_) | Arrived(_)))
 }
 
 fn operation_on_shard(frame: &Bytes) -> Option<request::Operation> {
