@@ -80,7 +80,7 @@ pub(super) fn own_prefixes(view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
 }
 
 /// The prefix of all data of `shard` at the group.
-#[cfg(any(test, feature = "mutants"))]
+#[cfg(any(test, feature = "mutants", feature = "testing"))]
 pub(super) fn shard_prefix(shard: ShardId) -> Vec<u8> {
     [DATA_PREFIX, &shard_bytes(shard)[..]].concat()
 }
