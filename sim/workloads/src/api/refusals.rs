@@ -86,9 +86,11 @@ impl ApiClient {
         failure: &Failure,
     ) -> Result<(), String> {
         use ErrorCode::{KeyTooLarge, QuotaExceeded, ReplyTooLarge, ValueTooLarge};
-        // Another cluster may have been at every address that the call has tried.
+        // Another cluster or group may have been at every address that the call has tried.
         let is_foreign = matches!(failure, Failure::Refused { code: ErrorCode::WrongCluster, .. });
-        if !is_foreign || !self.world.plans(FaultKind::OpsOtherCluster) {
+        let has_strangers =
+            self.world.plans(FaultKind::OpsOtherCluster) || self.world.plans(FaultKind::OpsOtherGroup);
+        if !is_foreign || !has_strangers {
             self.check(API_REFUSAL, what, self.calls(|calls| call.check(failure, self.limits, calls)));
         }
         match failure {
