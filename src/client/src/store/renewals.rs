@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::{Error, Store};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
-use eraft_machine::txn::EXPIRED_MAX;
+use eraft_machine::txn::STEP_LEASES_MAX;
 use eraft_proto::txn::{self as pb, step::Kind};
 
 /// The longest wait for a turn.
@@ -57,7 +57,7 @@ impl Store {
         drop(renewed);
         let others: Vec<_> = renewals.queue(shard, |queue| {
             let all = std::iter::from_fn(|| queue.waiting.pop_front());
-            all.filter(|(_, reply)| !reply.is_closed()).take(EXPIRED_MAX - 1).collect()
+            all.filter(|(_, reply)| !reply.is_closed()).take(STEP_LEASES_MAX - 1).collect()
         });
         let leases = others.iter().map(|(other, _)| *other).chain([lease]).collect();
         let live = self.step(shard, Kind::Renew(pb::Leases { leases }), deadline).await?.leases;

@@ -21,8 +21,7 @@ use std::ops::Range;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::table::{damaged, load_table};
-use crate::txn::load;
+use super::table::{damaged, load, load_table};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::types::{ConfigNum, Index, ShardId};
 use eraft_proto::kv::mutation::Operation;

@@ -30,7 +30,7 @@ pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, acknowledge, look_up, remember};
 #[doc(hidden)]
 pub use table::{OWN_PREFIXES, SESSION_PREFIX, count_open, load_table, table_of};
-pub(crate) use table::{Sessions, damaged};
+pub(crate) use table::{Sessions, decode_record, load};
 
 /// The upper bound for `session_window`. It is small because every mutation rewrites the whole session
 /// record.

@@ -27,7 +27,9 @@
 //! [`CLOSED_KEPT_MS`] and [`CLOSED_KEPT_ENTRIES`]. During that time, a delayed duplicate of its `OpenSession`
 //! followed by a duplicate mutation finds the session closed and executes nothing.
 
-use prost::Message as _;
+use std::borrow::Cow;
+
+use prost::Message;
 
 use super::SessionLimits;
 use super::idempotency::{self, Keyed};
@@ -322,6 +324,17 @@ fn decode_session(key: &[u8], record: &[u8]) -> Result<Session, ViewError> {
         return Err(damaged(key, "the session is closed but still caches a reply"));
     }
     Ok(session)
+}
+
+pub(crate) fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
+    decode_record(key, view.peek(key)?)
+}
+
+pub(crate) fn decode_record<M: Message + Default>(
+    key: &[u8],
+    record: Option<Cow<'_, [u8]>>,
+) -> Result<Option<M>, ViewError> {
+    record.map(|bytes| M::decode(&*bytes).map_err(|error| damaged(key, &error.to_string()))).transpose()
 }
 
 pub(crate) fn damaged(key: &[u8], reason: &str) -> ViewError {

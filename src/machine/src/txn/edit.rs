@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use crate::kv::{KvLimits, USER_PREFIX, change_hash};
-use crate::session::damaged;
+use crate::session::{decode_record, load};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_proto::txn::{self as pb, KeyRecord};
@@ -40,14 +40,6 @@ pub(crate) struct Edit<'a> {
     pub(super) pending: pb::Pending,
     pub(super) is_pending_changed: bool,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-}
-
-pub(crate) fn load<M: Message + Default>(view: &dyn View, key: &[u8]) -> Result<Option<M>, ViewError> {
-    decode(key, view.peek(key)?)
-}
-
-fn decode<M: Message + Default>(key: &[u8], record: Option<Cow<'_, [u8]>>) -> Result<Option<M>, ViewError> {
-    record.map(|bytes| M::decode(&*bytes).map_err(|error| damaged(key, &error.to_string()))).transpose()
 }
 
 /// Reads the state of the shard in `view`, if it has one.
@@ -118,7 +110,7 @@ impl<'a> Edit<'a> {
     }
 
     pub(super) fn load<M: Message + Default>(&self, key: &[u8]) -> Result<Option<M>, ViewError> {
-        decode(key, self.peek(key)?)
+        decode_record(key, self.peek(key)?)
     }
 
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {

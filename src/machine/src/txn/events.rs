@@ -7,8 +7,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::edit::{Edit, load};
+use super::edit::Edit;
 use super::{EVENT_BYTES_MAX, EVENTS_MAX};
+use crate::session::load;
 use crate::view::{PageLimit, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_proto::txn as pb;

@@ -37,7 +37,7 @@ use eraft_proto::kv::RefusedReason;
 use eraft_proto::txn::{self as pb, Action, step::Kind};
 
 pub use clock::needs_tick;
-pub(crate) use edit::{Context, Edit, load};
+pub(crate) use edit::{Context, Edit};
 pub use edit::{STATE_KEY, load_pending, load_state};
 pub use events::{covers, events_after};
 pub use read::{Expiring, activity, describe, unlocked};
@@ -69,8 +69,11 @@ pub const EVENT_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of transactions that are prepared at a shard. Further ones wait.
 pub const PREPARED_MAX: usize = 256;
 
-/// The maximum number of keys and leases that one entry renews, expires or releases.
-pub const EXPIRED_MAX: usize = 256;
+/// The maximum number of leases that one step names.
+pub const STEP_LEASES_MAX: usize = 256;
+
+/// The maximum number of keys and leases that one entry expires or releases. Other requests wait while it is applied.
+const EXPIRED_MAX: usize = 64;
 
 /// The maximum size of an idempotency key.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
@@ -166,7 +169,9 @@ pub fn check_step(step: &pb::Step) -> Result<(), Invalid> {
         {
             Err(Invalid::Malformed)
         }
-        Kind::Renew(list) | Kind::Release(list) | Kind::Remove(list) if list.leases.len() > EXPIRED_MAX => {
+        Kind::Renew(list) | Kind::Release(list) | Kind::Remove(list)
+            if list.leases.len() > STEP_LEASES_MAX =>
+        {
             Err(Invalid::Malformed)
         }
         Kind::Decide(decide) if decide.encoded_len() > 2 * RESULT_BYTES_MAX => Err(Invalid::Malformed),

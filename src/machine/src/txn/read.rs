@@ -3,9 +3,10 @@
 use prost::Message as _;
 
 use super::commit::prepared_key;
-use super::edit::{item, load, load_pending, load_state, record_key, record_or_first};
+use super::edit::{item, load_pending, load_state, record_key, record_or_first};
 use super::written_keys;
 use crate::kv::{KvAnswer, KvQuery, change_hash};
+use crate::session::load;
 use crate::view::{View, ViewError};
 use eraft_proto::txn::{self as pb, Form};
 

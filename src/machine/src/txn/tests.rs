@@ -271,9 +271,9 @@ fn lease_deletes_only_its_own_keys_and_waits_for_attachments() {
 fn tick_expires_a_bounded_number_of_leases() {
     let mut shard = Shard::default();
     shard.tick(0);
-    (1..=300).for_each(|lease| drop(shard.step(Kind::Grant(pb::Grant { lease, ttl_ms: 5 }))));
+    (1..=100).for_each(|lease| drop(shard.step(Kind::Grant(pb::Grant { lease, ttl_ms: 5 }))));
     assert!(shard.tick(10).has_more);
-    assert_eq!(shard.state().leases, 300 - EXPIRED_MAX as u64);
+    assert_eq!(shard.state().leases, 100 - EXPIRED_MAX as u64);
     assert!(!shard.tick(0).has_more && shard.count("tl") == 0);
 }
 
