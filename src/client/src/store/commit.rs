@@ -130,18 +130,17 @@ impl Store {
         Ok(parts)
     }
 
-    /// Applies the primary's `decision` at the `others`. Returns whether the primary has a commit that it may forget now.
+    /// Applies the primary's `decision` at the `others`.
     async fn resolve(
         &self,
         id: pb::TransactionId,
         decision: Decision,
         others: impl Iterator<Item = Option<ShardId>>,
-    ) -> Result<bool, Error> {
+    ) -> Result<(), Error> {
         let deadline = self.deadline(CallOptions::default());
         let resolved =
             join_all(others.map(|shard| self.step(shard, Kind::Resolve(decide(id, decision)), deadline)));
-        resolved.await.into_iter().try_for_each(|result| result.map(drop))?;
-        Ok(decision != Decision::Abort)
+        resolved.await.into_iter().try_for_each(|result| result.map(drop))
     }
 
     /// Makes the primaries forget the selected commits, unless a prepare has already taken them along.
@@ -159,11 +158,10 @@ impl Store {
         let decision =
             self.step(primary, Kind::Decide(decide(id, Decision::Abort)), deadline).await?.decision();
         if shard != primary {
-            self.step(shard, Kind::Resolve(decide(id, decision)), deadline).await?;
-        } else if self
-            .resolve(id, decision, claim.others.into_iter().map(|other| Some(ShardId(other))))
-            .await?
-        {
+            return self.step(shard, Kind::Resolve(decide(id, decision)), deadline).await.map(drop);
+        }
+        self.resolve(id, decision, claim.others.into_iter().map(|other| Some(ShardId(other)))).await?;
+        if decision != Decision::Abort {
             self.step(primary, Kind::Forget(id), self.deadline(CallOptions::default())).await?;
         }
         Ok(())
@@ -202,7 +200,8 @@ impl Coordinator {
                             .decision()
                     }
                 };
-                if store.resolve(id, decision, others()).await? {
+                store.resolve(id, decision, others()).await?;
+                if decision != Decision::Abort {
                     store.0.resolved.lock().push((primary, id));
                 }
                 Ok::<(), Error>(())
