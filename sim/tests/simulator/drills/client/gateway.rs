@@ -7,8 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft::client::{Client, ErrorCode};
 use eraft::env::caller::{Caller, Party};
+use eraft::proto::api::WatchPrefixRequest;
+use eraft::proto::api::coordination_server::Coordination as _;
 use eraft::proto::kv::RefusedReason::{RefusedForbidden, RefusedFull};
 use eraft::service::RateLimiter;
+use eraft::service::gateway::grpc::KeyValueService;
 use eraft::service::gateway::{
     Admitted, Change, Class, ETag, Gateway, GatewayOptions, Problem, Tags, WAIT_MAX, Waited, Write,
 };
@@ -46,6 +49,13 @@ pub(super) async fn enforces_limits(drill: Drill) -> Checked {
     drop((first, second));
     let watch = admit()?.watch(KEY);
     same("a watch above the limit", problem(admit()?.watch(KEY)), overloaded)?;
+    let service = KeyValueService::new(gateway.clone());
+    let prefix_watch = service.watch_prefix(tonic::Request::new(WatchPrefixRequest::default())).await;
+    same(
+        "a prefix watch above the limit",
+        prefix_watch.err().map(|it| it.code()),
+        Some(Code::ResourceExhausted),
+    )?;
     same("the first watch", problem(watch), None)?;
 
     let tag = ETag::of(&KEY);

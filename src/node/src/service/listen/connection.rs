@@ -93,7 +93,7 @@ async fn http2(
     stream.offers_vectored_writes = false;
     let executor = Executor::default();
     let service = service_fn(|request| {
-        executor.classify_next(grpc::is_short_call(&request));
+        executor.classify_next(grpc::is_cheap_call(&request));
         server.call(request, &connection).map(Ok::<_, Infallible>)
     });
     let mut http = pin!(

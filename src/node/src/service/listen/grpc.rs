@@ -28,7 +28,7 @@ pub(super) fn typed_method(request: &Request<Incoming>) -> Option<&str> {
 
 /// Whether `request` is a call of the typed API that uses little CPU time for each response. One write wakes all watches of its
 /// prefix, so they gain the most from sharing a task.
-pub(super) fn is_short_call(request: &Request<Incoming>) -> bool {
+pub(super) fn is_cheap_call(request: &Request<Incoming>) -> bool {
     matches!(
         typed_method(request),
         Some(
