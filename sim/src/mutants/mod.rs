@@ -40,7 +40,7 @@ const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
 /// Mutants of these groups are tested with the swarm of transactions.
 const OF_TRANSACTIONS: [&str; 3] = ["lease", "watch", "version"];
 /// Mutants that need a specific situation, each with the name of a swarm scenario that creates it often.
-const SITUATIONS: [(&str, &str); 24] = [
+const SITUATIONS: [(&str, &str); 26] = [
     ("election.timer_not_randomised", "lockstep"),
     ("election.no_leader_stickiness", "bad_link"),
     ("failover.reset_is_evidence", "bad_link"),
@@ -67,6 +67,8 @@ const SITUATIONS: [(&str, &str); 24] = [
     ("compare.leader_is_right", "../scripted/bits_turn_unnoticed"),
     ("compare.different_stays", "../scripted/bits_turn_unnoticed"),
     ("founding.stranger_kept", "../scripted/a_disk_is_not_mounted"),
+    ("founding.snapshot_awaited", "../scripted/disk_is_replaced_during_a_snapshot"),
+    ("fencing.copy_ends_leases", "../scripted/leases_of_a_recovered_copy"),
 ];
 /// The distance between the first seeds of two ranges, so large that ranges never overlap.
 const RANGE_DISTANCE: u64 = 1_000_000;

@@ -71,7 +71,7 @@ impl Hook for OutsiderNet {
             let operation = frame.as_ref().ok().and_then(operation_on_shard);
             if let (Some(request::Operation::Step(_)), Some(world)) = (operation, world.upgrade()) {
                 let message = format!(
-                    "{} was recovered beside its group, and ends the cluster's transactions or leases",
+                    "{} is a second force-recovered copy of its group, but ends the cluster's transactions or leases",
                     places::name(from)
                 );
                 world.check(FENCING_SUPERSEDED, Some(message));

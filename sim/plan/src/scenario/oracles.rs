@@ -254,7 +254,8 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: FENCING_SUPERSEDED,
-        about: "after a forced recovery, old members that reach the survivor or the controllers stop serving, durably",
+        about: "after a forced recovery, old members that reach the survivor or the controllers stop serving, durably; a second \
+                recovered copy ends no leases or transactions",
         source: "this project's recovery epochs",
     },
     Oracle {

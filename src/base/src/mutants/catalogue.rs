@@ -147,6 +147,9 @@ catalogue! {
          that directory can replace the real one much later.",
         seen in "this project: a member that had once started with its disk unmounted was replaced at its \
          next restart";
+    FoundingSnapshotAwaited = "founding"."snapshot_awaited", caught by "sim.liveness" at [Simulation],
+        "A leader waits for a member to confirm a snapshot, although the member has restarted with an empty disk.",
+        seen in "this project: the replaced disk was admitted only after a minute";
     FoundingOwnListOnly = "founding"."own_list_only", caught by "sim.liveness" at [Unit, Simulation],
         "A node connects to a peer only at its locally configured address, and never at the address in the \
          group's membership.",
@@ -481,6 +484,9 @@ catalogue! {
     FencingOwnerUnchecked = "fencing"."owner_unchecked", caught by "fencing.handover" at [Simulation],
         "A group pulls shards although the controllers have recorded a later epoch for it.",
         seen in "this project: old members took the shards that moved to their recovered group";
+    FencingCopyEndsLeases = "fencing"."copy_ends_leases", caught by "fencing.superseded" at [Simulation],
+        "A force-recovered copy of a group ends leases and transactions although the controllers have not recorded it.",
+        seen in "this project: the copy deleted the keys of live leases in other groups";
     FencingRequestUnchecked = "fencing"."request_unchecked", caught by "shard.no_loss" at [Simulation],
         "Old members answer a pull that was meant for the recovered group, and return stale data.",
         seen in "no public report known";

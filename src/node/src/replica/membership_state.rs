@@ -453,6 +453,14 @@ impl MembershipState {
         self.strangers.present(mutate!(self.mutants, now, FoundingStrangerKept => Moment::default()))
     }
 
+    /// The members at whose recorded address another data directory is in use `now`, so that their process has ended.
+    pub fn displaced(&self, membership: &Membership, now: Moment) -> impl Iterator<Item = NodeId> {
+        self.strangers(now).into_iter().filter_map(|(node, stranger)| {
+            let record = membership.records.get(&node)?;
+            (record.address == stranger.address && record.store != stranger.store).then_some(node)
+        })
+    }
+
     /// Resolves when a discovery request arrives from a node that this node has not reached yet.
     pub async fn stirred(&self) {
         self.stirred.notified().await;

@@ -101,6 +101,17 @@ fn replaced_member_keeps_its_recorded_address_despite_the_leaders_list() {
     assert_eq!(recorded.expect("the directory is replaced").0[&NodeId(1)], record(21, &address));
 }
 
+#[test]
+fn member_is_displaced_only_by_another_directory_at_its_address() {
+    let (leader, now) = (second_of(&[1, 2], &[]), Moment::default());
+    let record = MemberRecord { store: StoreId(11), address: "a:1".to_owned() };
+    let members = Membership::founded([(NodeId(1), record)].into());
+    for (store, address, count) in [(21, "a:1", 1), (21, "b:1", 0), (11, "a:1", 0)] {
+        leader.strangers.note(NodeId(1), Stranger { store: StoreId(store), address: address.into() }, now);
+        assert_eq!(leader.displaced(&members, now).count(), count, "store {store} at {address}");
+    }
+}
+
 /// A node that is told so stands for no election any more, and asks its operator to delete its data.
 #[test]
 fn a_member_of_another_group_is_not_told_that_it_was_removed() {

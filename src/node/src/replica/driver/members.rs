@@ -14,6 +14,7 @@ use super::peers::Peers;
 use super::snapshot_sender::SnapshotSender;
 use crate::replica::members::{Change, ChangeError, Plan, plan, without_disk};
 use crate::replica::membership_state::MembershipState;
+use eraft_base::mutants::mutate;
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::timers::Moment;
 use eraft_raft::{Body, Flow, Input, Message, Raft, Refusal, RequestId, Role};
@@ -162,6 +163,10 @@ impl Members {
     ) -> Option<Input> {
         if !raft.is_leader() {
             return None;
+        }
+        // A snapshot stream would wait a minute for the confirmation, and the member is not replaceable until then.
+        for node in self.state.displaced(raft.membership(), context.now()) {
+            mutate!(context.mutants, snapshots.peer_reconnected(node), FoundingSnapshotAwaited => ());
         }
         let is_replaceable = |node| self.is_replaceable(node, snapshots, context);
         let (records, replaced) = self.state.to_record(raft.membership(), context.now(), is_replaceable)?;

@@ -10,6 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use super::{Monitor, stamp};
 use crate::replica::{Decision, Handle};
 use crate::service::Served;
+use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_client::Store;
 use eraft_env::timers::{Clock, Moment};
@@ -69,24 +70,22 @@ struct Tasks<'a> {
 }
 
 impl<'a> Tasks<'a> {
-    /// Starts a task that has been necessary for `patience`, unless it is running. Returns for how long it has been necessary.
-    fn want<F: Future + Send + 'a>(
-        &mut self,
-        id: TaskId,
-        now: Moment,
-        patience: Duration,
-        run: impl FnOnce() -> F,
-    ) -> Duration {
+    /// Records that a task is necessary `now`, and returns for how long it has been.
+    fn age(&mut self, id: TaskId, now: Moment) -> Duration {
         let since = self.since[0].get(&id).copied().unwrap_or(now);
         self.since[1].insert(id, since);
-        if now.since(since) >= patience && self.started.insert(id) {
+        now.since(since)
+    }
+
+    /// Starts a task, unless it is running.
+    fn start<F: Future + Send + 'a>(&mut self, id: TaskId, run: impl FnOnce() -> F) {
+        if self.started.insert(id) {
             let task = run();
             self.running.push(Box::pin(async move {
                 task.await;
                 id
             }));
         }
-        now.since(since)
     }
 }
 
@@ -148,17 +147,18 @@ impl<M: Served> Worker<M> {
             self.monitor.mark(shard);
         }
         // A copy gets no renewals and no decisions, so it would delete the keys of live leases and abort commits in other groups.
-        let may_work = shard.is_none() || !self.handle.may_be_a_copy();
+        let may_work = mutate!(self.handle.mutants(), shard.is_none() || !self.handle.may_be_a_copy(),
+            FencingCopyEndsLeases => true);
         if may_work
             && can_expire
             && stamp(&self.handle, &self.clock).is_ok_and(|stamp| needs_tick(&state, stamp, data_epoch))
         {
-            tasks.want((shard, Task::Tick), now, Duration::ZERO, || self.expire(shard, data_epoch));
+            tasks.start((shard, Task::Tick), || self.expire(shard, data_epoch));
         }
-        if may_work && state.hold != 0 {
+        let end_hold = (shard, Task::EndHold(state.hold));
+        if may_work && state.hold != 0 && tasks.age(end_hold, now) >= HOLD_PATIENCE {
             let end = Kind::Hold(pb::Hold { id: state.hold, ends: true });
-            let step = || self.store.step(shard, end, now.after(HOLD_PATIENCE));
-            tasks.want((shard, Task::EndHold(state.hold)), now, HOLD_PATIENCE, step);
+            tasks.start(end_hold, || self.store.step(shard, end, now.after(HOLD_PATIENCE)));
         }
         let mut status = pb::Status {
             leases: state.leases,
@@ -166,12 +166,14 @@ impl<M: Served> Worker<M> {
             events: state.next_event.unwrap_or_default().number - state.first_event,
             ..pb::Status::default()
         };
-        let patience = if may_work { LOCK_PATIENCE } else { Duration::MAX };
         for claim in pending.claims {
             let (pb::TransactionId { high, low }, is_decided) =
                 (claim.id.unwrap_or_default(), claim.decision != 0);
-            let age = tasks
-                .want((shard, Task::Recover(high, low)), now, patience, || self.store.recover(shard, claim));
+            let id = (shard, Task::Recover(high, low));
+            let age = tasks.age(id, now);
+            if may_work && age >= LOCK_PATIENCE {
+                tasks.start(id, || self.store.recover(shard, claim));
+            }
             if !is_decided {
                 status.prepared += 1;
                 status.oldest_prepared_ms = status.oldest_prepared_ms.max(age.as_millis() as u64);
