@@ -266,8 +266,8 @@ async fn no_leak(run: &Run, healthy: &[NodeId]) {
     // A node that has left its group keeps its data, so it is not checked.
     let is_member =
         |node: &NodeId| world.watcher.voters(Place::of(*node)).is_none_or(|voters| voters.contains(node));
-    // Neither is one that has started without its disk, because the group may have retired that disk in the meantime.
-    let has_own_disk = |node: &NodeId| !world.has_missed_its_disk(*node);
+    // Neither is one whose disk was retired while it was not mounted.
+    let has_own_disk = |node: &NodeId| !world.may_have_retired_disk(*node);
     let members: Vec<NodeId> = healthy.iter().copied().filter(is_member).filter(has_own_disk).collect();
     if let Err(why) = run.checks().clean(&members).await
         && world.watcher.checks("shard.no_leak")

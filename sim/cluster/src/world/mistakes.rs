@@ -57,6 +57,8 @@ impl World {
             node.mistake = mistake;
             node.has_missed_its_disk |= mistake == Some(Mistake::NoMount);
         }
+        self.watcher
+            .set_foreign(id, matches!(mistake, Some(Mistake::OtherGroup | Mistake::OtherCluster { .. })));
     }
 
     /// Whether the node runs on another directory than its own.
@@ -67,9 +69,10 @@ impl World {
         )
     }
 
-    /// Whether `id` has ever started without its disk.
-    pub fn has_missed_its_disk(&self, id: NodeId) -> bool {
+    /// Whether `id` has started without its disk, and a leader has then proposed the empty directory in its place.
+    pub fn may_have_retired_disk(&self, id: NodeId) -> bool {
         lock(&self.nodes).get(&id).is_some_and(|node| node.has_missed_its_disk)
+            && self.watcher.was_replaced(id)
     }
 
     /// Restarts the running members among `hit` with `mistake`. Returns the nodes that were restarted.

@@ -63,7 +63,9 @@ impl World {
                 return;
             }
             let add = Change { add: Some(places::address(next).to_string()), ..Change::default() };
-            if leads && !recovers && matches!(self.ask_for_members(id, add).await, Some(Ok(_))) {
+            // The same holds until the first record of `next` is durable.
+            let may_add = leads && !recovers && self.is_member(next);
+            if may_add && matches!(self.ask_for_members(id, add).await, Some(Ok(_))) {
                 return;
             }
         }

@@ -94,6 +94,8 @@ struct State {
     transactions: Option<transactions::Applied>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
+    /// The members for which a leader has proposed a new data directory.
+    replaced: BTreeSet<NodeId>,
     /// Whether the run is over: later events are no part of it.
     is_closed: bool,
     /// The time from which events are no longer part of the run, in nanoseconds.
@@ -134,6 +136,7 @@ impl Watcher {
             calls: None,
             transactions: None,
             members: (cluster.spares > 0).then(Default::default),
+            replaced: BTreeSet::new(),
             is_closed: false,
             cutoff_ns: u64::MAX,
         };
@@ -255,6 +258,12 @@ impl Watcher {
         let state = self.lock();
         let (_, members) = state.members.as_ref()?.get(&place)?;
         Some(members.voters.union(&members.outgoing).copied().collect())
+    }
+
+    /// Whether a leader has proposed a new data directory for `node`.
+    #[doc(hidden)]
+    pub fn was_replaced(&self, node: NodeId) -> bool {
+        self.lock().replaced.contains(&node)
     }
 
     /// Whether `oracle` is enabled for this run.
@@ -425,6 +434,11 @@ impl State {
                     if view.term > *term || view.term == *term && members != raft.membership() {
                         (*term, *members) = (view.term, raft.membership().clone());
                     }
+                }
+                if let (Some(eraft_raft::Input::Identify { replaced, .. }), false) =
+                    (input, effects.is_empty())
+                {
+                    self.replaced.extend(*replaced);
                 }
                 let is_new_leader = view.is_leader && !was_leader;
                 self.map(node, raft);

@@ -8,7 +8,6 @@ use super::ApiClient;
 use super::frontend::{Failure, Frontend};
 use crate::observer::calls::{Calls, Moment, grows};
 use crate::reference::application::Command;
-use crate::scenario::FaultKind;
 use crate::scenario::oracles::API_REFUSAL;
 use crate::world::limits::Limits;
 
@@ -37,6 +36,7 @@ impl Failed<'_> {
                 || calls.writes.was_refused(operation, begun)
         };
         let is_valid = match code {
+            ErrorCode::WrongCluster if calls.had_foreign_node(begun) => true,
             ErrorCode::KeyTooLarge => !is_retryable && key.len() as u64 > limits.key_bytes_max,
             ErrorCode::ValueTooLarge => !is_retryable && operation.is_some_and(is_oversized),
             ErrorCode::ReplyTooLarge => {
@@ -86,13 +86,7 @@ impl ApiClient {
         failure: &Failure,
     ) -> Result<(), String> {
         use ErrorCode::{KeyTooLarge, QuotaExceeded, ReplyTooLarge, ValueTooLarge};
-        // Another cluster or group may have been at every address that the call has tried.
-        let is_foreign = matches!(failure, Failure::Refused { code: ErrorCode::WrongCluster, .. });
-        let has_strangers =
-            self.world.plans(FaultKind::OpsOtherCluster) || self.world.plans(FaultKind::OpsOtherGroup);
-        if !is_foreign || !has_strangers {
-            self.check(API_REFUSAL, what, self.calls(|calls| call.check(failure, self.limits, calls)));
-        }
+        self.check(API_REFUSAL, what, self.calls(|calls| call.check(failure, self.limits, calls)));
         match failure {
             Failure::Refused {
                 code: KeyTooLarge | ValueTooLarge | ReplyTooLarge | QuotaExceeded, ..

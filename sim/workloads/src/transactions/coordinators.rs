@@ -29,6 +29,24 @@ const TTL_MS: (u64, u64) = (300, 1_500);
 const POLL_EVERY: Duration = Duration::from_millis(1);
 
 impl Caller {
+    /// Starts the client process `number`, which keeps the run busy until it has done its `work`. Returns its machine.
+    fn start_process<F: Future<Output = Caller> + Send>(
+        &self,
+        number: u64,
+        work: impl FnOnce(Caller) -> F + Send + 'static,
+    ) -> NodeId {
+        let (world, shared, machine) =
+            (self.world.clone(), self.shared.clone(), self.world.client_machine(number));
+        machine.spawn(async move {
+            let busy = shared.busy.clone();
+            let caller = work(Caller::new(world, shared, number, 1, DEADLINE_MS)).await;
+            caller.store.close().await;
+            drop(busy);
+            std::future::pending::<()>().await;
+        });
+        machine.id()
+    }
+
     pub(super) fn interrupt_coordinator(&self, draw: &mut Draw) {
         let nth = self.record(|record| {
             record.coordinators += 1;
@@ -38,11 +56,8 @@ impl Caller {
             return;
         }
         let (number, mut own) = (NUMBERS.start + nth, self.world.draws.draw("coordinator", nth, 0));
-        let (world, shared, machine) =
-            (self.world.clone(), self.shared.clone(), self.world.client_machine(number));
         let (begins, call) = oneshot::channel();
-        machine.spawn(async move {
-            let (busy, caller) = (shared.busy.clone(), Caller::new(world, shared, number, 1, DEADLINE_MS));
+        let machine = self.start_process(number, move |caller| async move {
             let mut operations: Vec<_> =
                 (0..2).map(|_| operation(Action::Append, key(&mut own, 1.0))).collect();
             for _ in 0..2 {
@@ -52,14 +67,12 @@ impl Caller {
             }
             let _ = begins.send(caller.record(|record| record.calls.len()));
             caller.transact(only(operations), own.chance(0.5).then_some(false)).await;
-            caller.store.close().await;
-            drop(busy);
-            std::future::pending::<()>().await;
+            caller
         });
         let (world, draw) = (self.world.clone(), draw.clone());
         self.world.spawn(async move {
             if let Ok(call) = call.await {
-                interrupt(&world, number, machine.id(), call, draw).await;
+                interrupt(&world, number, machine, call, draw).await;
             }
         });
     }
@@ -74,14 +87,11 @@ impl Caller {
         if !HOLDERS.contains(&number) {
             return;
         }
-        let (world, shared, (running, mut ended)) =
-            (self.world.clone(), self.shared.clone(), oneshot::channel::<()>());
-        self.world.client_machine(number).spawn(async move {
-            let (busy, caller) = (shared.busy.clone(), Caller::new(world, shared, number, 1, DEADLINE_MS));
+        let (running, mut ended) = oneshot::channel::<()>();
+        self.start_process(number, move |caller| async move {
             caller.hold_lock(HOLDER_TTL, 3 * HOLDER_TTL, &mut own).await;
-            caller.store.close().await;
-            drop((busy, running));
-            std::future::pending::<()>().await;
+            drop(running);
+            caller
         });
         let (world, shared, party) = (self.world.clone(), self.shared.clone(), Party::Client(number));
         let pauses = [HOLDER_TTL.mul_f64(draw.below(6) as f64 / 10.0), 2 * HOLDER_TTL];

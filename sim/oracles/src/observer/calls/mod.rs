@@ -57,6 +57,8 @@ pub struct Calls {
     /// The refusals of all sessions.
     refusals: Vec<(Moment, RefusedReason)>,
     sizes: BTreeMap<(Place, Index), Sizes>,
+    /// Until when each machine has served another group or cluster; `Moment::MAX` while it does.
+    foreign_until: BTreeMap<NodeId, Moment>,
 }
 
 impl Calls {
@@ -71,7 +73,14 @@ impl Calls {
             replies: BTreeMap::new(),
             refusals: Vec::new(),
             sizes: BTreeMap::new(),
+            foreign_until: BTreeMap::new(),
         }
+    }
+
+    /// Whether a machine has served another group or cluster at any time since `begun`.
+    #[doc(hidden)]
+    pub fn had_foreign_node(&self, begun: Moment) -> bool {
+        self.foreign_until.values().any(|until| *until >= begun)
     }
 
     /// Returns a moment after all earlier ones.
@@ -272,6 +281,14 @@ impl Watcher {
     #[doc(hidden)]
     pub fn calls<T>(&self, access: impl FnOnce(&mut Calls) -> T) -> T {
         access(self.lock().calls.as_mut().expect("calls are tracked"))
+    }
+
+    /// Records whether the machine of `node` serves another group or cluster from now on.
+    #[doc(hidden)]
+    pub fn set_foreign(&self, node: NodeId, is_foreign: bool) {
+        let Some(calls) = &mut self.lock().calls else { return };
+        let until = calls.foreign_until.entry(node).or_default();
+        *until = if is_foreign { Moment::MAX } else { calls.now.min(*until) };
     }
 }
 
