@@ -42,7 +42,7 @@ pub struct Args {
     #[arg(long, default_value = "100000")]
     leases: NonZeroUsize,
     /// The time in seconds after which those leases expire. It must suffice to create them.
-    #[arg(long, default_value = "25", value_parser = seconds)]
+    #[arg(long, default_value = "35", value_parser = seconds)]
     expire_after: Duration,
 }
 
