@@ -63,7 +63,7 @@ impl World {
                 return;
             }
             let add = Change { add: Some(places::address(next).to_string()), ..Change::default() };
-            // The same holds until the first record of `next` is durable.
+            // Until its first log record is durable, `next` is uninitialized and would rightly join the foreign group.
             let may_add = leads && !recovers && self.is_member(next);
             if may_add && matches!(self.ask_for_members(id, add).await, Some(Ok(_))) {
                 return;

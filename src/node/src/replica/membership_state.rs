@@ -453,7 +453,8 @@ impl MembershipState {
         self.strangers.present(mutate!(self.mutants, now, FoundingStrangerKept => Moment::default()))
     }
 
-    /// The members at whose recorded address another data directory is in use `now`, so that their process has ended.
+    /// Returns the members whose recorded address is advertised `now` by a node with a different store ID. The member's own
+    /// process has then most likely exited.
     pub fn displaced(&self, membership: &Membership, now: Moment) -> impl Iterator<Item = NodeId> {
         self.strangers(now).into_iter().filter_map(|(node, stranger)| {
             let record = membership.records.get(&node)?;
