@@ -39,7 +39,7 @@ pub(crate) const SHARDED_GROUPS: [&str; 2] = ["ctrler", "shardkv"];
 const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
 /// Mutants of these groups are tested with the swarm of transactions.
 const OF_TRANSACTIONS: [&str; 3] = ["lease", "watch", "version"];
-/// Mutants that need a specific situation, each with the name of a swarm scenario that creates it often.
+/// Mutants that need a specific situation, each with a scenario that creates it, as a path relative to the swarms.
 const SITUATIONS: [(&str, &str); 26] = [
     ("election.timer_not_randomised", "lockstep"),
     ("election.no_leader_stickiness", "bad_link"),

@@ -51,7 +51,7 @@ impl<M: StateMachine> Driver<M> {
             Event::Identities(_) | Event::Fenced => {} // The async callers handle these, because they write to disk.
             Event::PeerOpened { from } => {
                 self.peers.stream_opened(from);
-                self.snapshot_sender.peer_reconnected(from);
+                self.snapshot_sender.stop_waiting_for(from);
             }
             Event::LeaderStreamClosed { from } => self.probe_leader(from),
             Event::LeaderProbed { leader, term, is_refused } => {

@@ -166,7 +166,7 @@ impl Members {
         }
         // A snapshot stream would wait a minute for the confirmation, and the member is not replaceable until then.
         for node in self.state.displaced(raft.membership(), context.now()) {
-            mutate!(context.mutants, snapshots.peer_reconnected(node), FoundingSnapshotAwaited => ());
+            mutate!(context.mutants, snapshots.stop_waiting_for(node), FoundingSnapshotAwaited => ());
         }
         let is_replaceable = |node| self.is_replaceable(node, snapshots, context);
         let (records, replaced) = self.state.to_record(raft.membership(), context.now(), is_replaceable)?;

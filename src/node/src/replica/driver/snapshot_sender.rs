@@ -119,8 +119,8 @@ impl SnapshotSender {
         self.streams.insert(to, Stream { index, reopened, task });
     }
 
-    /// Tells the stream to `node`, if any, that the node has reconnected.
-    pub fn peer_reconnected(&self, node: NodeId) {
+    /// Tells the stream to `node`, if any, to stop waiting for a confirmation, because the node may have restarted.
+    pub fn stop_waiting_for(&self, node: NodeId) {
         if let Some(stream) = self.streams.get(&node) {
             stream.reopened.notify_waiters();
         }
