@@ -21,6 +21,7 @@ mod membership_state;
 mod node_list;
 mod options;
 mod pointer;
+mod read_cache;
 pub(crate) mod recover;
 mod round_trips;
 mod service;

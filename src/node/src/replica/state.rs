@@ -16,6 +16,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use smallvec::SmallVec;
 
+use super::read_cache::ReadCache;
 use super::snapshots::Snapshot;
 use super::wire::{Malformed, position};
 use eraft_base::mutants::{Mutants, mutate};
@@ -84,6 +85,9 @@ pub struct State {
     flushing: Arc<Layer>,
     /// The last layer that was flushed; only for reading single keys, since it is in the store as well.
     flushed: Arc<Layer>,
+    /// Keys that were read from the store. A layer hides a changed key at least until the next flush completes, which empties
+    /// the cache.
+    cache: ReadCache,
     /// The summary of what is applied, the overlay included.
     now: Summary,
     /// The index at which the log named the members there; `None` before the first entry.
@@ -121,6 +125,7 @@ impl State {
             recent_bytes: 0,
             flushing: Arc::default(),
             flushed: Arc::default(),
+            cache: ReadCache::default(),
             durable: summary.clone(),
             now: summary,
             named_at: None,
@@ -251,7 +256,7 @@ impl State {
         let flushed = std::mem::take(&mut self.flushing);
         // The simulator reads from its disk, so that faults there show.
         if cfg!(not(madsim)) {
-            self.flushed = flushed;
+            (self.flushed, self.cache) = (flushed, ReadCache::default());
         }
         self.durable = summary;
     }
@@ -299,7 +304,9 @@ impl View for State {
         let layers = [&self.recent, &*self.flushing, &*self.flushed];
         match layers.into_iter().find_map(|layer| layer.get(key)) {
             Some(value) => Ok(value.as_deref().map(Cow::Borrowed)),
-            None => self.store.peek(key),
+            // As in `flushed`, the simulator reads from its disk.
+            None if cfg!(madsim) => self.store.peek(key),
+            None => Ok(self.cache.get(&*self.store, key)?.map(Cow::Owned)),
         }
     }
 
@@ -433,6 +440,27 @@ mod tests {
             let named = (Index(named_at), members.clone());
             state.advance(position, &named, &Batch::new()).expect("it is readable");
             assert_eq!(state.now().base, Base { position, membership: members });
+        }
+    }
+
+    #[test]
+    #[cfg(not(madsim))]
+    fn state_repeats_a_read_from_memory_until_the_key_changes() {
+        let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
+        let (mut state, key) = (opened(&store), b"k/key".to_vec());
+        let put = |value: u8| vec![(key.clone(), Some(vec![value]))];
+        assert_eq!(state.get(&key), Ok(None));
+        // This write bypasses the state, so it shows whether the store is read again.
+        assert_eq!(store.write(Batch { writes: put(1) }).now_or_never(), Some(Ok(())));
+        assert_eq!(state.get(&key), Ok(None));
+        // After the second flush, the key is in no layer.
+        for (index, writes) in [(1, put(2)), (2, Vec::new())] {
+            apply(&mut state, Position { index: Index(index), term: Term(1) }, writes);
+            let (summary, write) = state.flush();
+            assert_eq!(state.get(&key), Ok(Some(vec![2])));
+            assert_eq!(write.now_or_never(), Some(Ok(())));
+            state.flushed(summary);
+            assert_eq!(state.get(&key), Ok(Some(vec![2])));
         }
     }
 
