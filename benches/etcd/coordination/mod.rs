@@ -2,6 +2,7 @@
 
 mod etcd;
 mod group;
+mod plain;
 mod sharded;
 
 use std::num::NonZeroUsize;
@@ -26,7 +27,7 @@ pub struct Args {
     /// The eraft binary that `plain` compares with.
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
-    /// The number of turns of each contender.
+    /// The number of rounds.
     #[arg(long, default_value = "5")]
     rounds: NonZeroUsize,
     /// The duration of each measurement, in seconds. A warm-up of a quarter of that time comes first.
@@ -63,7 +64,7 @@ pub async fn run(args: &Args) -> Result<(), String> {
         println!("Medians of {} rounds. A ratio compares with the first row of the same round.", args.rounds);
         for section in &args.sections {
             match section {
-                Section::Plain => sharded::plain(args).await?,
+                Section::Plain => plain::beside_baseline(args).await?,
                 Section::Etcd => group::beside_etcd(args).await?,
                 Section::Across => sharded::across_groups(args).await?,
                 Section::Expiry => group::expiry(args).await?,
@@ -136,6 +137,13 @@ async fn latency(
     Ok(latencies[latencies.len() / 2].as_secs_f64() * 1e3)
 }
 
+/// The order of `count` contenders in a pass. A turn leaves background work to the next one, so the orders form a balanced
+/// Latin square: if `count` is even, each contender follows every other one once in `count` passes.
+fn order(count: usize, pass: usize) -> impl Iterator<Item = usize> {
+    (0..count)
+        .map(move |turn| (pass + if turn % 2 == 1 { turn.div_ceil(2) } else { count - turn / 2 }) % count)
+}
+
 /// Measures the `contenders` in turns, and prints their ratios to the first one. Each has a name and a target.
 async fn compare(
     args: &Args,
@@ -145,14 +153,18 @@ async fn compare(
 ) -> Result<(), String> {
     let mut samples = vec![Vec::new(); contenders.len()];
     for round in 0..args.rounds.get() {
-        for turn in 0..contenders.len() {
-            // Every other round goes backwards, so that no contender always has the warmer machine.
-            let place = if round % 2 == 0 { turn } else { contenders.len() - 1 - turn };
+        for place in order(contenders.len(), round) {
             samples[place].push(measure(place).await?);
         }
     }
+    print_ratios(title, contenders, &samples);
+    Ok(())
+}
+
+/// Prints the median of each contender's `samples`, which are one per round, and their ratios to those of the first one.
+fn print_ratios(title: &str, contenders: &[(&str, &str)], samples: &[Vec<f64>]) {
     println!("\n{title:<48} {:>5} {:>11}  target", "ratio", "range");
-    for ((name, target), own) in contenders.iter().zip(&samples) {
+    for ((name, target), own) in contenders.iter().zip(samples) {
         let mut ratios: Vec<f64> = own.iter().zip(&samples[0]).map(|(own, first)| own / first).collect();
         ratios.sort_unstable_by(f64::total_cmp);
         let (value, range) =
@@ -160,5 +172,4 @@ async fn compare(
         let decimals = if value < 100.0 { 2 } else { 0 };
         println!("  {name:<34} {value:>11.decimals$} {:>5.2} {range:>11}  {target}", median(ratios));
     }
-    Ok(())
 }

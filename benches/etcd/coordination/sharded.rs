@@ -1,4 +1,4 @@
-//! The sections on sharded clusters, which `eraft up` runs with its defaults.
+//! Sharded clusters, which `eraft up` runs with its defaults, and transactions across their groups.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -15,14 +15,15 @@ use futures_util::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{Args, VALUE, compare, connect, failed, lanes, latency, rate};
+use super::{Args, VALUE, compare, connect, failed, latency};
+use crate::cluster::processor_time;
 use crate::load::key;
 
-const KEYS: u64 = 1_000;
+pub const KEYS: u64 = 1_000;
 /// Three controllers and two groups of three nodes.
 const PORTS: u16 = 9;
 
-struct Sharded {
+pub struct Sharded {
     up: Child,
     port: u16,
     data: TempDir,
@@ -30,7 +31,7 @@ struct Sharded {
 
 impl Sharded {
     /// Starts a new cluster, and writes all keys.
-    async fn start(binary: &Path, args: &Args) -> Result<Self, String> {
+    pub async fn start(binary: &Path, args: &Args) -> Result<Self, String> {
         let data = tempfile::Builder::new().prefix("bench-etcd-").tempdir_in(&args.nodes.data);
         let data =
             data.map_err(|error| format!("creating a directory in {}: {error}", args.nodes.data.display()))?;
@@ -46,12 +47,29 @@ impl Sharded {
         Ok(cluster)
     }
 
-    fn controllers(&self) -> [SocketAddr; 3] {
+    pub fn controllers(&self) -> [SocketAddr; 3] {
         [0, 1, 2].map(|nth| ([127, 0, 0, 1], self.port + nth).into())
     }
 
-    async fn store(&self) -> Result<Store, String> {
+    pub async fn store(&self) -> Result<Store, String> {
         Ok(connect(&self.controllers(), 1).await?.remove(0))
+    }
+
+    /// Restarts all nodes with `binary`, on the same data.
+    pub fn upgrade(&mut self, binary: &Path) -> Result<(), String> {
+        self.stop();
+        self.up = up(binary, self.port, self.data.path())?;
+        Ok(())
+    }
+
+    /// The total CPU time that all nodes have used so far.
+    pub fn processor_time(&self) -> Result<Duration, String> {
+        let failed = |error| format!("listing the nodes of process {}: {error}", self.up.id());
+        let mut nodes = String::new();
+        for thread in fs::read_dir(format!("/proc/{}/task", self.up.id())).map_err(failed)? {
+            nodes += &fs::read_to_string(thread.map_err(failed)?.path().join("children")).map_err(failed)?;
+        }
+        nodes.split_whitespace().map(processor_time).sum()
     }
 
     fn stop(&mut self) {
@@ -84,60 +102,6 @@ fn up(binary: &Path, port: u16, data: &Path) -> Result<Child, String> {
                 binary.display(),
                 fs::read_to_string(log).unwrap_or_default()
             ))
-        }
-    }
-}
-
-pub async fn plain(args: &Args) -> Result<(), String> {
-    let baseline = args.baseline.as_ref().ok_or("the section `plain` needs --baseline")?;
-    let (old, new) = (
-        async || Sharded::start(baseline, args).await,
-        async || Sharded::start(&args.nodes.eraft, args).await,
-    );
-    let mut clusters = [old().await?, new().await?, old().await?, new().await?, new().await?];
-    let [_, _, upgraded, with_versions, with_events] = &mut clusters;
-    upgraded.stop();
-    upgraded.up = up(&args.nodes.eraft, upgraded.port, upgraded.data.path())?;
-    // A shard keeps versions and events from the first request that needs them.
-    let store = with_versions.store().await?;
-    try_join_all((0..KEYS).map(|number| store.get_item(key(number)))).await.map_err(failed)?;
-    with_events.store().await?.watch_prefix("key-", None).next().await.transpose().map_err(failed)?;
-
-    let mut stores = Vec::new();
-    for cluster in &clusters {
-        let own = connect(&cluster.controllers(), args.connections.get()).await?;
-        // Opens the connections and sessions.
-        rate(lanes(&own).map(|lane| plain_lane(lane, true)), args.seconds / 2).await.ok();
-        stores.push(own);
-    }
-    let contenders = [
-        ("baseline", ""),
-        ("new cluster", "at least 0.95"),
-        ("upgraded from the baseline", "at least 0.95"),
-        ("with versions", ""),
-        ("with versions and events", ""),
-    ];
-    for (title, puts) in [("plain puts per second", true), ("plain gets per second", false)] {
-        let measure = async |place: usize| {
-            rate(lanes(&stores[place]).map(|lane| plain_lane(lane, puts)), args.seconds).await
-        };
-        compare(args, title, &contenders, measure).await?;
-    }
-    Ok(())
-}
-
-fn plain_lane((mut random, store): (u64, Store), puts: bool) -> impl AsyncFnMut() -> Result<(), String> {
-    async move || {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let key = key((random >> 33) % KEYS);
-        if puts {
-            return store.put(key, VALUE).await.map_err(failed);
-        }
-        let value = store.get(key).await.map_err(failed)?;
-        if value == Some(VALUE) {
-            Ok(())
-        } else {
-            Err(format!("a read returned the unexpected value {value:?}"))
         }
     }
 }
