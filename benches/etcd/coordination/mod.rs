@@ -30,7 +30,8 @@ pub struct Args {
     /// The number of rounds.
     #[arg(long, default_value = "5")]
     rounds: NonZeroUsize,
-    /// The duration of each measurement, in seconds. A warm-up of a quarter of that time comes first.
+    /// The duration of each turn, in seconds; `plain` takes 24 turns of an eighth of that. A warm-up of a quarter of a turn
+    /// comes first.
     #[arg(long, default_value = "1.5", value_parser = seconds)]
     seconds: Duration,
     /// The number of connections of a load, and of requests in flight on each.

@@ -304,7 +304,7 @@ impl View for State {
         let layers = [&self.recent, &*self.flushing, &*self.flushed];
         match layers.into_iter().find_map(|layer| layer.get(key)) {
             Some(value) => Ok(value.as_deref().map(Cow::Borrowed)),
-            // As in `flushed`, the simulator reads from its disk.
+            // The simulator bypasses the cache, so that reads meet the faults of its disk.
             None if cfg!(madsim) => self.store.peek(key),
             None => Ok(self.cache.get(&*self.store, key)?.map(Cow::Owned)),
         }
