@@ -21,13 +21,13 @@ const ARROWS: [&str; 5] = ["open state.1", "write state.1", "replace state", "wr
 /// The number of writes before the snapshot comes differs between processes, so some rounds may end too early.
 const ROUNDS_MAX: usize = 5;
 
-/// Starts two of three nodes. They hold all keys but only the end of the log. Also returns the disk of the third node,
-/// which stopped when the group had just begun.
 /// Snapshots come in several chunks.
 fn options() -> Options {
     Options { snapshot_chunk_bytes_max: 2 << 10, ..short_log() }
 }
 
+/// Starts two of three nodes. They hold all keys but only the end of the log. Also returns the disk of the third node,
+/// which stopped right after the bootstrap.
 fn group(options: Options) -> (Group, [Watched; 2], MemoryVolume) {
     let mut group = Group::new(3, options);
     let volumes = [(); 2].map(|()| Watched::new(MemoryVolume::new(), Orders::default()));
@@ -95,12 +95,12 @@ fn crash_at_each_step(
             let volume =
                 Watched::new(disk.clone(), Orders { crash_at: Some(step), happens, ..Orders::default() });
             group.start(3, &volume);
-            let done = wait_for("it crashes or catches up", || match volume.crashed() {
-                Some(what) => Some(Err(what)),
-                None => caught_up(group).map(Ok),
+            wait_for("it crashes or catches up", || {
+                (volume.crashed().is_some() || caught_up(group).is_some()).then_some(())
             });
             group.end(3);
-            let Err(what) = done else {
+            // The last steps run in the background, so a node can report that it has caught up and still crash at one.
+            let Some(what) = volume.crashed() else {
                 change_leader(group, volumes);
                 return resumed;
             };
