@@ -1,5 +1,6 @@
 //! Measures transactions, leases and prefix watches, and what they cost plain requests: `make bench-coordination`.
 
+mod across;
 mod etcd;
 mod group;
 mod plain;
@@ -67,7 +68,7 @@ pub async fn run(args: &Args) -> Result<(), String> {
             match section {
                 Section::Plain => plain::beside_baseline(args).await?,
                 Section::Etcd => group::beside_etcd(args).await?,
-                Section::Across => sharded::across_groups(args).await?,
+                Section::Across => across::run(args).await?,
                 Section::Expiry => group::expiry(args).await?,
             }
         }

@@ -1,4 +1,4 @@
-//! Sharded clusters, which `eraft up` runs with its defaults, and transactions across their groups.
+//! Sharded clusters, which `eraft up` runs with its defaults.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -7,15 +7,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use bytes::Bytes;
-use eraft::client::store::{Op, Transaction};
-use eraft::client::{Client, ClientOptions, Store};
-use eraft::types::NodeId;
+use eraft::client::Store;
 use futures_util::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{Args, VALUE, compare, connect, failed, latency};
+use super::{Args, VALUE, connect, failed};
 use crate::cluster::processor_time;
 use crate::load::key;
 
@@ -104,36 +101,4 @@ fn up(binary: &Path, port: u16, data: &Path) -> Result<Child, String> {
             ))
         }
     }
-}
-
-pub async fn across_groups(args: &Args) -> Result<(), String> {
-    let cluster = Sharded::start(&args.nodes.eraft, args).await?;
-    let options = ClientOptions::new((1..).map(NodeId).zip(cluster.controllers()).collect());
-    let env = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
-    let config = Client::sharded(options, env, None).config().await.into_result()?;
-    let owner = |key: &Bytes| config.placement(config.shard_of(key)).and_then(|placement| placement.owner);
-    let (first, second): (Vec<_>, Vec<_>) = (0..KEYS).map(key).partition(|it| owner(it) == owner(&key(0)));
-    let pairs: Vec<(Bytes, Bytes)> = first.into_iter().zip(second).collect();
-    if pairs.is_empty() {
-        return Err("all keys are in one group".to_owned());
-    }
-    let store = cluster.store().await?;
-    let measure = async |place: usize| {
-        let (store, pairs, mut turn) = (store.clone(), pairs.clone(), 0);
-        let request = async move || {
-            turn += 1;
-            let (one, other) = pairs[turn % pairs.len()].clone();
-            if place == 0 {
-                return store.put(if turn % 2 == 0 { one } else { other }, VALUE).await.map_err(failed);
-            }
-            let both = Transaction::new().then(Op::put(one, VALUE)).then(Op::put(other, VALUE));
-            store.transact(both).await.map(drop).map_err(failed)
-        };
-        let latency = latency(request, args.seconds).await;
-        // The last transaction releases its locks in the background.
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        latency
-    };
-    let contenders = [("put", ""), ("transaction across two groups", "at most 4")];
-    compare(args, "median latency of one client, ms", &contenders, measure).await
 }

@@ -1,0 +1,44 @@
+//! The latency of a transaction across two groups, compared with that of a put.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use eraft::client::store::{Op, Transaction};
+use eraft::client::{Client, ClientOptions};
+use eraft::types::NodeId;
+
+use super::sharded::{KEYS, Sharded};
+use super::{Args, VALUE, compare, failed, latency};
+use crate::load::key;
+
+pub async fn run(args: &Args) -> Result<(), String> {
+    let cluster = Sharded::start(&args.nodes.eraft, args).await?;
+    let options = ClientOptions::new((1..).map(NodeId).zip(cluster.controllers()).collect());
+    let env = eraft::process::surroundings("bench-etcd").map_err(|error| error.to_string())?;
+    let config = Client::sharded(options, env, None).config().await.into_result()?;
+    let owner = |key: &Bytes| config.placement(config.shard_of(key)).and_then(|placement| placement.owner);
+    let (first, second): (Vec<_>, Vec<_>) = (0..KEYS).map(key).partition(|it| owner(it) == owner(&key(0)));
+    let pairs: Vec<(Bytes, Bytes)> = first.into_iter().zip(second).collect();
+    if pairs.is_empty() {
+        return Err("all keys are in one group".to_owned());
+    }
+    let store = cluster.store().await?;
+    let measure = async |place: usize| {
+        let (store, pairs, mut turn) = (store.clone(), pairs.clone(), 0);
+        let request = async move || {
+            turn += 1;
+            let (one, other) = pairs[turn % pairs.len()].clone();
+            if place == 0 {
+                return store.put(if turn % 2 == 0 { one } else { other }, VALUE).await.map_err(failed);
+            }
+            let both = Transaction::new().then(Op::put(one, VALUE)).then(Op::put(other, VALUE));
+            store.transact(both).await.map(drop).map_err(failed)
+        };
+        let latency = latency(request, args.seconds).await;
+        // The last transaction releases its locks in the background.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        latency
+    };
+    let contenders = [("put", ""), ("transaction across two groups", "at most 4")];
+    compare(args, "median latency of one client, ms", &contenders, measure).await
+}
