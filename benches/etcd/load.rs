@@ -72,6 +72,12 @@ pub fn key(number: u64) -> Bytes {
     format!("key-{number:06}").into()
 }
 
+/// Advances the linear congruential generator `state`, and returns one of the first `keys` keys.
+pub fn random_key(state: &mut u64, keys: u64) -> Bytes {
+    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    key((*state >> 33) % keys)
+}
+
 /// Writes all keys.
 pub async fn fill<S: Store>(store: &S, data: Data) -> Result<(), String> {
     let mut fillers = JoinSet::new();
@@ -140,8 +146,7 @@ async fn work<S: Store>(
 ) -> Result<Vec<Duration>, String> {
     let (mut latencies, mut random, value) = (Vec::new(), number, data.value());
     loop {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let key = key((random >> 33) % data.keys);
+        let key = random_key(&mut random, data.keys);
         let sent = Instant::now();
         match kind {
             Kind::Put => store.put(key, value.clone()).await?,

@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 
 use super::sharded::{KEYS, Sharded};
 use super::{Args, VALUE, connect, failed, lanes, order, print_ratios, rate};
-use crate::load::key;
+use crate::load::{key, random_key};
 
 const COUNT: usize = 6;
 const CONTENDERS: [(&str, &str); COUNT] = [
@@ -40,7 +40,7 @@ pub async fn beside_baseline(args: &Args) -> Result<(), String> {
         let mut stores = Vec::new();
         for cluster in &clusters {
             let own = connect(&cluster.controllers(), args.connections.get()).await?;
-            // Opens the connections and sessions.
+            // Opens the connections and sessions, which can take the whole warm-up. Lasting errors recur in the measurement.
             rate(lanes(&own).map(|lane| request(lane, true, Rc::default())), args.seconds / 2).await.ok();
             stores.push(own);
         }
@@ -102,8 +102,7 @@ fn request(
 ) -> impl AsyncFnMut() -> Result<(), String> {
     async move || {
         sent.set(sent.get() + 1);
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let key = key((random >> 33) % KEYS);
+        let key = random_key(&mut random, KEYS);
         if puts {
             return store.put(key, VALUE).await.map_err(failed);
         }
