@@ -132,7 +132,7 @@ lint: setup ## check formatting, clippy in both builds, rustdoc and dependencies
 
 fmt:
 	cargo fmt --all --check
-	rustfmt --edition 2024 --check sim/adapters/*/sim.rs sim/benchmark/*/main.rs sim/compatibility/src/main.rs checker/comparison/src/main.rs
+	rustfmt --edition 2024 --check sim/adapters/*/sim.rs sim/benchmark/*/main.rs sim/testbed/compatibility/src/main.rs checker/comparison/src/main.rs
 
 clippy-real:
 	cargo clippy --workspace --all-targets -- -D warnings

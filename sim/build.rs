@@ -6,20 +6,8 @@
 use std::process::Command;
 
 fn main() {
-    for path in [
-        "src",
-        "cluster/src",
-        "operators/src",
-        "oracles/src",
-        "plan/src",
-        "pure/src",
-        "workloads/src",
-        "testbed/core/src",
-        "../src",
-        "../proto",
-        "../checker/src",
-        "../Cargo.lock",
-    ] {
+    for path in ["src", "store", "testbed/core/src", "../src", "../proto", "../checker/src", "../Cargo.lock"]
+    {
         println!("cargo:rerun-if-changed={path}");
     }
     let commit = said("git", &["rev-parse", "--short=12", "HEAD"]);

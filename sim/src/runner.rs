@@ -19,12 +19,12 @@ const STACK_BYTES: usize = 8 << 20;
 /// Panics in files below these directories are the simulator's own.
 const OWN_SOURCES: [&str; 8] = [
     "sim/src/",
-    "sim/cluster/src/",
-    "sim/operators/src/",
-    "sim/oracles/src/",
-    "sim/plan/src/",
-    "sim/pure/src/",
-    "sim/workloads/src/",
+    "sim/store/cluster/src/",
+    "sim/store/operators/src/",
+    "sim/store/oracles/src/",
+    "sim/store/plan/src/",
+    "sim/store/pure/src/",
+    "sim/store/workloads/src/",
     "sim/testbed/core/src/",
 ];
 
@@ -109,6 +109,6 @@ mod tests {
         }
         assert_eq!(catch(|| 7), Ok(7));
         let is_own = |location: &str| Panicked { location: location.into(), message: String::new() }.is_own();
-        assert!(is_own("sim/pure/src/core/world.rs:3:4") && !is_own("src/raft/src/log.rs:3:4"));
+        assert!(is_own("sim/store/pure/src/core/world.rs:3:4") && !is_own("src/raft/src/log.rs:3:4"));
     }
 }

@@ -100,18 +100,18 @@ type Layers = &'static [&'static [&'static str]];
 /// The sources of the madsim simulator.
 const SIM_CRATES: [&str; 7] = [
     "sim/src",
-    "sim/cluster/src",
-    "sim/operators/src",
-    "sim/oracles/src",
-    "sim/plan/src",
-    "sim/pure/src",
-    "sim/workloads/src",
+    "sim/store/cluster/src",
+    "sim/store/operators/src",
+    "sim/store/oracles/src",
+    "sim/store/plan/src",
+    "sim/store/pure/src",
+    "sim/store/workloads/src",
 ];
 
 /// The layers of `src/node/src/`.
 const NODE_LAYERS: Layers = &[&["replica"], &["service"], &["process"]];
 
-/// The layers of `sim/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
+/// The layers of `sim/store/pure/src/`: the records of a run, the invariants, the schedulers and models, and their
 /// counterexamples.
 const PURE_SIM_LAYERS: Layers = &[
     &["digest", "trace", "cpu", "coverage", "outcome"],
@@ -120,7 +120,7 @@ const PURE_SIM_LAYERS: Layers = &[
     &["counterexample"],
 ];
 
-/// The layers of `sim/src/`: the re-exports of `sim/pure`, utilities, the description of a run, its execution and storage,
+/// The layers of `sim/src/`: the re-exports of `sim/store/pure`, utilities, the description of a run, its execution and storage,
 /// the simulated cluster, the tools that work with many runs, and the commands.
 const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
@@ -210,7 +210,7 @@ fn no_layer_knows_those_that_rest_on_it() {
     let mut found = Vec::new();
     for (directory, layers) in [
         ("src/node/src", NODE_LAYERS),
-        ("sim/pure/src", PURE_SIM_LAYERS),
+        ("sim/store/pure/src", PURE_SIM_LAYERS),
         ("checker/src", CHECKER_LAYERS),
         ("sim/src", SIM_LAYERS),
         ("torture/src", TORTURE_LAYERS),

@@ -25,7 +25,7 @@
 //! - A reply counts as agreement only if it lists exactly the store IDs that the bootstrapping node has seen.
 //!
 //! A subset of the list never bootstraps without the rest, because the last node to start may be the one that
-//! holds the data. `sim/pure/src/model/founding.rs` model-checks this code exhaustively for small cases.
+//! holds the data. `sim/store/pure/src/model/founding.rs` model-checks this code exhaustively for small cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -358,7 +358,7 @@ fn kinds_may_be_named_by_group_and_tuned_one_by_one() {
 
 #[test]
 fn arbitrary_bytes_are_refused_or_read_but_never_panic() {
-    let text = include_str!("../../../../scenarios/swarm/kv.toml");
+    let text = include_str!("../../../../../scenarios/swarm/kv.toml");
     for cut in (0..text.len()).step_by(13).filter(|cut| text.is_char_boundary(*cut)) {
         let _ = Scenario::parse("cut.toml", &text[..cut]);
         let _ = Scenario::parse("hole.toml", &text[cut..]);

@@ -573,7 +573,7 @@ mod tests {
         ),
         (
             "shard.no_leak",
-            include_str!("../../../src/world/checks/settle.rs"),
+            include_str!("../../../../src/world/checks/settle.rs"),
             "a_store_with_anothers_shard_or_one_twice_leaks",
         ),
         (
@@ -583,7 +583,7 @@ mod tests {
         ),
         (
             "kv.replicas_equal",
-            include_str!("../../../src/world/checks/stored.rs"),
+            include_str!("../../../../src/world/checks/stored.rs"),
             "a_state_that_is_not_what_its_record_says_is_noticed",
         ),
         (
@@ -633,12 +633,12 @@ mod tests {
         ),
         (
             RESOURCE_DISK,
-            include_str!("../../../src/world/checks/disk_usage.rs"),
+            include_str!("../../../../src/world/checks/disk_usage.rs"),
             "obsolete_files_allows_only_the_log_the_state_and_a_partial_snapshot",
         ),
         (
             RESOURCE_IDLE,
-            include_str!("../../../src/world/checks/idle.rs"),
+            include_str!("../../../../src/world/checks/idle.rs"),
             "excess_names_the_first_gauge_above_its_limit",
         ),
         (
@@ -711,11 +711,11 @@ mod tests {
             include_str!("../../../oracles/src/observer/calls/mod.rs"),
             "check_status_rejects_sizes_that_the_log_does_not_add_up_to",
         ),
-        (SCRIPT, include_str!("../../../tests/simulator/script.rs"), "every_claim_can_fail"),
+        (SCRIPT, include_str!("../../../../tests/simulator/script.rs"), "every_claim_can_fail"),
         // A mutant panics too, but only the core's scheduler runs it.
         (
             "sim.panic",
-            include_str!("../../../tests/simulator/determinism.rs"),
+            include_str!("../../../../tests/simulator/determinism.rs"),
             "a_thread_is_refused_and_located",
         ),
     ];

@@ -18,6 +18,6 @@ pub(super) mod values;
 
 /// Returns the JSON schema of scenario files.
 pub fn schema() -> serde_json::Value {
-    serde_json::from_str(include_str!("../../../../scenario.schema.json"))
+    serde_json::from_str(include_str!("../../../../../scenario.schema.json"))
         .expect("a test generates this file")
 }

@@ -145,10 +145,12 @@ mod tests {
     fn missing_file_error_suggests_similar_paths() {
         // Unit tests run in their crate's directory.
         let said = |path: &str| read(Path::new(path)).unwrap_err();
-        assert!(said("scenarios/standard.toml").ends_with("; did you mean ../../scenarios/standard.toml?"));
-        assert!(said("../tests/data/short").ends_with("; did you mean ../tests/data/short.toml?"));
+        assert!(
+            said("scenarios/standard.toml").ends_with("; did you mean ../../../scenarios/standard.toml?")
+        );
+        assert!(said("../../tests/data/short").ends_with("; did you mean ../../tests/data/short.toml?"));
         assert!(said("nowhere.toml").ends_with("`cargo sim list` shows the scenarios that there are"));
-        assert!(said("../tests/data").contains("name the files in it: ../tests/data/*.toml"));
+        assert!(said("../../tests/data").contains("name the files in it: ../../tests/data/*.toml"));
         let artifact = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&artifact, "{\n").unwrap();
         assert!(read(artifact.path()).unwrap_err().contains("cargo sim replay"));

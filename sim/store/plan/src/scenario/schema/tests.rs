@@ -108,7 +108,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 fn all_files() -> Vec<PathBuf> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    [files(&here.join("../../scenarios")), files(&here.join("../tests/data"))].concat()
+    [files(&here.join("../../../scenarios")), files(&here.join("../../tests/data"))].concat()
 }
 
 /// Visits every table in `value` with its key path, which omits list indexes.
@@ -127,7 +127,7 @@ fn tables(value: &mut toml::Value, place: &str, visit: &mut dyn FnMut(&str, &mut
 #[test]
 fn schema_file_is_up_to_date() {
     if std::env::var_os("WRITE_DOCS").is_some() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenario.schema.json");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenario.schema.json");
         std::fs::write(path, format!("{:#}\n", *SCHEMA)).unwrap();
     } else {
         assert!(
