@@ -92,7 +92,7 @@ const COMMON: &str = "Global options";
 
 /// A strongly consistent key-value store.
 #[derive(Debug, Parser)]
-#[command(name = "eraft", version, after_help = EXAMPLES, arg_required_else_help = true)]
+#[command(name = "eraft", version = env!("BUILD_VERSION"), after_help = EXAMPLES, arg_required_else_help = true)]
 struct Cli {
     /// Output format [default: table on a terminal, otherwise plain].
     #[arg(short, long, global = true, value_enum, value_name = "FORMAT", help_heading = COMMON)]

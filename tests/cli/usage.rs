@@ -100,7 +100,11 @@ fn flags_that_contradict_each_other_name_the_option() {
 #[test]
 fn help_version_and_completion_are_printed() {
     let said = run(eraft().arg("--version"));
-    said.printed(&format!("eraft {}\n", env!("CARGO_PKG_VERSION")));
+    let version = env!("BUILD_VERSION");
+    said.printed(&format!("eraft {version}\n"));
+    let commit = version.strip_prefix(env!("CARGO_PKG_VERSION")).unwrap();
+    let is_checkout = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(".git").exists();
+    assert_eq!(commit.starts_with(" ("), is_checkout, "{version}");
     for arguments in [&["--help"][..], &["serve", "shard", "--help"], &["cas", "--help"], &["help", "join"]] {
         let said = run(eraft().args(arguments));
         assert!(said.code == Some(0) && said.text().contains("Examples:"), "{said:?}");

@@ -42,7 +42,10 @@ use crate::scenario::suggestion;
 #[derive(Debug, Parser)]
 #[command(
     name = "eraft-sim",
-    version,
+    version = match env!("ERAFT_BUILD_COMMIT") {
+        "unknown" => env!("CARGO_PKG_VERSION"),
+        _ => concat!(env!("CARGO_PKG_VERSION"), " (", env!("ERAFT_BUILD_COMMIT"), ")"),
+    },
     about = "Simulates an eraft cluster in one thread, injects faults from a seed, and checks its invariants",
     after_help = "Exit codes: 0 pass · 1 violation · 2 usage error or malformed input · 5 undecided · 70 internal \
                   error",
