@@ -48,6 +48,9 @@ pub(super) struct Arguments {
     /// count.
     #[arg(long, conflicts_with_all = ["update", "layer", "without"], env = "ERAFT_CHECK")]
     check: bool,
+    /// Print the recorded results of every mutant as Markdown tables, and test nothing.
+    #[arg(long, conflicts_with_all = ["update", "check", "shrink", "layer", "only", "without"], env = "ERAFT_TABLES")]
+    tables: bool,
     /// Measure shrinking: shrink and render the first failing run of each mutant.
     #[arg(long, conflicts_with_all = ["check", "layer", "without"], env = "ERAFT_SHRINK")]
     shrink: bool,
@@ -131,6 +134,10 @@ pub(super) fn execute(
 ) -> Result<u8, Failure> {
     let chosen = chosen(arguments.only.as_deref())?;
     let mut table = Table::read(TABLE.as_ref())?;
+    if arguments.tables {
+        out.write_all(table.markdown().as_bytes())?;
+        return Ok(0);
+    }
     let exam = arguments.exam();
     let output = Output::or_default(arguments.output);
     if arguments.shrink {
@@ -175,7 +182,7 @@ pub(super) fn execute(
 fn commit_to(table: &mut Table) -> Result<(), Failure> {
     (table.date, table.commit) = (today(), commit());
     table.write(TABLE.as_ref())?;
-    std::fs::write(PAGE, table.markdown()).map_err(|error| Failure::usage(format!("{PAGE}: {error}")))
+    std::fs::write(PAGE, table.summary_page()).map_err(|error| Failure::usage(format!("{PAGE}: {error}")))
 }
 
 /// Shrinks the first failing run of each chosen mutant that the simulation finds, according to the committed table.

@@ -174,22 +174,27 @@ impl Table {
         })
     }
 
-    /// The table as a page in Markdown.
-    pub fn markdown(&self) -> String {
+    /// The summary, the method and the surviving mutants as a page in Markdown.
+    #[doc(hidden)]
+    pub fn summary_page(&self) -> String {
         let mut text = format!(
             "# Mutants\n\nWritten by `cargo sim mutants --update` on {} at commit {}.\n\n",
             self.date, self.commit
         );
-        let full: Vec<&Row> = self.rows.iter().filter(|row| row.without.is_empty()).collect();
         text += &self.summary();
         text += "\n\n";
         text += HOW;
+        text + "\n## Survivors\n\n" + &self.survivors()
+    }
+
+    /// The table as a page in Markdown.
+    pub fn markdown(&self) -> String {
+        let mut text = self.summary_page();
         text += "\n## Results\n\n";
         text += "| mutant | layer | found in | by | seeds | core-seconds |\n|---|---|---|---|---|---|\n";
-        for row in full {
+        for row in self.rows.iter().filter(|row| row.without.is_empty()) {
             text += &line(row);
         }
-        let _ = write!(text, "\n## Survivors\n\n{}", self.survivors());
         if !self.shrinkings.is_empty() {
             text += &shrinking::markdown(&self.shrinkings);
         }

@@ -49,7 +49,7 @@ fn the_page_says_what_the_table_does() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/MUTANTS.md");
     let page = std::fs::read_to_string(page).expect("the page is there");
     assert!(
-        page == table().markdown(),
+        page == table().summary_page(),
         "results/MUTANTS.md: `cargo sim mutants --only ID --update` writes it anew"
     );
 }
