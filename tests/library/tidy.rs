@@ -126,7 +126,7 @@ const SIM_LAYERS: Layers = &[
     &["digest", "trace", "coverage", "outcome", "invariants", "core", "shards", "model"],
     &["plural", "parallel", "failure"],
     &["scenario", "schedule", "words", "recorded", "failed_write"],
-    &["scene", "artifact", "runner"],
+    &["scene", "artifact", "runner", "drills"],
     &["timing", "buggify", "disk", "partition", "script", "net", "observer", "world"],
     &["fuzz", "explain", "shrink", "corpus", "mutants", "forever", "comparison"],
     &["cli", "main"],
@@ -429,7 +429,7 @@ fn every_swarm_and_every_test_of_a_command_is_run() {
         for entry in fs::read_dir(root().join(folder)).expect("the folder is there") {
             let path = entry.expect("an entry").path();
             let name = path.file_stem().expect("a name").to_string_lossy();
-            let is_drill = fs::read_to_string(&path).is_ok_and(|text| text.starts_with("# Not a campaign"));
+            let is_drill = fs::read_to_string(&path).is_ok_and(|text| text.starts_with("# Drills:"));
             let is_named = is_drill || text.contains(&format!("{before}{name}{after}"));
             assert!(is_named || name == "main", "{list} does not name {}", path.display());
         }

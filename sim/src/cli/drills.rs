@@ -1,14 +1,18 @@
-//! Points to the tests that run the drills. Released scenarios name drills as faults, but they are directed tests, which the
-//! simulator does not contain.
+//! Handles scenarios that name drills on a machine that cannot run them, such as one with only the simulator's binary.
 
 use super::Failure;
 use super::output::{self, Stream};
 use crate::fuzz::Source;
 use crate::scenario::FaultKind;
 
+/// Returns the scenarios that this machine can run.
+pub(super) fn runnable(sources: Vec<Source>) -> Result<Vec<Source>, Failure> {
+    if crate::drills::are_available() { Ok(sources) } else { without_drills(sources) }
+}
+
 /// Omits the scenarios whose faults are all drills, and names the test of every drill. Fails if no
 /// scenario is left.
-pub(super) fn without_drills(sources: Vec<Source>) -> Result<Vec<Source>, Failure> {
+fn without_drills(sources: Vec<Source>) -> Result<Vec<Source>, Failure> {
     let (mut left, mut notices) = (Vec::new(), Vec::new());
     for source in sources {
         let random = source.scenario.random_faults.iter().flat_map(|random| &random.kinds);
@@ -16,7 +20,7 @@ pub(super) fn without_drills(sources: Vec<Source>) -> Result<Vec<Source>, Failur
         let kinds: Vec<FaultKind> = timed.chain(random.map(|fault| fault.profile.kind)).collect();
         notices.extend(kinds.iter().filter_map(|drill| {
             let (file, module) = (&source.file, drill.drill_module()?);
-            Some(format!("{file}: not checked: {drill} is a directed test, not a fault; run it with `make drills ONLY={module}`"))
+            Some(format!("{file}: not checked: {drill} needs the sources of the simulator; in a checkout, run `make drills ONLY={module}`"))
         }));
         if kinds.is_empty() || kinds.iter().any(|kind| kind.drill_module().is_none()) {
             left.push(source);

@@ -135,7 +135,7 @@ impl Arguments {
         let shard = self.shard.unwrap_or(Shard::WHOLE);
         let sources: Vec<Source> =
             self.scenarios.iter().map(|path| read_scenario(path)).collect::<Result<_, _>>()?;
-        let sources = super::drills::without_drills(sources)?;
+        let sources = super::drills::runnable(sources)?;
         check_names(&sources)?;
         let mut campaign = Campaign {
             sources,

@@ -48,7 +48,7 @@ pub(super) fn execute(
 ) -> Result<u8, Failure> {
     check_mutant(arguments.mutant.as_deref())?;
     arguments.records.check()?;
-    let sources = super::drills::without_drills(vec![read_scenario(&arguments.scenario)?])?;
+    let sources = super::drills::runnable(vec![read_scenario(&arguments.scenario)?])?;
     let request = sources[0].request(arguments.seed, arguments.mutant.as_deref());
     let options = RunOptions { trace: arguments.records.trace.clone(), ..RunOptions::default() };
     let mut outcome = runner::run(simulate, &request, &options)?;

@@ -157,7 +157,7 @@ pub(super) fn of(action: &Action) -> Injection {
             // A running node reads its clock constantly, so the jump always has an effect.
             !running.is_empty()
         }),
-        // These name directed tests. They are not delivered, so the run is not reported as having checked them.
+        // These name directed tests. `run_drills` delivers them after the run.
         Action::ReplicaRequests
         | Action::ReplicaStatus
         | Action::ReplicaStorage

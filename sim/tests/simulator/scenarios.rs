@@ -89,12 +89,26 @@ fn a_fault_without_an_effect_is_not_delivered_by_another_one_of_its_kind() {
     assert_eq!(outcome.faults["disk.slow"], 1);
 }
 
+fn run_drill_scenario(arguments: &[&str]) -> std::process::Output {
+    let out = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_eraft-sim"));
+    command.args(["fuzz", "--seeds=0", "--out"]).arg(out.path()).args(arguments);
+    command.env("ERAFT_DRILLS", std::env::current_exe().unwrap()).output().unwrap()
+}
+
 #[test]
-fn swarm_scenario_passes_and_repeats_unless_it_names_a_drill() {
+fn drill_scenario_fails_with_a_mutant_and_names_the_test() {
+    let output = run_drill_scenario(&["../scenarios/swarm/machine_contract.toml", "--mutant=kv.no_dedup"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("make drills ONLY=machines::"), "{output:?}");
+}
+
+#[test]
+fn swarm_scenario_passes_and_repeats() {
     for source in sources("swarm") {
         if source.scenario.faults.iter().any(|fault| fault.profile.kind.drill_module().is_some()) {
-            let outcome = run(eraft_sim::world::run, &source.request(0, None), &RunOptions::default());
-            assert_eq!(outcome.expect("no internal error").verdict, Verdict::Vacuous, "{}", source.file);
+            let output = run_drill_scenario(&[&source.file]);
+            assert_eq!(output.status.code(), Some(0), "{output:?}");
             continue;
         }
         for seed in 0..2 {

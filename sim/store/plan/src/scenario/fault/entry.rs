@@ -331,7 +331,8 @@ impl FaultKind {
     }
 
     /// Returns the additional oracles of a scenario that contains this fault.
-    pub(in crate::scenario) fn oracles(self, cluster: &Cluster) -> &'static [&'static str] {
+    #[doc(hidden)]
+    pub fn oracles(self, cluster: &Cluster) -> &'static [&'static str] {
         (self.rules().oracles)(cluster)
     }
 
