@@ -17,6 +17,7 @@ fn main() {
 
 fn git(arguments: &[&str]) -> Option<String> {
     // Vendored sources must not report the commit of the repository around them.
-    let output = Command::new("git").args(["--git-dir=.git", "--no-optional-locks"]).args(arguments).output().ok()?;
+    let output =
+        Command::new("git").args(["--git-dir=.git", "--no-optional-locks"]).args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -16,7 +16,7 @@ fn as_init(command: &Command) -> Option<Command> {
         unshare
     };
     if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
-        println!("SKIPPED: `unshare` cannot create a PID namespace here");
+        crate::missing::skip("pid-namespace", "allow `unshare` to create user and PID namespaces");
         return None;
     }
     let mut wrapped = unshare();

@@ -32,6 +32,8 @@ mod inspect;
 mod logs;
 mod member;
 mod members;
+#[path = "../../checker/tests/common/missing.rs"]
+mod missing;
 mod mistakes;
 mod page;
 mod placement;

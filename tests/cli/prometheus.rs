@@ -8,8 +8,7 @@ use crate::support::{Server, eraft, free_ports, http, run, run_with_input, wait_
 
 #[test]
 fn prometheus_takes_the_metrics_of_a_sharded_cluster_without_a_warning() {
-    if Command::new("prometheus").arg("--version").output().is_err() {
-        println!("SKIPPED: prometheus is not on the PATH (apt install prometheus)");
+    if !crate::tools::installed(&["prometheus"]) {
         return;
     }
     let (home, port, admin) = (tempfile::tempdir().unwrap(), free_ports(3), free_ports(3));

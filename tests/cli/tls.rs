@@ -314,8 +314,8 @@ fn publish_secret(directory: &Path, version: &str, names: &str) {
 
 #[test]
 fn node_uses_cert_manager_secrets_and_skips_a_renewal_without_its_name() {
-    if Command::new("openssl").arg("version").output().is_err() {
-        return eprintln!("skipped: openssl is not installed");
+    if !crate::tools::installed(&["openssl"]) {
+        return;
     }
     let certs = Certs { directory: tempfile::tempdir().unwrap() };
     let (secret, cluster) = (certs.directory.path(), addresses(free_ports(2), 2));

@@ -22,7 +22,6 @@ pub fn python() -> Command {
 
 /// Returns whether all `tools` are installed. `python3:MODULE` stands for a Python module.
 pub fn installed(tools: &[&str]) -> bool {
-    let required = std::env::var("TEST_REQUIRES").unwrap_or_default();
     let mut all = true;
     for name in tools {
         let found = match name.strip_prefix("python3:") {
@@ -33,11 +32,7 @@ pub fn installed(tools: &[&str]) -> bool {
             None => tool(name).arg("-h").output().is_ok(),
         };
         if !found {
-            assert!(
-                !required.split(' ').any(|required| required == *name),
-                "{name} is required but not installed"
-            );
-            println!("SKIPPED: {name} is not installed");
+            crate::missing::skip(name, "install it");
             all = false;
         }
     }

@@ -52,7 +52,10 @@ fn a_cluster_of_the_first_release_is_upgraded_node_by_node_under_load() {
         let released = std::env::var_os("ERAFT_RELEASED").map(PathBuf::from);
         match &released {
             Some(released) => println!("each node runs {} until it is upgraded", released.display()),
-            None => println!("ERAFT_RELEASED is not set: only the data is of the first release"),
+            None => crate::missing::skip(
+                "released-binary",
+                "only its data is tested unless ERAFT_RELEASED names it",
+            ),
         }
         let mut cluster = Cluster::new(3, false, &["--log-bytes-max", "64KiB"]);
         let home = tempfile::tempdir().expect("a directory");

@@ -6,6 +6,8 @@
 mod common;
 mod ctrler;
 mod examples;
+#[path = "../../checker/tests/common/missing.rs"]
+mod missing;
 mod ops;
 mod storage_crash;
 mod storage_failure;

@@ -1,8 +1,7 @@
 //! Tests of devices that refuse a write in the middle of it. Real builds only.
 //!
 //! Two methods need no privileges. A limit on the size of files makes a write stop halfway. A link to `/dev/full`, in
-//! the place of LevelDB's next log, makes that log fail. The limit applies to the whole process, so these tests run one
-//! at a time.
+//! the place of LevelDB's next log, makes that log fail.
 
 use std::fs;
 use std::path::Path;
@@ -13,8 +12,19 @@ use eraft::storage::leveldb::{LevelDbVolume, WRITE_BUFFER_BYTES};
 use eraft::storage::{StorageError, Store, Volume as _};
 use tempfile::TempDir;
 
-/// Held by the running test, because the limit applies to all threads.
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// Returns whether the calling test has its own process, and so may change process-wide state. If not, runs it in one.
+fn is_alone_in_process() -> bool {
+    const ALONE: &str = "TEST_IS_ALONE";
+    if std::env::var_os(ALONE).is_some() {
+        return true;
+    }
+    let mut command = std::process::Command::new(std::env::current_exe().expect("this binary"));
+    command.args(["--exact", std::thread::current().name().expect("the test's name")]).env(ALONE, "1");
+    let output = command.output().expect("the test starts");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+    false
+}
 
 /// Limits the size of every file that this process writes, until dropped.
 struct FileLimit {
@@ -96,7 +106,9 @@ fn assert_holds(store: &Arc<dyn Store>, completed: usize, value_bytes: usize, or
 
 #[tokio::test]
 async fn a_write_that_stops_halfway_closes_the_store_and_is_cut_off() {
-    let _turn = TURN.lock().await;
+    if !is_alone_in_process() {
+        return;
+    }
     for (limit, value_bytes) in
         [(100_000, 1_000), (32_768, 100), (32_770, 100), (150_000, 40_000), (700_000, 100_000)]
     {
@@ -121,9 +133,8 @@ async fn a_write_that_stops_halfway_closes_the_store_and_is_cut_off() {
 
 #[tokio::test]
 async fn a_full_device_is_called_full() {
-    let _turn = TURN.lock().await;
     if !Path::new("/dev/full").exists() {
-        return;
+        return crate::missing::skip("/dev/full", "run the test on Linux");
     }
     let directory = TempDir::new().expect("a temporary directory");
     let (volume, store) = open(directory.path()).await;
@@ -152,7 +163,6 @@ async fn a_full_device_is_called_full() {
 /// If the directory cannot be made, or is a file, the error names it.
 #[tokio::test]
 async fn a_bad_directory_is_named() {
-    let _turn = TURN.lock().await;
     let directory = TempDir::new().expect("a temporary directory");
     let file = directory.path().join("file");
     fs::write(&file, b"x").expect("a file");

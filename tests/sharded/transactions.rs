@@ -121,8 +121,9 @@ fn versions_stay_off_until_a_request_needs_them() {
     });
 }
 
+/// How many renewals share a log entry depends on timing, so the drill `client_batches_concurrent_renewals` checks that.
 #[test]
-fn concurrent_renewals_share_log_entries_and_get_their_own_results() {
+fn concurrent_renewals_get_their_own_results() {
     let (runtime, nodes) = unsharded(KvMachine::default(), 1);
     runtime.block_on(async {
         let store = patient(nodes[0]).await;
@@ -132,15 +133,8 @@ fn concurrent_renewals_share_log_entries_and_get_their_own_results() {
         let mut expected: Vec<_> = ttls.into_iter().map(Ok).collect();
         expected[7] = Err(ErrorCode::LeaseNotFound);
 
-        let (commit, mut fewest) = (async || status_at(nodes[0]).await.unwrap().commit, u64::MAX);
-        // Callers stop waiting for each other if the machine stalls, so only the best round counts.
-        for _ in 0..5 {
-            let before = commit().await;
-            let renew = async |lease| store.renew(lease).await.map_err(|error| error.code());
-            assert_eq!(join_all(leases.iter().copied().map(renew)).await, expected);
-            fewest = fewest.min(commit().await - before);
-        }
-        assert!(fewest < 100, "{fewest} entries");
+        let renew = async |lease| store.renew(lease).await.map_err(|error| error.code());
+        assert_eq!(join_all(leases.iter().copied().map(renew)).await, expected);
     });
 }
 

@@ -3,7 +3,6 @@
 //! Without Chromium, each test prints a notice and passes. Set `ERAFT_CHROMIUM` to a binary that is not in `PATH`, or
 //! to `required` to make a missing browser a failure.
 
-use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,11 +19,7 @@ pub fn browser() -> Option<PathBuf> {
     let files = std::env::split_paths(&path).flat_map(|folder| names.map(|name| folder.join(name)));
     let found = files.into_iter().find(|file| file.is_file());
     if found.is_none() {
-        // Bypass the test harness's output capture, so that a skipped test is visible.
-        let said =
-            b"\nSKIPPED: a picture was not looked at: no Chromium in the path (apt install chromium)\n";
-        let _ =
-            std::fs::OpenOptions::new().write(true).open("/dev/stderr").map(|mut out| out.write_all(said));
+        crate::missing::skip("chromium", "install it, or name a browser in ERAFT_CHROMIUM");
         assert!(named.is_none(), "ERAFT_CHROMIUM=required, and there is none");
     }
     found

@@ -6,6 +6,8 @@
 #[path = "../common/browser.rs"]
 mod browser;
 mod common;
+#[path = "../common/missing.rs"]
+mod missing;
 // The generated listing of the released API is only type-checked.
 #[path = "../released/api.rs"]
 #[rustfmt::skip]

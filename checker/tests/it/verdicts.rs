@@ -2,15 +2,9 @@
 //! notice if it is missing. `ERAFT_HISTORY_DATA` names the directory that contains `porcupine/`.
 
 use std::fs;
-use std::path::PathBuf;
 use std::time::Instant;
 
 use eraft_checker::{AnyHistory, Format, History, Options, Report, Role, Verdict, read_history};
-
-fn data() -> Option<PathBuf> {
-    let folder = crate::common::public_data().join("porcupine");
-    folder.join("README.md").is_file().then_some(folder)
-}
 
 /// Parses table rows such as `| etcd/etcd_000.log | not linearizable |`.
 fn expected(readme: &str) -> Vec<(String, Verdict)> {
@@ -47,10 +41,7 @@ fn named(history: &AnyHistory, report: &Report) -> Option<AnyHistory> {
 
 #[test]
 fn known_verdicts() {
-    let Some(folder) = data() else {
-        println!("skipped: no histories (set ERAFT_HISTORY_DATA)");
-        return;
-    };
+    let Some(folder) = crate::common::public_data("porcupine") else { return };
     let expected = expected(&fs::read_to_string(folder.join("README.md")).unwrap());
     assert!(expected.len() >= 60, "the table of verdicts has {} rows", expected.len());
     let files: usize =

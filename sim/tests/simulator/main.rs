@@ -11,6 +11,9 @@ mod drills;
 mod explain;
 mod findings;
 mod health;
+#[cfg(madsim)]
+#[path = "../../../checker/tests/common/missing.rs"]
+mod missing;
 mod model;
 mod mutation_results;
 mod net;

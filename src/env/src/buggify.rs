@@ -178,18 +178,6 @@ mod tests {
     }
 }
 
-#[cfg(all(test, madsim))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_name_is_unique_and_says_where_and_what() {
-        let names: std::collections::BTreeSet<&str> = Point::ALL.iter().map(|point| point.id()).collect();
-        assert_eq!(names.len(), Point::ALL.len());
-        assert!(names.iter().all(|name| name.split_once('.').is_some()));
-        assert!(!Buggify::default().forces(Point::FullInbox));
-    }
-}
 // Aliases for the names that these points had in earlier releases.
 #[doc(hidden)]
 #[allow(non_upper_case_globals, reason = "they replace enum variants")]

@@ -14,10 +14,18 @@ use stateright::semantics::SequentialSpec;
 
 pub type KvHistory = History<KvOp, KvRet>;
 
-/// The directory of the public histories, which are not in the repository.
-pub fn public_data() -> PathBuf {
+/// The directory of a set of public histories, which are not in the repository. Reports a skip if it is missing.
+pub fn public_data(set: &str) -> Option<PathBuf> {
     let usual = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
-    std::env::var_os("ERAFT_HISTORY_DATA").map_or_else(usual, PathBuf::from)
+    let folder = std::env::var_os("ERAFT_HISTORY_DATA").map_or_else(usual, PathBuf::from).join(set);
+    if folder.is_dir() {
+        return Some(folder);
+    }
+    crate::missing::skip(
+        "history-data",
+        &format!("set ERAFT_HISTORY_DATA to the directory that contains {set}/"),
+    );
+    None
 }
 
 /// The number of histories to test: `least`, or more if `ERAFT_CROSSCHECK` is set.

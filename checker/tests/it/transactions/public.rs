@@ -24,12 +24,8 @@ fn models(column: &str) -> Vec<Consistency> {
 
 #[test]
 fn public_histories_get_the_verdicts_of_their_sources() {
-    let folder = public_data().join("transactions");
-    let Ok(index) = fs::read_to_string(folder.join("index.tsv")) else {
-        return eprintln!(
-            "skipped: set ERAFT_HISTORY_DATA to the directory that contains transactions/index.tsv"
-        );
-    };
+    let Some(folder) = public_data("transactions") else { return };
+    let index = fs::read_to_string(folder.join("index.tsv")).unwrap();
     assert!(index.lines().count() > 1);
     for row in index.lines().skip(1) {
         let cells: Vec<&str> = row.split('\t').collect();

@@ -97,4 +97,12 @@ mod tests {
         points.end();
         assert!((0..1_000).all(|_| !points.forces(one, Point::FullInbox)));
     }
+
+    #[test]
+    fn point_names_are_unique_and_qualified() {
+        let names: std::collections::BTreeSet<&str> = Point::ALL.iter().map(|point| point.id()).collect();
+        assert_eq!(names.len(), Point::ALL.len());
+        assert!(names.iter().all(|name| name.split_once('.').is_some()));
+        assert!(!eraft_env::buggify::Buggify::default().forces(Point::FullInbox));
+    }
 }

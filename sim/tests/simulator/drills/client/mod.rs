@@ -6,6 +6,7 @@ mod connections;
 mod forwarding;
 mod gateway;
 mod history;
+mod leases;
 mod methods;
 mod outcomes;
 mod replies;
@@ -82,6 +83,7 @@ drills! {
     client_opens_one_session: sessions::opens_one_session,
     client_survives_late_open: sessions::survives_late_open,
     client_pools_sessions: sessions::pools_sessions,
+    client_batches_concurrent_renewals: leases::batches_concurrent_renewals,
     client_caches_the_config: shards::caches_the_config,
     client_follows_moved_shards: shards::follows_moved_shards,
     client_leaves_dead_groups: shards::leaves_dead_groups,
