@@ -1,6 +1,19 @@
 //! What a check costs, for real histories with known verdicts and for generated families.
 //!
 //! `ERAFT_HISTORY_DATA` names the folder that holds `porcupine/`; without it the real histories are skipped, which is said.
+//!
+//! `eraft-check generate` writes the same families for other tools. Compare the results with these budgets,
+//! which are not enforced. `checker/tests/memory.rs` enforces the limits that do not depend on timing.
+//!
+//! | Histories | Budget |
+//! |---|---|
+//! | c50-bad, with an explanation of the violation | 50 ms, 32 MiB |
+//! | register, unique values, 1,000,000 operations, 20 clients | 0.5 s |
+//! | register, 5 values, 1,000,000 operations, 5 clients | 1.5 s |
+//! | register, 5 values, 1,000 operations, 50 clients | 100 ms |
+//! | append/get, 2,000 operations, 4 keys, 50 clients, with or without a stale read | 5 ms |
+//! | register with compare-and-swap, 100 operations, 17% or 25% unknown outcomes | 20 ms |
+//! | online checking, every 64 operations | 500,000 operations/s |
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

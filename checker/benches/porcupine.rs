@@ -9,7 +9,26 @@
 //!
 //! Each history is checked in a separate process. Two times are reported, both without parsing: the wall-clock time per check
 //! in the fastest batch, and the mean CPU time per check, which is less sensitive to other load on the machine.
-//! `docs/reference/PERFORMANCE.md` describes the method.
+//!
+//! The check is repeated for one second, in batches of about 10 ms, because Porcupine visits partitions in
+//! random order and its fastest single check would not be representative. CPU time covers all threads. Memory
+//! is the peak resident size during the first check, including the history.
+//!
+//! Use absolute paths in the variables. The corpus belongs in `porcupine/etcd/` and `porcupine/kv/`.
+//!
+//! # The timings file
+//!
+//! This repository does not build or run Porcupine. Measure it on the same machine and in the same way,
+//! through `CheckEventsTimeout` with a timeout of 5 s. The model provides a state hash and partitions by key,
+//! except for the IDs that start with `kv-one-partition`. Writes with an unknown outcome return after all
+//! other operations and may have any result. Reads with an unknown outcome are omitted.
+//!
+//! ```json
+//! {"history":"generated-kv-10-clients","verdict":"Ok","micros":900,"processor_micros":1500,"peak_kib":4096}
+//! ```
+//!
+//! `history` is the ID that this benchmark prints. `verdict` is `Ok`, `Illegal`, or `Unknown` for a timeout.
+//! The numbers are the time, CPU time and memory. The benchmark fails if two verdicts differ.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -148,7 +167,7 @@ fn read_timings(file: &Path) -> Result<BTreeMap<String, Timing>, String> {
     for (at, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
         let place = format!("{}:{}", file.display(), at + 1);
         let timing: Timing = serde_json::from_str(line).map_err(|error| {
-            format!("{place}: invalid timing: {error}; see docs/reference/PERFORMANCE.md for the format")
+            format!("{place}: invalid timing: {error}; see checker/benches/porcupine.rs for the format")
         })?;
         if timing.micros <= 0.0 || timing.processor_micros <= 0.0 {
             return Err(format!("{place}: `micros` and `processor_micros` must be greater than 0"));
