@@ -1,5 +1,38 @@
 //! Runs eraft as it ships on the simulated kernel: its commands, LevelDB, the TCP transport, TLS, the HTTP and gRPC APIs and
-//! name resolution. `docs/test/PRODUCTION_BUILD.md` describes the scenarios and their oracles.
+//! name resolution. `docs/test/TESTING.md` has the commands and the limits.
+//!
+//! # Faults
+//!
+//! The operator's machine has faults too, and half of the runs interrupt every command after 50 or 300 ms.
+//! `members` and `recovery` have all faults. The other scenarios write a log, whose queue all hosts share, so
+//! they have no disk errors and no crashes during a sync. In `transactions`, wall clocks jump but no clock
+//! drifts, so that any early expiry is a violation.
+//!
+//! In `members` and `sharded`, one run in six uses mutual TLS, and one in three has elements of 5,000 bytes.
+//! The thresholds of value files are a thousandth of the usual ones, so that these runs fill and collect
+//! them.
+//!
+//! # Oracles
+//!
+//! - The history of the lists is linearizable, so no acknowledged append is lost. The cluster recovers within
+//!   3 or 4 s.
+//! - Transactions and plain operations are together strictly serializable, as the checker of transactions
+//!   verifies.
+//! - No lease or key expires before its time to live. Fencing tokens rise, and a write that is guarded by an
+//!   old token fails. A prefix watch delivers each key's writes once and in order. After the faults, a lease
+//!   expires, the lock is acquired and the watch catches up within 8 s. After a save that has not succeeded,
+//!   they and the final transactions get another 10 s, for the hold that it may have left.
+//! - After each backup action and each restart of the operator's machine, the backup directory verifies. A
+//!   restore holds every append that was acknowledged before the last successful backup began, and no part of
+//!   a transaction. Prune keeps the last intact backup.
+//! - An import that succeeds has written every key. One that fails has written no wrong value.
+//! - A forced recovery keeps every acknowledged write up to the log entry that it declares. Once the old
+//!   members can reach the recovered node, only one side acknowledges writes.
+//! - No crash or disk error leaves a directory that `eraft data verify` rejects, or replicas that `eraft
+//!   compare` finds different.
+//! - The second cluster's members never change.
+//! - Each request of the `api` scenario gets its documented answer, and a silent connection is closed within
+//!   12 s.
 
 mod api;
 mod backups;

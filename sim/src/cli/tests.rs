@@ -138,11 +138,9 @@ fn the_image_lists_what_there_is_and_the_makefile_and_the_documentation_name_com
         "CONTRIBUTING.md",
         "docs/test/TESTING.md",
         "docs/reference/SCENARIOS.md",
-        "docs/test/MODELS.md",
         "docs/operate/ERAFT.md",
         "docs/test/FAILING_SEED.md",
         "docs/check/IN_YOUR_CI.md",
-        "docs/test/RED_CI.md",
         "README.md",
     ] {
         let text = read(file);
