@@ -370,6 +370,7 @@ mod tests {
         Artifact::new(&request(), &fake(&request(), &RunOptions::default()).unwrap())
     }
 
+    /// Regression: `corpus add` overwrote a regression that had the same scenario, seed and oracle.
     #[test]
     fn other_findings_have_other_names() {
         let found = artifact();

@@ -181,6 +181,8 @@ mod tests {
     use super::*;
     use crate::scenario::{Action, Direction, Scenario, Shape, Stores};
 
+    /// Regression: `shrink` reported no faults for plans with permanently partitioned nodes or constant
+    /// message loss.
     #[test]
     fn there_are_no_faults_only_if_a_picture_shows_none() {
         let mut plan = Plan::new(&Scenario::parse("s.toml", "workload.clients = 0").unwrap(), 1);

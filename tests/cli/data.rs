@@ -102,6 +102,8 @@ fn nobody_to_ask_is_exit_code_3() {
         .failed(3, &["no operation succeeded", "Connection refused"]);
 }
 
+/// Regression: a client with the wrong `--cluster-id` retried until its timeout and could report the outcome
+/// as *unknown*.
 #[test]
 fn another_cluster_is_refused() {
     let directory = tempfile::tempdir().unwrap();

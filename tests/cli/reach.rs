@@ -38,6 +38,8 @@ fn the_address_of_any_node_is_enough_for_every_command() {
     assert_eq!(trio.leader(), next);
 }
 
+/// Regression: one address in the node list that belonged to another group or cluster failed every request,
+/// although the other addresses were correct.
 #[test]
 fn the_address_of_any_controller_is_enough() {
     let directory = tempfile::tempdir().unwrap();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::support::{Server, Single, addresses, eraft, free_ports, run, serve, wait_for};
 use crate::watched::Watched;
 
+/// Regression: a graceful shutdown did not flush the state store.
 #[test]
 fn sigterm_and_sigint_stop_in_order_and_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();

@@ -83,6 +83,8 @@ fn refused(admin: u16, reason: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(&name)).map_or(0, |count| count.parse().unwrap())
 }
 
+/// Regression: when a certificate was rejected, `member` and `compare` retried for the whole `--timeout` and
+/// exited with code 3, which means that a retry may succeed.
 #[test]
 fn each_client_may_do_what_its_certificate_says_and_the_others_nothing() {
     let (certs, db) = (Certs::new(), tempfile::tempdir().unwrap());

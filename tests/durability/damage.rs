@@ -92,6 +92,8 @@ fn a_torn_record_at_the_end_of_the_log_is_cut_off() {
     });
 }
 
+/// Regression: a node whose log had been deleted was treated as a follower that had just installed a
+/// snapshot, and forgot its votes and acknowledged entries.
 #[test]
 fn a_log_that_was_removed_beside_its_state_is_missed() {
     alone(async {

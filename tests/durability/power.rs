@@ -5,6 +5,9 @@
 //! disks are restored as the loss leaves them, and the nodes start from them. The load then goes on from one of them.
 //! Sometimes a `kill -9` comes in between: data that a process did not sync is not durable just because the next
 //! process has found it.
+//!
+//! Regression: if a process exited between creating a file and fsyncing its directory, the next process
+//! assumed that the file was durable, and a later power loss dropped acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -140,6 +143,8 @@ fn a_group_survives_a_loss_of_power_at_any_moment() {
     alone(survives(GROUP));
 }
 
+/// Regression: a killed process left an unsynced record in its LevelDB log, and a power loss after the
+/// restart tore that record, so the store was rejected as corrupt.
 #[test]
 fn a_single_node_survives_a_loss_of_power_at_any_moment() {
     alone(survives(ALONE));

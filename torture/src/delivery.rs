@@ -228,6 +228,8 @@ mod tests {
         }
     }
 
+    /// Regression: on real processes, a scenario passed although its faults had no effect, even with
+    /// `--strict`, and assertions held for nodes that did not respond.
     #[test]
     fn a_fault_that_met_nothing_is_named_and_one_that_cannot_be_is_not_named_again() {
         let text = [

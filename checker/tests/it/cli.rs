@@ -66,6 +66,8 @@ pub fn stderr(output: &Output) -> &str {
     std::str::from_utf8(&output.stderr).unwrap()
 }
 
+/// Regression: a history with a header but no operations passed, while the same history without a header was
+/// rejected.
 #[test]
 fn exit_codes() {
     let files = Files::new();

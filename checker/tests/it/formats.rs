@@ -25,6 +25,7 @@ fn refused(events: &str) -> (usize, usize, String) {
     (error.line - 1, error.column, error.message)
 }
 
+/// Regression: a note moved past one more event each time a history was written.
 #[test]
 fn jsonl_supports_every_kv_request_and_result() {
     let text = format!(

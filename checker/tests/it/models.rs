@@ -1,5 +1,8 @@
 //! Compares every model, and the Stateright adapter, with brute force over an independent implementation. The histories
 //! are small and random, and include unknown outcomes.
+//!
+//! Regression: `Online` and `eraft-check --follow` reported false violations or panicked when they reused a
+//! search that had exhausted its step budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -280,6 +280,8 @@ fn a_merge_takes_no_shard_twice() {
     assert_eq!(place.run("merge @first @other", fake, &mut Vec::new()).unwrap(), 1);
 }
 
+/// Regression: two scenarios with the same name in one campaign overwrote each other's artifacts and shared
+/// their counts of delivered faults.
 #[test]
 fn a_campaign_takes_no_two_scenarios_of_one_name() {
     let place = Place::new();

@@ -239,6 +239,8 @@ fn results_of_an_interrupted_campaign_are_kept_and_those_of_a_finished_one_are_n
     assert_eq!(merge(&[out.path().to_owned()]).unwrap().1.len(), 3);
 }
 
+/// Regression: `merge` passed a campaign with an aborted shard, and `fuzz` passed a campaign and stopped
+/// recording runs when its output pipe was closed.
 #[test]
 fn a_merge_says_what_a_part_that_ended_suddenly_left_out() {
     let out = tempfile::tempdir().unwrap();

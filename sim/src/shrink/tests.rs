@@ -139,6 +139,8 @@ fn sharded_request() -> RunRequest {
     RunRequest { scenario_text: text.to_owned(), plan: Plan::new(&scenario, 7), ..request() }
 }
 
+/// Regression: `shrink` ignored operator actions and client operations after the faults, so it miscounted
+/// operations and never reduced groups or controllers.
 #[test]
 fn what_comes_after_the_faults_operators_and_groups_are_made_small_like_everything_else() {
     let request = sharded_request();
@@ -160,6 +162,8 @@ fn what_comes_after_the_faults_operators_and_groups_are_made_small_like_everythi
     );
 }
 
+/// Regression: `shrink` did not terminate on an undecided run, and Ctrl-C discarded the smallest plan found
+/// so far.
 #[test]
 fn a_search_that_is_ended_keeps_the_smallest_plan_so_far() {
     let request = request();

@@ -145,6 +145,8 @@ mod tests {
         (Index(index), Mutation { operation: Some(Operation::Put(put)) })
     }
 
+    /// Regression: histories with crashed clients were undecided, because the interrupted operations had no
+    /// end time or log index.
     #[test]
     fn an_operation_whose_client_died_gets_an_end_and_the_index_of_its_entry() {
         let history = [

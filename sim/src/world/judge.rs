@@ -291,6 +291,8 @@ mod tests {
         assert!(found.message.contains("unplaceable: c2, get \"k1\" -> "), "{}", found.message);
     }
 
+    /// Regression: a provably lost append was reported as *undecided* if the linearizability search did not
+    /// finish.
     #[test]
     fn a_lost_write_counts_more_than_a_search_without_an_end() {
         let found = |oracle| Violation::new(oracle, "it");

@@ -64,6 +64,8 @@ fn what_is_not_there_is_refused_in_one_line() {
     assert_eq!(eraft_sim(&["run", SCENARIO, "--sede", "1"]).status.code(), Some(2));
 }
 
+/// Regression: a run ended with an internal error if its trace filled the disk, and hung if the trace pipe
+/// was closed.
 #[test]
 fn where_no_trace_can_be_written_is_the_callers_to_change() {
     let nowhere = refused(&["run", SCENARIO, "--trace", "nowhere/run.trace"], 2);
@@ -147,6 +149,8 @@ fn a_planted_bug_is_found_and_its_artifact_runs_again() {
     assert!(report["first_difference"][1].is_string(), "the event that differs, as it is now: {report}");
 }
 
+/// Regression: `replay` named the first differing event only if it was among the last 300, ignored unknown
+/// settings, and reported a run truncated by `--until` as a pass.
 #[test]
 fn a_replay_that_is_cut_off_has_no_verdict_and_one_that_was_over_before_is_compared() {
     let directory = tempfile::tempdir().unwrap();
@@ -175,6 +179,7 @@ fn a_replay_that_is_cut_off_has_no_verdict_and_one_that_was_over_before_is_compa
     assert!(refused(&["shrink", artifact], 5).contains("its run is undecided"));
 }
 
+/// Regression: `core --mutant` reported `pass` for mutants outside the code that it runs.
 #[test]
 fn a_planted_bug_is_refused_where_it_cannot_be_seen() {
     let elsewhere = refused(&["core", "--mutant", "kv.no_dedup"], 2);

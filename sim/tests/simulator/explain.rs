@@ -151,6 +151,8 @@ fn the_picture_is_dark_where_people_want_it_dark_and_when_they_ask() {
     assert_eq!(says(&document_with(&browser, &page, ALL, &prefers), "ink"), dark);
 }
 
+/// Regression: the timeline of a non-linearizable history highlighted another client's operation, because it
+/// matched operations to trace events by their text.
 #[test]
 fn of_a_history_that_is_not_linearizable_the_operations_that_do_not_fit_are_shown() {
     let Some(browser) = browser() else { return };

@@ -198,6 +198,8 @@ mod tests {
     }
 
     proptest! {
+        /// Regression: the leader probed a follower that had lost acknowledged entries in an endless loop,
+        /// with no timer between probes.
         #[test]
         fn eraft_b14_whatever_arrives_in_whatever_order_the_invariants_hold(happenings in happenings()) {
             let mut progress = Progress::new(Index(20));

@@ -223,6 +223,8 @@ fn happenings() -> impl Strategy<Value = Vec<Happening>> {
 }
 
 proptest! {
+    /// Regression: a malformed peer message (a rejection at the maximum index, or an entry with a term above
+    /// the sender's) could crash a node, and an extreme term could block all later elections.
     #[test]
     fn no_message_of_a_broken_peer_ends_the_process(leads in any::<bool>(), happenings in happenings()) {
         let mut raft = if leads { leader() } else { first_of(&GROUP) };

@@ -103,7 +103,7 @@ catalogue! {
         at [Unit, Core],
         "A member that has lost its state machine accepts a leadership transfer, although it cannot apply \
          entries or serve requests.",
-        seen in "this project: see scenarios/regressions/LEDGER.md";
+        seen in "this project: see src/raft/scripts/transfer_to_lost_state";
     ElectionTimerNotRandomised = "election"."timer_not_randomised", caught by "sim.liveness" at [Simulation],
         "Election timeouts are not randomized, so elections repeatedly end in split votes.",
         seen in "goraft/raft#13, class of baidu/braft#464";

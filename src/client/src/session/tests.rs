@@ -235,6 +235,8 @@ fn many_writes_that_meet_one_expired_session_open_one_other() {
     assert_eq!(router.world().appended().len(), 9);
 }
 
+/// Regression: with more than 64 concurrent writers on one client, some never got a sequence number and timed
+/// out.
 #[test]
 fn everybody_gets_a_turn_though_more_write_than_there_are_numbers() {
     const TURNS_MAX: usize = 20;
@@ -259,6 +261,8 @@ fn everybody_gets_a_turn_though_more_write_than_there_are_numbers() {
     runtime.block_on(join_all((0..writers).map(|_| write())));
 }
 
+/// Regression: each call that was cancelled before the session was open leaked a session, until the servers'
+/// session table was full.
 #[test]
 fn callers_that_give_up_before_the_session_is_open_leave_one_at_most() {
     let (router, session) = (Fated::new([Fate::ReplyLost].repeat(3)), session());

@@ -139,6 +139,8 @@ pub fn small() -> KvLimits {
     }
 }
 
+/// Regression: the response to a retry carried the log index of the retry instead of the original write,
+/// which gave the checker a wrong hint.
 #[test]
 fn opening_a_session_is_idempotent_and_keeps_its_replies() {
     let mut group = Group::new(small());

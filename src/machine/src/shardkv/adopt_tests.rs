@@ -375,6 +375,8 @@ fn a_joined_group_whose_data_is_gone_waits_for_its_operator() {
     }
 }
 
+/// Regression: a shard group started with another cluster's controllers followed their configs and exchanged
+/// shards with that cluster, which lost acknowledged writes.
 #[test]
 fn a_group_does_not_follow_the_controllers_of_another_cluster() {
     let [mut here, mut there] = [0, 1].map(|_| Followed::new(3, 2));

@@ -68,6 +68,8 @@ mod tests {
         assert_eq!((count("anna", at(500)), count("anna", at(1500)), count("anna", at(9000))), (5, 10, 10));
     }
 
+    /// Regression: with more than 4,096 active clients, the rate limiter scanned all of them on every
+    /// request.
     #[test]
     fn many_clients_are_looked_through_only_once_they_have_doubled() {
         let rate_limiter = RateLimiter::new(NonZeroU32::new(1).unwrap());

@@ -131,6 +131,8 @@ fn a_node_that_is_down_comes_with_the_command_that_starts_it() {
     assert_eq!(Verdict::new(&found, check(&found)).verdict, "warning");
 }
 
+/// Regression: `inspect` advised disaster recovery for a new group that was only waiting for a node to
+/// bootstrap.
 #[test]
 fn a_group_without_a_majority_or_a_leader_is_critical() {
     let alone = |id: u64, status: &mut Option<Status>| match status {

@@ -173,6 +173,8 @@ mod tests {
     use super::*;
     use eraft_machine::ctrler::Change;
 
+    /// Regression: if a departed group's members were replaced before its shards were pulled, other groups
+    /// kept using the old addresses, and no command explained the fix.
     #[test]
     fn the_controllers_are_told_what_is_new_and_never_other_names_for_the_same_nodes() {
         let addresses = |text: &str| text.parse::<Addresses>().unwrap();

@@ -138,6 +138,8 @@ mod tests {
         answers.iter().map(Result::is_ok).collect()
     }
 
+    /// Regression: `member replace` with the address of another cluster's leader removed a member of that
+    /// cluster.
     #[test]
     fn pin_drops_later_answers_of_another_group_or_epoch() {
         let mut pin = Pin::default();

@@ -255,6 +255,8 @@ mod tests {
         }
     }
 
+    /// Regression: after `eraft data recover`, the rest of a sharded cluster rejected the recovered shard
+    /// group or controllers because of their new name.
     #[test]
     fn a_group_of_a_cluster_keeps_its_name_and_gets_an_ending() {
         let check = |service: Service, from: &str, to| {

@@ -42,6 +42,8 @@ mod tests {
         Node::new(Service::Kv, NodeId(id), address, Ok(status), 0)
     }
 
+    /// Regression: two survivors recovered under the same new name both accepted writes from the same
+    /// clients, and `eraft status` gave no warning.
     #[test]
     fn two_recovered_survivors_are_two_groups_and_two_leaders_of_one_group_are_none() {
         let said = split_brain(&[leader(1, &[1]), leader(2, &[2])]).expect("two groups");

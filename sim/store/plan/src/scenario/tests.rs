@@ -330,6 +330,8 @@ fn errors_name_file_line_column_and_key_and_what_would_be_right() {
     }
 }
 
+/// Regression: a script could name a client that existed in only some of its runs, which made the other runs
+/// vacuous.
 #[test]
 fn a_client_may_be_named_that_only_some_runs_have_unless_every_run_has_to_hit_it() {
     let script = "[workload]\nclients = { choices = [5, 2] }\n[[faults]]\nat_ms = 5\naction = \"client.crash\"\n\

@@ -215,6 +215,8 @@ fn a_shard_that_comes_back_before_it_was_pulled_is_served_where_it_was() {
     world.writes(FROM, 1, 1).unwrap();
 }
 
+/// Regression: when only the epoch was wrong, `shard.single_owner` reported that g100 served a shard that was
+/// assigned to g100.
 #[test]
 fn a_tenure_of_another_epoch_than_the_configs_know_is_named_with_theirs() {
     let mut world = World::new();

@@ -332,6 +332,8 @@ mod tests {
         }
     }
 
+    /// Regression: every TLS connection between eraft processes took 500 ms to open, because the caller
+    /// waited for the node's first bytes while the node waited for the caller's to detect the protocol.
     #[tokio::test]
     async fn listener_sends_first_to_a_caller_that_has_selected_http2() {
         let listener = listen(([127, 0, 0, 1], 0).into()).await.expect("a free port");

@@ -106,6 +106,8 @@ mod tests {
         (1..=5).map(level).collect()
     }
 
+    /// Regression: a live copy needed a whole round for each level of its write throttle, so it took minutes
+    /// to catch up with writers of large values.
     #[test]
     fn pressure_rises_only_while_changes_outpace_the_copy() {
         assert_eq!(levels(CopyPhase::Changes, 0, 50), [0; 5]);

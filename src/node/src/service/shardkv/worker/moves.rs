@@ -536,6 +536,8 @@ mod tests {
         Waiting { until, failures, since, reason, turn: None, is_first: false }
     }
 
+    /// Regression: a shard whose source no longer had its data stayed in `Pulling` with no explanation in the
+    /// log or the status.
     #[test]
     fn what_goes_on_failing_is_told_once_for_each_source() {
         let mut waiting = BTreeMap::from([
