@@ -9,7 +9,7 @@ SIM ?= cargo sim-release
 PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
-.PHONY: help setup demo test test-all drills fuzz fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
+.PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
 .PHONY: bench-coordination bench-failover bench-search bench-testbed adapters compatibility fuzz-production programs
 .PHONY: coverage mutations
 
@@ -29,10 +29,19 @@ test: setup ## run the tests of every crate, a real cluster and a short simulati
 drills: setup ## run the directed simulation tests, or those of one module: make drills ONLY=replica
 	@scripts/cargo-tests sim drills::$(ONLY)
 
-test-all: test ## run `make test`, the long tests, short campaigns, the mutants, and the installation and deployment checks
+# The campaigns of the tests use the binaries that the tests have built.
+WITH_TEST_BUILDS := --no-print-directory SIM=target/sim/sim/eraft-sim PRODUCTION=target/debug/eraft-sim-production
+
+test-ci: test ## the first tier: `make test`, real processes, the simulator's tests, the regression corpus and a short campaign
 	@AHEAD=sim scripts/timed "tests, long" scripts/cargo-tests long
 	@scripts/timed "tests, simulator" scripts/cargo-tests sim
-	@scripts/timed "campaigns, mutants" $(MAKE) --no-print-directory fuzz-short SIM=target/sim/sim/eraft-sim PRODUCTION=target/debug/eraft-sim-production
+	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
+	@scripts/timed "documentation" scripts/cargo-tests docs
+
+test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mutants, and the installation and deployment checks
+	@scripts/timed "tests, nightly" scripts/cargo-tests nightly
+	@scripts/timed "campaigns, mutants" $(MAKE) $(WITH_TEST_BUILDS) fuzz-short
+	@scripts/timed "API listing generator" scripts/released-api-test
 	@scripts/timed "no mutants" scripts/no-mutants
 	@scripts/timed "testbed tutorials" scripts/tutorial-check
 	@SEEDS=30 scripts/timed "redb, power losses" scripts/compatibility redb
@@ -44,14 +53,17 @@ install-check: setup ## test every way to install or depend on the packages, out
 	@scripts/install-check
 
 # The tests also run two seeds of every other swarm scenario.
+fuzz-ci:
+	$(SIM) corpus run
+	$(SIM) fuzz scenarios/swarm/combined.toml scenarios/swarm/shard_combined.toml --seeds 0..30 --check-determinism 10
+	$(SIM) core --seconds 5
+	$(SIM) core --machine shard --seconds 5
+
 fuzz-short:
 	$(SIM) fuzz scenarios/swarm/combined.toml --seeds 0..200 --check-determinism 10
 	$(SIM) fuzz scenarios/swarm/kv.toml scenarios/swarm/ctrler.toml scenarios/swarm/shard_combined.toml --seeds 0..50 --check-determinism 10
 	$(SIM) run scenarios/swarm/shard_gateway.toml --seed 5000
-	$(SIM) core --seconds 5
-	$(SIM) core --machine shard --seconds 5
 	$(SIM) mutants --check
-	$(SIM) corpus run
 	$(SIM) model --distinct-min 2000000
 	$(PRODUCTION) fuzz --seeds 0..4 --check-determinism 10
 	@scripts/same-digests kv=0..4 ctrler=0..2 shard_combined=0..2
