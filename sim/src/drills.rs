@@ -47,7 +47,6 @@ fn build() -> Result<PathBuf, String> {
 }
 
 /// Runs the tests of `module` with the request's seed and mutant. Returns a message if one of them fails.
-#[cfg_attr(not(madsim), expect(dead_code, reason = "only simulated runs execute drills"))]
 pub(crate) fn run(module: &str, request: &RunRequest) -> Result<Option<String>, RunError> {
     static BINARY: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| prebuilt().map_or_else(build, Ok));
     let error = |why: &str| {
