@@ -29,7 +29,7 @@ pub(super) enum Backup {
   eraft backup save before-upgrade.eraft         save a standalone full backup
 
 The backup contains every write that was acknowledged before the command started. Each group is read from a
-consistent snapshot, and a transaction is included completely or not at all. Keys with a time to live or a lease are
+consistent snapshot, and a transaction is included completely or not at all. Keys with a lease are
 omitted. The file gets its final name only after it is complete and fsynced. A directory that holds backups of a
 different cluster is refused.")]
     Save(Save),
@@ -162,10 +162,7 @@ impl Save {
                 "omitted_keys": manifest.omitted_keys(), "seconds": elapsed.as_secs_f64(),
             }));
         }
-        let omitted = match manifest.omitted_keys() {
-            0 => String::new(),
-            keys => format!("; omitted {keys} keys with a time to live or a lease"),
-        };
+        let omitted = omitted(manifest.omitted_keys());
         output.line(&format!(
             "saved {}: {}, {} keys, {} changed, {} received, {} on disk, {:.1} s{omitted}",
             path.display(),
@@ -208,19 +205,28 @@ impl List {
                 manifest.cluster_id.clone(),
             ]
         };
-        output.rows(&HEADER, backups.iter().map(row).collect())
+        output.rows(&HEADER, backups.iter().map(row).collect())?;
+        for backup in backups.iter().filter(|backup| backup.manifest.omitted_keys() > 0) {
+            note(&format!(
+                "{} has {} keys{}",
+                backup.name(),
+                backup.manifest.keys(),
+                omitted(backup.manifest.omitted_keys())
+            ));
+        }
+        Ok(())
     }
 }
 
 impl Verify {
     fn run(self, output: Output) -> Result<(), Failure> {
-        let Verified { files, keys, errors, .. } = backup::verify(&self.path, &reporter())?;
+        let Verified { files, keys, omitted_keys, errors, .. } = backup::verify(&self.path, &reporter())?;
         if output.is_json() {
-            output.json(&json!({ "verified": files, "keys": keys }))?;
+            output.json(&json!({ "verified": files, "keys": keys, "omitted_keys": omitted_keys }))?;
         } else if files > 0 {
             let ok = if errors.is_empty() { "OK: " } else { "" };
             let keys = format!("{keys} keys in total in the latest backup of each chain");
-            output.line(&format!("{ok}{files} files are intact, with {keys}"))?;
+            output.line(&format!("{ok}{files} files are intact, with {keys}{}", omitted(omitted_keys)))?;
         }
         report_errors(errors)
     }
@@ -265,16 +271,21 @@ impl Restore {
         let interrupted = async {
             signals.next().await;
         };
-        let Restored { path, keys, bytes, total_keys, total_bytes, .. } =
+        let Restored { path, keys, bytes, total_keys, total_bytes, omitted_keys, .. } =
             restore.run_until(interrupted).await.map_err(|error| self.with_resume_command(error))?;
         if output.is_json() {
             return output.json(
-                &json!({ "file": path, "keys": total_keys, "bytes": total_bytes, "skipped": self.skip }),
+                &json!({ "file": path, "keys": total_keys, "bytes": total_bytes, "skipped": self.skip, "omitted_keys": omitted_keys }),
             );
         }
         let skipped =
             if self.skip == 0 { String::new() } else { format!("; skipped the first {}", self.skip) };
-        output.line(&format!("restored {keys} keys, {}, from {}{skipped}", size(bytes), path.display()))
+        output.line(&format!(
+            "restored {keys} keys, {}, from {}{skipped}{}",
+            size(bytes),
+            path.display(),
+            omitted(omitted_keys)
+        ))
     }
 
     /// Converts `error` to a failure that ends with the command for resuming the restore.
@@ -297,6 +308,16 @@ fn report_errors(mut errors: Vec<Error>) -> Result<(), Failure> {
     let Some(last) = errors.pop() else { return Ok(()) };
     errors.iter().for_each(|error| note(&error.message));
     Err(last.into())
+}
+
+/// The end of a summary, for a backup that omits `keys`.
+fn omitted(keys: u64) -> String {
+    match keys {
+        0 => String::new(),
+        _ => format!(
+            "; omitted {keys} keys with a lease (or with a time to live, if saved by a release before 0.1.4)"
+        ),
+    }
 }
 
 /// Formats a byte count in human-readable units.

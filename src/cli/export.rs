@@ -1,5 +1,7 @@
 //! `export`: prints keys and values as JSON Lines.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 
 use super::client::ClientArgs;
@@ -7,8 +9,8 @@ use super::failure::{Code, Failure, outcome};
 use super::output::{Output, note};
 use super::target::Fallback;
 use super::values::argument;
-use crate::client::Page;
 use crate::ops::import::Line;
+use crate::proto::txn::Item;
 
 /// The maximum number of pairs per request.
 const PAGE_PAIRS_MAX: usize = 1 << 10;
@@ -29,32 +31,44 @@ impl Export {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
         let prefix = argument("--prefix", &self.prefix, self.key_hex)?;
         let client = self.client.connect(Fallback::Silent).await?.client(None);
-        let mut keys = 0;
+        let (mut keys, mut leased) = (0, 0);
         for part in outcome("export", client.parts().await, "export again")? {
             let mut after: Option<Bytes> = None;
             loop {
-                let page = client.scan_part(part, prefix.clone(), after.take(), PAGE_PAIRS_MAX).await;
-                let page = outcome("export", page, "export again")?;
-                if !output.part(&lines(&page)?)? {
+                let page = client.export_part(part, prefix.clone(), after.take(), PAGE_PAIRS_MAX).await;
+                let (mut items, has_more) = outcome("export", page, "export again")?;
+                after = items.last().map(|(key, _)| key.clone());
+                // An import could only make them permanent.
+                leased += items.extract_if(.., |(_, item)| item.lease != 0).count();
+                if !output.part(&lines(&items)?)? {
                     return Ok(()); // the reader closed the pipe
                 }
-                keys += page.pairs.len();
-                after = page.pairs.into_iter().next_back().map(|(key, _)| key);
-                if !page.more || after.is_none() {
+                keys += items.len();
+                if !has_more || after.is_none() {
                     break;
                 }
             }
         }
-        note(&format!("exported {keys} keys"));
+        let omitted =
+            if leased == 0 { String::new() } else { format!("; omitted {leased} keys with a lease") };
+        note(&format!("exported {keys} keys{omitted}"));
         Ok(())
     }
 }
 
-fn lines(page: &Page) -> Result<Vec<u8>, Failure> {
+#[derive(serde::Serialize)]
+struct ExpiringLine<'a> {
+    #[serde(flatten)]
+    line: Line<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<NonZeroU64>,
+}
+
+fn lines(items: &[(Bytes, Item)]) -> Result<Vec<u8>, Failure> {
     let mut lines = Vec::new();
-    for (key, value) in &page.pairs {
-        let written = serde_json::to_writer(&mut lines, &Line { key, value });
-        written
+    for (key, Item { value, ttl_ms, .. }) in items {
+        let line = ExpiringLine { line: Line { key, value }, ttl_ms: NonZeroU64::new(*ttl_ms) };
+        serde_json::to_writer(&mut lines, &line)
             .map_err(|error| Failure::new(Code::Internal, format!("export: cannot encode JSON: {error}")))?;
         lines.push(b'\n');
     }

@@ -81,7 +81,7 @@ fn saved(said: &Said) -> PathBuf {
 }
 
 #[test]
-fn backup_has_whole_transactions_and_no_expiring_keys() {
+fn backup_has_whole_transactions_and_no_leased_keys() {
     let directory = tempfile::tempdir().unwrap();
     let backups = directory.path().join("backups");
     let cluster = Cluster::sharded(&directory.path().join("old"), "4");
@@ -93,7 +93,8 @@ fn backup_has_whole_transactions_and_no_expiring_keys() {
         runtime.block_on(store.transact(appends.fold(Transaction::new(), Transaction::then)))
     };
     count().unwrap();
-    cluster.run(&["put", "counter/expiring", "1", "--ttl", "1h"]).printed("OK\n");
+    let lease = runtime.block_on(store.grant(std::time::Duration::from_secs(3_600))).unwrap().to_string();
+    cluster.run(&["put", "counter/leased", "1", "--lease", &lease]).printed("OK\n");
     let is_done = AtomicBool::new(false);
     let saves = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -118,6 +119,54 @@ fn backup_has_whole_transactions_and_no_expiring_keys() {
         let found = restored.export("");
         assert!(found.keys().eq(counters.keys()), "{found:?}");
         assert!(found.values().all(|value| *value == found["counter/0000"]), "{found:?}");
+    }
+}
+
+#[test]
+fn backup_and_export_keep_the_time_to_live_and_count_leased_keys() {
+    const DAY_MS: u64 = 86_400_000;
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
+    let old = Cluster::sharded(path("old").as_ref(), "2");
+    // More keys than one transaction holds, of which every third is permanent.
+    let line = |key: u64| json!({"key": format!("k{key:03}"), "value": "v", "ttl_ms": (!key.is_multiple_of(3)).then_some(30 * DAY_MS)});
+    let import = |cluster: &Cluster, lines: &str| {
+        run_with_input(&mut cluster.command(&["import", "-"]), lines.as_bytes())
+    };
+    assert_eq!(
+        import(&old, &Vec::from_iter((0..300).map(|key| line(key).to_string())).join("\n")).code,
+        Some(0)
+    );
+    import(&old, r#"{"key":"a","value":"v","ttl_ms":"1h"}"#).failed(2, &["line 1", "`ttl_ms` must be"]);
+    let port = old.addresses.rsplit(':').next().unwrap().parse().unwrap();
+    let lease = crate::http::call(port, "POST /v1/leases?ttl=1h", &[], "").json();
+    old.run(&["put", "lock", "me", "--lease", lease["lease"].as_str().unwrap()]).printed("OK\n");
+    let changes = || old.run(&["backup", "save", &path("backups"), "-o", "json"]).json()["changes"].clone();
+    assert_eq!(changes(), 300);
+    for put in [
+        &["put", "k000", "v", "--ttl", "5d"][..],
+        &["put", "k001", "v"],
+        &["put", "k002", "v", "--ttl", "7d"],
+    ] {
+        old.run(put).printed("OK\n");
+    }
+    assert_eq!([changes(), changes()], [3, 0]);
+
+    let [restored, imported] = ["restored", "imported"].map(|name| Cluster::single(path(name).as_ref(), 1));
+    let export = old.run(&["export"]);
+    assert_eq!(import(&imported, export.text()).code, Some(0));
+    let commands =
+        ["list", "verify", "restore"].map(|command| restored.run(&["backup", command, &path("backups")]));
+    for said in commands.iter().chain([&export]) {
+        assert!(format!("{}{}", said.text(), said.err).contains("omitted 1 keys with a lease"), "{said:?}");
+    }
+    let expected: Vec<u64> = [5, 0, 7].into_iter().chain([0, 30, 30].repeat(99)).collect();
+    for copy in [restored, imported] {
+        let days = |line| {
+            serde_json::from_str::<Value>(line).unwrap()["ttl_ms"].as_u64().unwrap_or(0).div_ceil(DAY_MS)
+        };
+        let export = copy.run(&["export"]);
+        assert_eq!(export.text().lines().map(days).collect::<Vec<_>>(), expected);
     }
 }
 

@@ -297,6 +297,7 @@ fn source_checks_a_confirmation_against_the_record_of_the_controllers() {
 
     let tenure = |group, epoch| Some(shardkv::TenureId { group, epoch });
     let sender = Some(raft::Identities {
+        log_version: 0,
         group: Some(raft::GroupIdentity { id: 7, epoch: 0, nonce: 0 }),
         cluster: None,
     });

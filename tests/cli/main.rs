@@ -44,6 +44,7 @@ mod quota;
 mod reach;
 mod rebalance;
 mod recover;
+mod recovery;
 mod rolling;
 mod round_trips;
 mod servers;

@@ -140,3 +140,22 @@ fn a_shard_waits_until_the_disks_of_its_new_group_have_room() {
     let _second = group("2", 2, &[]);
     waits("they come", &|said| !said.text().contains("Pulling") && !said.text().contains("offline"));
 }
+
+#[test]
+fn idempotency_records_are_bounded_across_a_restart_and_reads_need_none() {
+    let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let start = || Server::start(serve(1, &addresses(port, 1), db.path()).args(["--quota", "1MiB"])).0;
+    let node = start();
+    call(port, "PUT /v1/kv/large", &[], &"v".repeat(60_000)).is(204, "");
+    let read = r#"{"then":[{"op":"get","key":"large"}]}"#;
+    let write = r#"{"then":[{"op":"get","key":"large"},{"op":"delete","key":"a"}]}"#;
+    let send = |body, id: u32| call(port, "POST /v1/txn", &[&format!("Idempotency-Key: {id}")], body);
+    assert!((0..20).all(|id| send(read, id).status == 200));
+    // 16 MiB hold 279 such records.
+    assert_eq!((0..300).find(|id| send(write, *id).status != 200), Some(279));
+    drop(node);
+    let _node = start();
+    assert_eq!([send(write, 0).status, send(read, 1_000).status], [200, 200]);
+    send(write, 1_000).is_problem(507, "quota_exceeded");
+    call(port, "PUT /v1/kv/a", &[], "1").is(204, "");
+}

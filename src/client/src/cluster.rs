@@ -2,15 +2,17 @@
 //!
 //! Addresses get mistyped and reused, and clusters often share a name, so only the random cluster ID identifies a cluster. A
 //! client pins the ID of the first node that serves it. Every later hello requires that ID. A stream that was opened earlier, or
-//! whose node had no ID yet, carries the node's ID in each reply, and is closed if the ID is wrong. No write can be executed on
-//! such a stream, because the write's session exists only in the pinned cluster.
+//! whose node had no ID yet, carries the node's ID in each reply, and is closed if the ID is wrong. Each request also names the pinned
+//! ID, so another cluster executes nothing that arrives on such a stream.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::Epochs;
 use crate::forwarding::Host;
 use eraft_base::mutants::{Mutants, mutate};
+use eraft_base::types::GroupId;
 use eraft_env::names::one_dialable;
 use eraft_proto::fencing::cluster_mismatch;
 use eraft_proto::kv::{self as pb, RefusedReason, reply};
@@ -23,6 +25,7 @@ pub(crate) struct Cluster {
     /// Whether the client does the work of a node, whose group alone decides which cluster it belongs to.
     is_assigned: AtomicBool,
     members: Mutex<Members>,
+    pub epochs: Arc<Epochs>,
     mutants: Mutants,
     /// The node that a forwarding client runs in. Its knowledge takes precedence.
     pub host: Option<Arc<dyn Host>>,
@@ -40,7 +43,12 @@ pub struct Members {
 
 impl Cluster {
     pub fn new(host: Option<Arc<dyn Host>>, mutants: Mutants) -> Self {
-        Self { host, mutants, ..Self::default() }
+        Self {
+            epochs: host.as_ref().map(|host| host.epochs()).unwrap_or_default(),
+            host,
+            mutants,
+            ..Self::default()
+        }
     }
 
     /// The ID that nodes must have, or 0 if it is not known yet.
@@ -49,6 +57,13 @@ impl Cluster {
         mutate!(self.mutants, (), GatewayClusterUnchecked if self.host.is_some() => return 0);
         let of_host = self.host.as_ref().map(|host| host.cluster()).filter(|id| *id != 0);
         of_host.unwrap_or_else(|| self.id.load(Ordering::Relaxed))
+    }
+
+    /// Returns the identities for a request to a shard `group`, or to the group in the client's options.
+    pub fn route(&self, group: Option<GroupId>) -> pb::Route {
+        let (sender_group, sender) = group.and(self.host.as_ref()).and_then(|host| host.group()).unzip();
+        let receiver = group.and_then(|group| self.epochs.of(group).current());
+        pb::Route { cluster: self.id(), receiver, sender, sender_group: sender_group.unwrap_or_default().0 }
     }
 
     /// Pins `id`, which comes from a better source than the first reply.

@@ -25,6 +25,7 @@ use tonic::{Code, Status};
 
 use super::cluster::Cluster;
 use super::group::Context;
+use crate::Routed;
 use eraft_base::errors::for_display;
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::NodeId;
@@ -33,7 +34,6 @@ use eraft_env::direct::{self, Opened, Session};
 use eraft_env::frames::{Joiner, Splitter};
 use eraft_env::link::{Channel, Frames, Party, Route};
 use eraft_env::timers::Moment;
-use eraft_env::trace::Traced;
 use eraft_env::{Surroundings, channel_frames, outgoing};
 use eraft_proto::FORMAT_VERSION;
 use eraft_proto::kv as pb;
@@ -62,7 +62,7 @@ pub(super) enum Lost {
 
 /// A request, and the channel for its reply.
 struct Asked {
-    request: Traced,
+    request: Routed,
     waiter: oneshot::Sender<Result<pb::Reply, Lost>>,
     /// The time at which the caller stops waiting.
     until: Moment,
@@ -151,7 +151,7 @@ impl Connection {
     }
 
     /// Sends `request` and waits up to `left` for its reply.
-    pub(super) async fn call(&self, request: Traced, mut left: Duration) -> Result<pb::Reply, Lost> {
+    pub(super) async fn call(&self, request: Routed, mut left: Duration) -> Result<pb::Reply, Lost> {
         let (waiter, reply) = oneshot::channel();
         let clock = &self.surroundings.clock;
         let now = clock.now();

@@ -170,7 +170,15 @@ impl Client {
             Which::After(num) => Asked::After(num.0),
         };
         let query = pb::Query { which: Some(which), ..query };
-        self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(found)
+        self.send_to_ctrlers(request::Operation::Query(query)).await.and_then(|done| {
+            // Without a cluster ID, the answer may come from another cluster.
+            if let Some(done::Result::Query(answer)) =
+                done.result.as_ref().filter(|_| self.context.cluster.id() != 0)
+            {
+                self.context.cluster.epochs.learn_encoded(&answer.epochs);
+            }
+            found(done)
+        })
     }
 
     async fn send_to_ctrlers(&self, operation: request::Operation) -> Outcome<Done> {

@@ -4,15 +4,17 @@
 //! groups. The leader answers as soon as a member is added, so the client learns of a replacement before the old member stops.
 //! If no known address leads to the leader, the client asks its seed endpoints again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Members;
 use crate::discover::{Expected, ask_all};
 use crate::group::{Context, Group, Request, Router as _};
-use crate::{Client, ClientOptions, Endpoints, Outcome, Topology};
+use crate::{Client, ClientOptions, Endpoints, Epochs, Outcome, Topology};
 use eraft_env::BoxFuture;
 use eraft_proto::kv::{self as pb, done, request};
 
@@ -52,6 +54,11 @@ impl Client {
         self.context.cluster.assign(cluster);
     }
 
+    /// The registered identities that the client has learned, from configs and from [`Self::follow`].
+    pub fn epochs(&self) -> &Arc<Epochs> {
+        &self.context.cluster.epochs
+    }
+
     /// Returns a future that follows the members and never completes.
     pub fn follow(&self) -> BoxFuture<()> {
         Box::pin(follow(group_of(self), None))
@@ -77,14 +84,20 @@ fn group_of(client: &Client) -> Group {
 
 async fn follow(group: Group, seeds: Option<Endpoints>) {
     let (context, mut known, mut pause) = (group.context(), Vec::new(), PAUSE_MIN);
+    let mut epochs = Bytes::new();
     loop {
         // After a failure nothing is known, so the next leader answers immediately.
-        let poll = pb::Members { known: std::mem::take(&mut known), wait_ms: POLL.as_millis() as u64 };
+        let poll = pb::Members {
+            known: std::mem::take(&mut known),
+            wait_ms: POLL.as_millis() as u64,
+            epochs: Some(epochs.clone()),
+        };
         let request = Request::new(request::Operation::Members(poll));
         if let Outcome::Ok(pb::Done { result: Some(done::Result::Members(members)), .. }) =
             group.send(&request, context.clock().now().after(POLL + SEARCH)).await
         {
-            (known, pause) = (members.addresses, PAUSE_MIN);
+            (known, epochs, pause) = (members.addresses, members.epochs, PAUSE_MIN);
+            context.cluster.epochs.learn_encoded(&epochs);
             *context.cluster.members() = Members { addresses: known.clone(), has_moved: group.has_moved() };
             continue;
         }

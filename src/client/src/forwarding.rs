@@ -5,12 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::group::Context;
-use super::{Client, ClientOptions, Role};
+use super::{Client, ClientOptions, Epochs, Role, Routed};
+use eraft_base::mutants::mutate;
+use eraft_base::types::GroupId;
+use eraft_env::timers::Moment;
 use eraft_env::trace::Traced;
 use eraft_env::{BoxFuture, Env};
 use eraft_machine::ctrler::Config;
 use eraft_proto::ctrler::{Query, query};
 use eraft_proto::kv::{self as pb, done, reply, request};
+use eraft_proto::raft::GroupIdentity;
+
+/// How long a request waits for the host's group to join. It covers a join in progress, and soon frees the caller to try another node.
+const JOIN_WAIT: Duration = Duration::from_secs(2);
 
 /// The node that a forwarding client runs in. Requests for this node bypass the network.
 #[doc(hidden)]
@@ -26,6 +33,16 @@ pub trait Host: Send + Sync + 'static {
         true
     }
 
+    /// The number and the identity of the node's group in a sharded cluster. The controllers have the number 0.
+    fn group(&self) -> Option<(GroupId, GroupIdentity)> {
+        None
+    }
+
+    /// The node's copy of the controllers' registry.
+    fn epochs(&self) -> Arc<Epochs> {
+        Arc::default()
+    }
+
     /// The latest addresses of the members of an unsharded cluster, or of the controllers.
     fn members(&self) -> Vec<String> {
         Vec::new()
@@ -33,6 +50,11 @@ pub trait Host: Send + Sync + 'static {
 
     /// Executes `request` on the node. Returns `None` if the node has stopped and did not accept the request.
     fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>>;
+
+    /// Like [`Self::call`], with a route for the node to check.
+    fn call_routed(&self, request: Routed) -> Option<BoxFuture<pb::Reply>> {
+        self.call(request.traced)
+    }
 }
 
 impl Client {
@@ -55,6 +77,29 @@ impl Context {
         self.cluster.host.as_ref()
     }
 
+    /// The host's shard group, unless it has registered with controllers that have an ID.
+    fn unregistered_group(&self) -> Option<GroupId> {
+        mutate!(self.options.mutants, (), GatewayForwardsBeforeJoin => return None);
+        let (group, _) = self.host().filter(|host| host.cluster() == 0)?.group()?;
+        (group != GroupId(0)).then_some(group)
+    }
+
+    /// Fails unless the host's group has joined a cluster or does so soon. Until then, it cannot tell its cluster from another.
+    pub(super) async fn await_join(&self, deadline: Moment) -> Result<(), String> {
+        let until = self.clock().now().after(JOIN_WAIT).min(deadline);
+        while self.unregistered_group().is_some() && self.host_config().await.is_none() {
+            if self.clock().now() >= until {
+                let reason =
+                    "this node's group has not joined a cluster yet; use another node, or run `eraft join`";
+                return Err(format!(
+                    "no node accepted the request before the deadline; last attempt: {reason}"
+                ));
+            }
+            self.clock().sleep(JOIN_WAIT / 20).await;
+        }
+        Ok(())
+    }
+
     /// Returns the config that the host node has applied, if groups have joined in it. It lets a node route requests
     /// while the controllers are unreachable.
     pub(super) async fn host_config(&self) -> Option<Config> {
@@ -68,6 +113,8 @@ impl Context {
         else {
             return None;
         };
-        Config::try_from(answer.config?).ok().filter(|config| !config.groups.is_empty())
+        let config = Config::try_from(answer.config?).ok().filter(|config| !config.groups.is_empty())?;
+        // Until it has joined, a group adopts the configs of any controllers that answer.
+        self.unregistered_group().is_none_or(|group| config.addresses(group).is_some()).then_some(config)
     }
 }

@@ -24,7 +24,7 @@ use super::{ClientOptions, Outcome};
 pub(super) use attempts::{Attempt, Attempts};
 use eraft_base::addresses::ADDRESSES_MAX;
 use eraft_base::mutants::mutate;
-use eraft_base::types::{NodeId, ShardId};
+use eraft_base::types::{GroupId, NodeId, ShardId};
 use eraft_env::Surroundings;
 use eraft_env::buggify::Point;
 use eraft_env::names::one_dialable;
@@ -162,7 +162,9 @@ pub(super) fn read_operation(form: Form, read: pb::lookup::Read) -> request::Ope
     match (form, read) {
         (Form::Values, pb::lookup::Read::Get(get)) => request::Operation::Get(get),
         (Form::Values, pb::lookup::Read::Scan(scan)) => request::Operation::Scan(scan),
-        (form, read) => request::Operation::Lookup(pb::Lookup { read: Some(read), form: form.into() }),
+        (form, read) => {
+            request::Operation::Lookup(pb::Lookup { read: Some(read), form: form.into(), is_passive: false })
+        }
     }
 }
 
@@ -193,6 +195,8 @@ pub(super) struct Group {
     others: Mutex<Others>,
     /// Whether this is the group in the client's options, whose latest addresses the client's [`Cluster`] holds.
     is_configured: bool,
+    /// The number of a shard group.
+    id: Option<GroupId>,
 }
 
 /// The members that only other nodes have named.
@@ -247,7 +251,24 @@ impl Group {
         let end = |node: Option<&NodeId>| node.copied().unwrap_or_default();
         let first = AtomicU64::new(end(members.keys().next()).0);
         let (members, others) = (Mutex::new(connections), Mutex::default());
-        Self { context, members, last_listed: end(last_listed), first, others, is_configured: false }
+        Self {
+            context,
+            members,
+            last_listed: end(last_listed),
+            first,
+            others,
+            is_configured: false,
+            id: None,
+        }
+    }
+
+    /// Creates the shard group `id`.
+    pub(super) fn of_shards(
+        context: Arc<Context>,
+        id: GroupId,
+        members: &BTreeMap<NodeId, SocketAddr>,
+    ) -> Self {
+        Self { id: Some(id), ..Self::new(context, members) }
     }
 
     /// Creates the group in the client's options.

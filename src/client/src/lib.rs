@@ -53,6 +53,7 @@ mod connection;
 mod ctrler;
 mod discover;
 mod endpoints;
+mod epochs;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
 mod follow;
@@ -60,6 +61,7 @@ mod forwarding;
 mod group;
 pub mod history;
 mod members;
+mod routed;
 mod scan;
 mod session;
 mod shards;
@@ -83,6 +85,8 @@ pub use ctrler::{ConfigCache, Found, Which};
 pub use discover::{Discovered, Topology, discover};
 #[doc(hidden)]
 pub use endpoints::Endpoints;
+#[doc(hidden)]
+pub use epochs::Epochs;
 pub use eraft_base::addresses::Addresses;
 pub use eraft_base::errors::ErrorCode;
 use eraft_base::mutants::Mutants;
@@ -98,6 +102,8 @@ pub use forwarding::Host;
 #[doc(hidden)]
 pub use members::look_up;
 pub use members::{members, named_members};
+#[doc(hidden)]
+pub use routed::Routed;
 pub use scan::Page;
 #[cfg(not(madsim))]
 pub use store::{Builder, connect};

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use prost::Message as _;
 
 use super::group::{Request, Router, read_operation};
 use super::shards::Shards;
-use super::{Client, Outcome, Target, own, unexpected};
+use super::{Client, ErrorCode, Outcome, Target, own, unexpected};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_env::trace::TraceParent;
 use eraft_proto::kv::{self as pb, done};
-use eraft_proto::txn::Form;
+use eraft_proto::txn::{Form, Item};
 
 /// The most shards that one scan asks at the same time.
 const SHARDS_AT_ONCE: usize = 16;
@@ -141,6 +142,45 @@ impl Client {
             Target::Shards(shards) => page(&**shards, part, &query, deadline).await,
         }
     }
+
+    /// Like [`Self::scan_part`], with each key's lease and time to live. It does not make the shard keep versions. Also returns
+    /// whether more keys may follow.
+    #[doc(hidden)]
+    pub async fn export_part(
+        &self,
+        part: Option<ShardId>,
+        prefix: Bytes,
+        after: Option<Bytes>,
+        pairs_max: usize,
+    ) -> Outcome<(Vec<(Bytes, Item)>, bool)> {
+        let scan = pb::Scan {
+            prefix: prefix.clone(),
+            after: after.clone(),
+            pairs_max: pairs_max as u64,
+            stale: false,
+        };
+        let lookup = pb::Lookup {
+            read: Some(pb::lookup::Read::Scan(scan)),
+            form: Form::Items.into(),
+            is_passive: true,
+        };
+        let request = Request { shard: part, ..Request::new(pb::request::Operation::Lookup(lookup)) };
+        let mut page = self.send(&request, self.context.deadline()).await.and_then(page_of);
+        // Such a group has no keys that expire.
+        let is_old = page.code() == Some(ErrorCode::UpgradeRequired);
+        if is_old {
+            page = self.scan_part(part, prefix, after, pairs_max).await;
+        }
+        let item = |(key, value)| {
+            Ok((key, if is_old { Item { value, ..Item::default() } } else { Item::decode(value)? }))
+        };
+        page.and_then(|page| {
+            match page.pairs.into_iter().map(item).collect::<Result<_, prost::DecodeError>>() {
+                Ok(items) => Outcome::Ok((items, page.more)),
+                Err(error) => unexpected(&error),
+            }
+        })
+    }
 }
 
 /// Reads a page from all shards.
@@ -210,13 +250,17 @@ async fn page(
         parent: query.parent,
         ..Request::new(read_operation(query.form, pb::lookup::Read::Scan(scan)))
     };
-    router.send(&request, deadline).await.and_then(|done| match done.result {
+    router.send(&request, deadline).await.and_then(page_of)
+}
+
+fn page_of(done: pb::Done) -> Outcome<Page> {
+    match done.result {
         Some(done::Result::Scan(result)) => {
             let pairs = result.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect();
             Outcome::Ok(Page { pairs, more: result.more })
         }
         other => unexpected(&other),
-    })
+    }
 }
 
 #[cfg(test)]

@@ -130,10 +130,11 @@ impl Shards {
         if let Some(config) = self.configs.known().filter(|config| !config.groups.is_empty()) {
             return Ok(config);
         }
+        let unavailable = |detail| Refused { unavailable: true, detail };
+        Box::pin(self.context.await_join(deadline)).await.map_err(unavailable)?;
         if let Some(config) = self.context.host_config().await {
             return Ok(self.configs.seed(config));
         }
-        let unavailable = |detail| Refused { unavailable: true, detail };
         let nobody = || unavailable("no group has joined the cluster".to_owned());
         let clock = self.context.clock();
         let mut config = match clock.timeout(deadline.since(clock.now()), self.configs.get()).await {
@@ -291,7 +292,7 @@ impl Shards {
             return group.clone();
         }
         let members = named_members(addresses, &self.context.surroundings.link);
-        let group = Arc::new(Group::new(self.context.clone(), &members));
+        let group = Arc::new(Group::of_shards(self.context.clone(), id, &members));
         let mut known = self.lock();
         known.groups.retain(|group, _| config.addresses(*group).is_some());
         known.groups.insert(id, (addresses.clone(), group.clone()));

@@ -111,6 +111,17 @@ impl Content {
         delta.include(key, value);
         self.after(delta)
     }
+
+    /// Like [`Self::with`], for a pair of a backup. Never change the hash: backups store it.
+    #[doc(hidden)]
+    pub fn with_saved(self, pair: &eraft_proto::backup::Pair) -> Self {
+        let mut sum = self.with(&pair.key, pair.value());
+        if pair.deadline_ms != 0 {
+            sum.hash =
+                sum.hash.wrapping_add(xxhash_rust::xxh3::xxh3_64_with_seed(&pair.key, pair.deadline_ms));
+        }
+        sum
+    }
 }
 
 /// The change that one batch makes to a [`Content`].

@@ -115,18 +115,19 @@ impl Loader {
     ///
     /// If an earlier write has failed, accepts nothing and returns the error of [`Self::finish`].
     pub async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), Error> {
-        self.put_from(key, value, None).await
+        self.put_from(key, value, 0, None).await
     }
 
-    /// Like [`Self::put`]. If this write fails, its error message names `line`.
+    /// Like [`Self::put`], with a time to live unless `ttl_ms` is 0. If this write fails, its error message names `line`.
     pub(crate) async fn put_from(
         &mut self,
         key: Bytes,
         value: Bytes,
+        ttl_ms: u64,
         line: Option<u64>,
     ) -> Result<(), Error> {
         let shard = shard_of(&key, self.shards().await);
-        if self.keys.contains(&key) {
+        if self.keys.contains(&key) || self.buffered.get(&shard).is_some_and(|batch| !batch.accepts(ttl_ms)) {
             self.send(shard).await;
         }
         while self.keys.len() >= KEYS_MAX || self.bytes >= BYTES_MAX || self.keys.contains(&key) {
@@ -138,7 +139,7 @@ impl Loader {
         if self.failure.is_some() {
             return self.finish().await;
         }
-        let record = Record { number: self.started, line, key, value };
+        let record = Record { number: self.started, line, key, value, ttl_ms };
         self.started += 1;
         self.bytes += record.bytes();
         self.keys.insert(record.key.clone());

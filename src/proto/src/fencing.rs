@@ -151,7 +151,7 @@ impl Identities {
             (Some(own), Some(new)) if own.id == new.id && new.epoch > own.epoch => Some(new),
             (own, new) => own.or(new),
         };
-        Self { group, cluster }
+        Self { group, cluster, log_version: self.log_version.max(news.log_version) }
     }
 }
 
@@ -194,7 +194,7 @@ mod tests {
     }
 
     fn of_group(group: GroupIdentity) -> Identities {
-        Identities { group: Some(group), cluster: None }
+        Identities { group: Some(group), cluster: None, log_version: 0 }
     }
 
     #[test]
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn merged_follows_the_controllers_only_to_a_later_epoch_of_the_same_cluster() {
-        let following = |cluster| Identities { group: None, cluster: Some(cluster) };
+        let following = |cluster| Identities { group: None, cluster: Some(cluster), log_version: 0 };
         let own = following(identity(3, 1, 11));
         for ignored in [identity(4, 2, 12), identity(3, 1, 12), identity(3, 0, 0)] {
             assert_eq!(own.merged(following(ignored)), own);

@@ -19,6 +19,7 @@ pub(super) const PINNED: &[(&str, ErrorCode)] = &[
     ("another snapshot is being received", SnapshotInProgress),
     ("the key is of another shard", WrongShard),
     ("the group takes only deletes: its keys and values have reached the --quota of *", QuotaExceeded),
+    ("the group's idempotency records have reached their limit of *", QuotaExceeded),
     ("the group takes only deletes: *", DiskSpaceLow),
     // Stored in session records.
     ("the key would have * bytes; at most * are allowed", KeyTooLarge),

@@ -549,6 +549,24 @@ catalogue! {
     VersionRewinds = "version"."rewinds", caught by "version.rises" at [Simulation],
         "Versions and event numbers only count writes, so a restore or a forced recovery reuses them.",
         seen in "kubernetes/kubernetes#107457";
+    VersionRepeatsAfterRecovery = "version"."repeats_after_recovery", caught by "version.rises" at [Unit],
+        "A forced recovery does not raise versions, so they repeat if a clock has been ahead.",
+        seen in "this project: a stale conditional write succeeded";
+    WatchCursorSurvivesRecovery = "watch"."cursor_survives_recovery", caught by "watch.events" at [Unit],
+        "A cursor from the history that a forced recovery has lost stays valid, although the shard does not keep its prefix.",
+        seen in "this project: a watch silently missed all later writes";
+    LeaseLostKeepsKeys = "lease"."lost_keeps_keys", caught by "lease.expires" at [Simulation],
+        "A shard never asks whether the leases of its keys still exist.",
+        seen in "this project: a lock was held forever after another group lost its data";
+    TxnNeedsEveryMember = "txn"."needs_every_member", caught by "txn.locks_end" at [Simulation],
+        "A leader ignores the recorded log version, and refuses the first transaction until it has heard from every member.",
+        seen in "this project: one dead member blocked all locks";
+    FencingRouteUnchecked = "fencing"."route_unchecked", caught by "gateway.watch_order" at [Simulation],
+        "A node executes requests from replaced members, and requests that are meant for another epoch of its group.",
+        seen in "this project: a write that was forwarded to a replaced member was lost";
+    GatewayForwardsBeforeJoin = "gateway"."forwards_before_join", caught by "fencing.foreign" at [Simulation],
+        "A node whose group has not joined forwards requests to the cluster of the first controller that answers.",
+        seen in "this project: an acknowledged write went to another cluster";
 
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",

@@ -130,12 +130,12 @@ struct Open {
 }
 
 impl Open {
-    fn send(&mut self, Asked { request: mut traced, waiter, until }: Asked, now: Moment) -> Result<(), ()> {
+    fn send(&mut self, Asked { request: mut routed, waiter, until }: Asked, now: Moment) -> Result<(), ()> {
         self.last_id = mutate!(self.mutants, self.last_id + 1,
             AsyncCancelledAnswersAnother => mutated::lowest_free_id(self));
-        traced.request.id = self.last_id;
+        routed.traced.request.id = self.last_id;
         self.waiting.push_back(Waiting { id: self.last_id, waiter, until, sent: now });
-        self.splitter.split(&traced).into_iter().try_for_each(|frame| self.frames.push(frame))
+        self.splitter.split(&routed).into_iter().try_for_each(|frame| self.frames.push(frame))
     }
 }
 

@@ -25,10 +25,10 @@ fn connection(address: SocketAddr) -> Connection {
     Connection::new(NodeId(1), address, &super::Context::new(options, surroundings()))
 }
 
-fn request(bytes: usize) -> Traced {
+fn request(bytes: usize) -> Routed {
     let get = pb::Get { key: vec![0_u8; bytes].into(), stale: false };
     let request = pb::Request { operation: Some(pb::request::Operation::Get(get)), ..pb::Request::default() };
-    Traced { request, trace: None }
+    eraft_env::trace::Traced { request, trace: None }.into()
 }
 
 /// Returns the reply frames for the `message`-th message of a stream. The first message is the hello and has no reply.

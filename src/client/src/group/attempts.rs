@@ -8,7 +8,7 @@ use std::time::Duration;
 use prost::Message as _;
 
 use super::super::connection::{Connection, Lost};
-use super::super::{ErrorCode, Outcome, Refused};
+use super::super::{ErrorCode, Outcome, Refused, Routed};
 use super::failover::{Failover, Retry};
 use super::{Context, Group, Referral, Request};
 use eraft_base::types::{ConfigNum, NodeId};
@@ -98,7 +98,15 @@ impl<'a> Attempts<'a> {
         let Some(connection) = group.connection(node) else { return Attempt::Again(None) };
         let mut pause = Duration::ZERO;
         let called = loop {
-            match self.call(&connection, !pause.is_zero()).await {
+            let route = self.context.cluster.route(group.id);
+            match self.call(&connection, route, !pause.is_zero()).await {
+                Ok(_)
+                    if route.receiver.zip(group.id).is_some_and(|(asked, id)| {
+                        self.context.cluster.epochs.of(id).check(asked).is_err()
+                    }) =>
+                {
+                    break Err(Lost::Sent("the group was replaced while it answered".to_owned()));
+                }
                 // Another node would not help, and most locks end within a commit.
                 Ok(pb::Reply { outcome: Some(reply::Outcome::Refused(refused)), .. }) if refused.locked => {
                     self.note(format!("{}: {}", written(connection.address()), refused.detail));
@@ -170,7 +178,12 @@ impl<'a> Attempts<'a> {
             && (!self.has_met_other_cluster || group.latest_others().addresses.iter().all(is_barred))
     }
 
-    async fn call(&self, connection: &Connection, was_locked: bool) -> Result<pb::Reply, Lost> {
+    async fn call(
+        &self,
+        connection: &Connection,
+        route: pb::Route,
+        was_locked: bool,
+    ) -> Result<pb::Reply, Lost> {
         let left = self.deadline.since(self.context.clock().now());
         let mut left = left.min(Duration::from_millis(self.context.options.attempt_ms) + self.request.wait());
         if self.context.surroundings.buggify.forces(Point::HastyClient) {
@@ -196,7 +209,10 @@ impl<'a> Attempts<'a> {
             .parent
             .map(TraceContext::from)
             .or_else(|| self.context.trace.get().map(|trace| (*trace).into()));
-        let request = Traced { request, trace };
+        let request = Routed {
+            traced: Traced { request, trace },
+            route: Some(route).filter(|route| *route != pb::Route::default()),
+        };
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             let detail = format!("the request has {bytes} bytes; at most {REQUEST_BYTES_MAX} are allowed");
@@ -205,7 +221,8 @@ impl<'a> Attempts<'a> {
         let Some(host) = self.context.host().filter(|host| host.address() == connection.address()) else {
             return connection.call(request, left).await;
         };
-        let reply = host.call(request).ok_or_else(|| Lost::NotSent("this node has stopped".to_owned()))?;
+        let reply =
+            host.call_routed(request).ok_or_else(|| Lost::NotSent("this node has stopped".to_owned()))?;
         self.context
             .clock()
             .within(left, reply)

@@ -69,6 +69,8 @@ impl Store {
     ) -> Result<Committed, Error> {
         txn::check(&whole).map_err(Error::invalid)?;
         let idempotency = idempotency_key.map(|key| idempotency(key, caller, &whole)).transpose()?;
+        // Repeating a read is harmless, and a record would store its values.
+        let idempotency = idempotency.filter(|_| !txn::is_read_only(&whole));
         let deadline = self.deadline(options);
         let mut parts = self.split(whole, deadline).await?;
         let outcome = if parts.len() > 1 {
@@ -354,7 +356,7 @@ fn locked() -> Error {
 }
 
 /// Returns the error for a `failure`.
-pub(super) fn check_failure(failure: Failure) -> Result<(), Error> {
+pub(crate) fn check_failure(failure: Failure) -> Result<(), Error> {
     let (code, message) = match failure {
         Failure::None => return Ok(()),
         Failure::KeyTooLarge => {

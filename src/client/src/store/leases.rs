@@ -149,14 +149,9 @@ impl Store {
             lease.shards.iter().for_each(|shard| by_shard.entry(*shard).or_default().push(lease.id));
         }
         let release = async |(shard, leases): (u64, Vec<u64>)| {
-            let (kind, mut pause) = (Kind::Release(pb::Leases { leases }), Duration::ZERO);
-            loop {
-                match self.step(home.map(|_| ShardId(shard)), kind.clone(), deadline).await {
-                    Ok(result) if !result.has_more => return Ok(()),
-                    Ok(_) => drop(self.0.client.context.wait_for_lock(&mut pause, deadline).await),
-                    Err(error) => return Err((shard, error)),
-                }
-            }
+            self.release_keys(home.map(|_| ShardId(shard)), leases, deadline)
+                .await
+                .map_err(|error| (shard, error))
         };
         let released = join_all(by_shard.into_iter().map(release)).await;
         let failed: BTreeMap<u64, Error> = released.into_iter().filter_map(Result::err).collect();
@@ -169,6 +164,60 @@ impl Store {
                 .await;
         }
         failed.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// Deletes the keys that the ended `leases` have in `shard`.
+    pub async fn release_keys(
+        &self,
+        shard: Option<ShardId>,
+        leases: Vec<u64>,
+        deadline: Moment,
+    ) -> Result<(), Error> {
+        let (kind, mut pause) = (Kind::Release(pb::Leases { leases }), Duration::ZERO);
+        while self.step(shard, kind.clone(), deadline).await?.has_more {
+            self.0.client.context.wait_for_lock(&mut pause, deadline).await;
+        }
+        Ok(())
+    }
+
+    /// Tells the homes of `leases` again that `shard` has keys of them. Returns the leases that have ended or do not exist, and
+    /// whether all homes have answered. The answers come from log entries, so they are linearizable.
+    pub async fn reattach(&self, shard: ShardId, leases: &[u64], timeout: Duration) -> (Vec<u64>, bool) {
+        let deadline = || self.clock().now().after(timeout);
+        let mut by_home: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+        for lease in leases {
+            let Ok(home) = self.shard_of(&lease.to_be_bytes(), deadline()).await else {
+                return (Vec::new(), false);
+            };
+            by_home.entry(home).or_default().push(*lease);
+        }
+        let attach = |(home, leases): (Option<ShardId>, Vec<u64>)| async move {
+            let (action, shard) = (pb::Action::Attach.into(), shard.0);
+            let then = leases
+                .iter()
+                .map(|lease| pb::Operation { action, lease: *lease, shard, ..Default::default() })
+                .collect();
+            let step = pb::Step {
+                kind: Some(Kind::Execute(pb::Transaction { then, ..Default::default() })),
+                ..Default::default()
+            };
+            let result = self.step_once(home, step, CallOptions::default(), deadline()).await;
+            (home, leases, result.map(|result| result.outcome.unwrap_or_default().failure()))
+        };
+        let (mut batches, mut missing, mut is_complete) = (Vec::from_iter(by_home), Vec::new(), true);
+        while !batches.is_empty() {
+            for (home, leases, result) in join_all(std::mem::take(&mut batches).into_iter().map(attach)).await
+            {
+                match result {
+                    Ok(pb::Failure::LeaseNotFound) if leases.len() == 1 => missing.extend(leases),
+                    Ok(pb::Failure::LeaseNotFound) => {
+                        batches.extend(leases.into_iter().map(|lease| (home, vec![lease])))
+                    }
+                    result => is_complete &= result.is_ok(),
+                }
+            }
+        }
+        (missing, is_complete)
     }
 
     async fn home_of(&self, lease: LeaseId, deadline: Moment) -> Result<Option<ShardId>, Error> {

@@ -32,6 +32,7 @@ use crate::{CLOSE_MS, Client, Outcome, Page, Refused, Target, own, unexpected};
 #[cfg(not(madsim))]
 pub use builder::{Builder, connect};
 use commit::Resolved;
+pub(crate) use commit::check_failure;
 use eraft_env::names::written;
 use eraft_env::timers::{Clock, Moment};
 use eraft_env::trace::TraceParent;

@@ -66,7 +66,8 @@ impl Watcher {
             let options =
                 CallOptions { timeout: Some(options.timeout.map_or(left, |own| own.min(left))), ..options };
             loop {
-                let shard = self.shard(options).await?;
+                // A node without a config, such as one that has not joined, should send its caller elsewhere.
+                let shard = self.shard(options).await.inspect_err(|_| self.retry_until = Some(now))?;
                 // The key has another shard if the cluster was restored with a different number of shards.
                 let subscription =
                     self.subscription.take().filter(|subscription| subscription.shard == shard);

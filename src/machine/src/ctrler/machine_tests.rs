@@ -492,7 +492,7 @@ impl Controllers {
     /// Sends a report of group 1 from the identity `(id, epoch)`. Returns whether it is accepted.
     fn report_as(&mut self, (id, epoch): (u64, u64), claim: pb::Claim, reached: u64, holds: bool) -> bool {
         let group = Some(eraft_proto::raft::GroupIdentity { id, epoch, nonce: epoch });
-        let sender = Some(eraft_proto::raft::Identities { group, cluster: None });
+        let sender = Some(eraft_proto::raft::Identities { group, cluster: None, log_version: 0 });
         let report = pb::Report { group: 1, reached, holds, sender, claim: claim.into(), node: 1 };
         self.apply(command::Operation::Report(report)) == CtrlerReply::Reported
     }

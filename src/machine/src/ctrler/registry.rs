@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use super::machine::latest_config;
 use super::records::{damaged, load_progress, load_state};
-use crate::view::{Batch, View, ViewError};
+use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, collect};
 use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_proto::ctrler::{self as pb, Claim};
@@ -79,4 +79,13 @@ pub fn look_up(view: &dyn View, groups: &[u64], controllers: GroupIdentity) -> R
     }
     let (latest, oldest) = (state.latest.0, state.oldest.0);
     Ok(pb::Answer { latest, oldest, registry: Some(registry), ..pb::Answer::default() })
+}
+
+/// Returns the records of all groups.
+pub fn all(view: &dyn View) -> Result<pb::Registry, ViewError> {
+    let (records, _) =
+        collect(view, KeyRange::prefix(b"i/"), PageLimit { pairs_max: usize::MAX, bytes_max: usize::MAX })?;
+    let groups = records.iter().filter_map(|(key, _)| key.last_chunk().copied().map(u64::from_be_bytes));
+    let groups = groups.map(|group| Ok(pb::Registration { group, ..load(view, GroupId(group))? }));
+    Ok(pb::Registry { controllers: None, groups: groups.collect::<Result<_, ViewError>>()? })
 }

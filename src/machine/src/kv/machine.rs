@@ -166,7 +166,11 @@ impl StateMachine for KvMachine {
     fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, Reply), ViewError> {
         match SessionCommand::parse(command) {
             Ok(command) => self.apply_parsed(view, at, 0, command),
-            Err(detail) => Ok((Batch::new(), Reply::malformed(detail))),
+            Err(detail) => {
+                let recovered =
+                    txn::Recovery::decode(command).map(|recovery| recovery.apply(view, self.mutants));
+                Ok((recovered.transpose()?.unwrap_or_default(), Reply::malformed(detail)))
+            }
         }
     }
 

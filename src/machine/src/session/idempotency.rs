@@ -63,7 +63,8 @@ impl ExpiryQueue {
 }
 
 /// Both prefixes start with the session table's key, which [`super::OWN_PREFIXES`] lists.
-const RECORD_PREFIX: &[u8] = b"ti";
+#[doc(hidden)]
+pub const RECORD_PREFIX: &[u8] = b"ti";
 const QUEUE_PREFIX: &[u8] = b"tq";
 
 /// A write with an idempotency key.

@@ -24,7 +24,7 @@ use eraft_proto::kv::{ClientId, Command, Limits, MutationResult, RefusedReason, 
 
 pub(crate) use idempotency::Keyed;
 #[doc(hidden)]
-pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue};
+pub use idempotency::{EXPIRED_PER_COMMAND, ExpiryQueue, RECORD_PREFIX};
 pub use idempotency::{IDEMPOTENCY_KEPT_ENTRIES, IDEMPOTENCY_KEPT_MS};
 pub use table::{CLOSED_KEPT_ENTRIES, CLOSED_KEPT_MS, SWEEP_SESSIONS};
 use table::{Number, Opening, acknowledge, look_up, remember};

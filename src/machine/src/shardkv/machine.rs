@@ -19,6 +19,7 @@ use super::record::{
 use crate::ctrler::shard_of;
 use crate::kv::{KvLimits, KvMachine, KvReply, LimitError, USER_PREFIX};
 use crate::session::SessionCommand;
+use crate::txn::Recovery;
 use crate::view::{Batch, KeyRange, PageLimit, View, ViewError, Within, collect};
 use crate::{Content, StateMachine, hash_delta};
 use eraft_base::mutants::{Mutants, mutate};
@@ -99,6 +100,38 @@ impl ShardMachine {
         if command.keys().any(|key| shard_of(key, adopted.shards) != shard) {
             return Ok(ShardReply::Refused(OTHER_SHARD.to_owned()));
         }
+        self.write_served(view, at, (shard, &adopted), batch, |within, place, born| {
+            let (writes, reply) = self.kv.apply_parsed(within, place, born.0, command)?;
+            Ok((writes, ShardReply::Kv(reply, place.index.0)))
+        })
+    }
+
+    /// Applies a forced recovery to every shard that the group serves.
+    fn recover(
+        &self,
+        view: &dyn View,
+        at: Position,
+        recovery: Recovery,
+        batch: &mut Batch,
+    ) -> Result<ShardReply, ViewError> {
+        let adopted = load_adopted(view)?;
+        for shard in (0..).map_while(|shard| known(shard, &adopted)) {
+            self.write_served(view, at, (shard, &adopted), batch, |within, _, _| {
+                Ok((recovery.apply(within, self.mutants)?, ShardReply::Done))
+            })?;
+        }
+        Ok(ShardReply::Done)
+    }
+
+    /// Changes the data of a shard, if the group serves it. `write` gets the data, its position and its data epoch.
+    fn write_served(
+        &self,
+        view: &dyn View,
+        at: Position,
+        (shard, adopted): (ShardId, &Adopted),
+        batch: &mut Batch,
+        write: impl FnOnce(&dyn View, Position, ConfigNum) -> Result<(Batch, ShardReply), ViewError>,
+    ) -> Result<ShardReply, ViewError> {
         let mut tenures = load_tenures(view, shard)?;
         let before = tenures.clone();
         let tenure = match tenures.served(true, self.mutants) {
@@ -111,7 +144,7 @@ impl ShardMachine {
         let prefix = data_prefix(shard, born);
         let within = Within::new(view, &prefix);
         let place = Position { index: Index(position), term: at.term };
-        let (writes, reply) = self.kv.apply_parsed(&within, place, born.0, command)?;
+        let (writes, reply) = write(&within, place, born)?;
         let (delta, users) = (hash_delta(&within, &writes)?, users_delta(&within, &writes)?);
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.content = tenure.content.after(delta);
@@ -124,7 +157,7 @@ impl ShardMachine {
         }
         batch.extend_within(&prefix, writes);
         save_tenures(shard, &before, &tenures, batch);
-        Ok(ShardReply::Kv(reply, position))
+        Ok(reply)
     }
 
     fn insert(
@@ -265,7 +298,10 @@ impl StateMachine for ShardMachine {
         let mut batch = Batch::new();
         let operation = pb::Command::decode(command).ok().and_then(|command| command.operation);
         let reply = match &operation {
-            None => ShardReply::Refused("the command does not decode".to_owned()),
+            None => match Recovery::decode(command) {
+                Some(recovery) => self.recover(view, at, recovery, &mut batch)?,
+                None => ShardReply::Refused("the command does not decode".to_owned()),
+            },
             Some(To::Client(client)) => self.client(view, at, client.shard, &client.command, &mut batch)?,
             Some(To::Adopt(adopt)) => self.adopt(view, at, adopt, &mut batch)?,
             Some(To::Freeze(freeze)) => {

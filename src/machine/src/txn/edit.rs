@@ -15,10 +15,10 @@ use eraft_proto::txn::{self as pb, KeyRecord};
 pub const STATE_KEY: &[u8] = b"tz";
 const PENDING_KEY: &[u8] = b"tx";
 const RECORD_PREFIX: &[u8] = b"tm";
-const MEMBER_PREFIX: &[u8] = b"to";
+pub(super) const MEMBER_PREFIX: &[u8] = b"to";
 
-/// The highest version that a clock or a restore can ask for. It leaves space for counting below 2^53, the limit of JSON numbers.
-const VERSION_JUMP_MAX: u64 = 1 << 52;
+/// The highest version that a clock can ask for. Only a restore or a forced recovery jumps further.
+pub const CLOCK_VERSION_MAX: u64 = 1 << 52;
 
 /// What an entry depends on, besides the state and its command.
 #[derive(Clone, Copy)]
@@ -67,10 +67,14 @@ pub(super) fn record_or_first(stored: Option<KeyRecord>, state: &pb::State) -> K
     stored.filter(|record| record.version >= state.first_version).unwrap_or(first)
 }
 
+/// Returns the time from a reading of the lease clock until a key's deadline. It is 0 only if the key has no deadline.
+pub fn ttl_left_ms(deadline_ms: u64, clock_ms: u64) -> u64 {
+    if deadline_ms == 0 { 0 } else { deadline_ms.saturating_sub(clock_ms).max(1) }
+}
+
 /// Returns the state of a key as clients see it, without its value.
 pub(super) fn item(record: &KeyRecord, state: &pb::State) -> pb::Item {
-    let ttl_ms =
-        if record.deadline_ms == 0 { 0 } else { record.deadline_ms.saturating_sub(state.clock_ms).max(1) };
+    let ttl_ms = ttl_left_ms(record.deadline_ms, state.clock_ms);
     pb::Item {
         version: record.version,
         created: record.created,
@@ -139,14 +143,14 @@ impl<'a> Edit<'a> {
 
     /// Returns a version above all earlier ones.
     pub(super) fn next_version(&mut self) -> u64 {
-        self.lift_versions(self.context.time_ms.saturating_mul(1_000));
+        self.lift_versions(super::recovery::version_at(self.context.time_ms));
         self.state.version += 1;
         self.state.version
     }
 
     pub(super) fn lift_versions(&mut self, version: u64) {
         mutate!(self.context.mutants, (), VersionRewinds => return);
-        self.state.version = self.state.version.max(version.min(VERSION_JUMP_MAX));
+        self.state.version = self.state.version.max(version);
     }
 
     /// Returns the value and the record of a user's key.

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::edit::Edit;
+use super::edit::{CLOCK_VERSION_MAX, Edit};
+use super::recovery::VERSION_JUMP_MAX;
 use super::{EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::session::load;
 use crate::view::{PageLimit, View, ViewError};
@@ -85,11 +86,14 @@ impl Edit<'_> {
             (Some(pb::Cursor { number: 0, checksum }), EVENTS_MAX);
     }
 
-    pub(super) fn track(&mut self, pb::Track { prefix, version_min, events_max, expired_max }: pb::Track) {
+    pub(super) fn track(
+        &mut self,
+        pb::Track { prefix, version_min, events_max, expired_max, exceeds_clock }: pb::Track,
+    ) {
         if let Some(prefix) = prefix.filter(|prefix| !covers(&self.state, prefix)) {
             add_prefix(&mut self.state.prefixes, &prefix[..prefix.len().min(PREFIX_BYTES_MAX)]);
         }
-        self.lift_versions(version_min);
+        self.lift_versions(version_min.min(if exceeds_clock { VERSION_JUMP_MAX } else { CLOCK_VERSION_MAX }));
         if events_max != 0 {
             self.state.events_max = events_max.min(EVENTS_MAX);
         }

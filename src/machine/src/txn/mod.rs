@@ -22,6 +22,7 @@ mod evaluate;
 mod events;
 mod expiry;
 mod read;
+mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -37,10 +38,11 @@ use eraft_proto::kv::RefusedReason;
 use eraft_proto::txn::{self as pb, Action, step::Kind};
 
 pub use clock::needs_tick;
+pub use edit::{CLOCK_VERSION_MAX, STATE_KEY, load_pending, load_state, ttl_left_ms};
 pub(crate) use edit::{Context, Edit};
-pub use edit::{STATE_KEY, load_pending, load_state};
 pub use events::{covers, events_after};
-pub use read::{Expiring, activity, describe, unlocked};
+pub use read::{Expiring, activity, activity_at, describe, leases_after, unlocked};
+pub use recovery::{Recovery, version_after_loss};
 
 /// The maximum number of different keys in a transaction.
 pub const KEYS_MAX: usize = 64;
@@ -211,6 +213,11 @@ pub fn words_of(step: &pb::Step) -> &'static str {
 /// The operations of both branches.
 pub fn operations_of(transaction: &pb::Transaction) -> impl Iterator<Item = &pb::Operation> {
     transaction.then.iter().chain(&transaction.otherwise)
+}
+
+/// Whether neither branch changes anything.
+pub fn is_read_only(transaction: &pb::Transaction) -> bool {
+    operations_of(transaction).all(|operation| operation.action() == Action::Get)
 }
 
 /// All keys that a transaction names, with repetitions.

@@ -3,11 +3,11 @@
 use prost::Message as _;
 
 use super::commit::prepared_key;
-use super::edit::{item, load_pending, load_state, record_key, record_or_first};
+use super::edit::{MEMBER_PREFIX, item, load_pending, load_state, member_key, record_key, record_or_first};
 use super::written_keys;
 use crate::kv::{KvAnswer, KvQuery, change_hash};
 use crate::session::load;
-use crate::view::{View, ViewError};
+use crate::view::{KeyRange, PageLimit, View, ViewError};
 use eraft_proto::txn::{self as pb, Form};
 
 /// Returns the part of `answer` that no prepared transaction may change, or `None` if the reader has to wait. A scan ends before
@@ -72,14 +72,37 @@ pub fn describe(
     }
 }
 
+/// Returns the next leases above `after` that have keys in the shard, in ascending order. One transaction can name them all.
+pub fn leases_after(view: &dyn View, after: u64) -> Result<Vec<u64>, ViewError> {
+    let Some(first) = after.checked_add(1) else { return Ok(Vec::new()) };
+    let range = KeyRange { start: member_key(first, b""), ..KeyRange::prefix(MEMBER_PREFIX) };
+    let members = view.page(&range, PageLimit { pairs_max: super::OPERATIONS_MAX, bytes_max: usize::MAX })?;
+    let ids = members.iter().filter_map(|(key, _)| key[MEMBER_PREFIX.len()..].first_chunk());
+    let mut leases: Vec<u64> = ids.copied().map(u64::from_be_bytes).collect();
+    leases.dedup();
+    Ok(leases)
+}
+
 pub(super) fn activity_of(state: &pb::State, pending: &pb::Pending) -> pb::Activity {
     // A commit that the primary still keeps may be locked elsewhere.
-    pb::Activity { prepares: state.prepares, has_locks: !pending.claims.is_empty(), version: state.version }
+    pb::Activity {
+        prepares: state.prepares,
+        has_locks: !pending.claims.is_empty(),
+        version: state.version,
+        clock_ms: 0,
+    }
 }
 
 /// Returns what a backup has to know about the shard in `view`.
 pub fn activity(view: &dyn View) -> Result<pb::Activity, ViewError> {
-    Ok(activity_of(&load_state(view)?.unwrap_or_default(), &load_pending(view)?))
+    activity_at(view, u64::MAX)
+}
+
+/// Like [`activity`]. The version also shows if the log's time is ahead of the wall clock, which reads `now_ms`.
+pub fn activity_at(view: &dyn View, now_ms: u64) -> Result<pb::Activity, ViewError> {
+    let state = load_state(view)?.unwrap_or_default();
+    let version = super::recovery::version_reached(view, &state, now_ms)?;
+    Ok(pb::Activity { version, clock_ms: state.clock_ms, ..activity_of(&state, &load_pending(view)?) })
 }
 
 /// The keys of a shard that have a time to live or a lease.
@@ -100,8 +123,13 @@ impl<'a> Expiring<'a> {
 
     /// Whether the user's `key`, which must exist, is one of them.
     pub fn contains(&self, key: &[u8]) -> Result<bool, ViewError> {
-        let Some(state) = &self.state else { return Ok(false) };
+        Ok(self.lease_and_deadline(key)? != (0, 0))
+    }
+
+    /// Returns the lease and the deadline of the user's `key`, which must exist. Each is 0 if the key has none.
+    pub fn lease_and_deadline(&self, key: &[u8]) -> Result<(u64, u64), ViewError> {
+        let Some(state) = &self.state else { return Ok((0, 0)) };
         let record = record_or_first(load(self.view, &record_key(key))?, state);
-        Ok(record.lease != 0 || record.deadline_ms != 0)
+        Ok((record.lease, record.deadline_ms))
     }
 }

@@ -319,3 +319,45 @@ fn check_rejects_transactions_above_the_limits() {
     assert_eq!(check(&branch(&vec![put("a"); 129])), Err(Invalid::Operations(129)));
     assert_eq!(check(&branch(&[pb::Operation { ttl_ms: u64::MAX, ..put("a") }])), Err(Invalid::Ttl));
 }
+
+/// Returns whether versions rise, and whether a watch ends, across a recovery that loses a watch's start and an hour of writes.
+fn recover_lagging_replica(clock_ahead_ms: u64, mutants: Mutants) -> (bool, bool) {
+    const NOW_MS: u64 = 1_800_000_000_000;
+    let watch =
+        |prefix: &'static str| Kind::Track(pb::Track { prefix: Some(prefix.into()), ..Default::default() });
+    let mut survivor = Shard { wall_ms: NOW_MS + clock_ahead_ms, ..Shard::default() };
+    survivor.step(watch("other"));
+    let mut lost = Shard { wall_ms: survivor.wall_ms + 3_600_000, ..survivor.clone() };
+    lost.step(watch("a"));
+    let cursor = lost.state().next_event.unwrap();
+    let write = |shard: &mut Shard| shard.execute(&[op(Action::Put, "a")]).results[0].version;
+
+    survivor.wall_ms = NOW_MS + 3_600_000;
+    let entry = Recovery { nonce: 7, time_ms: survivor.wall_ms }.encode();
+    let machine = KvMachine::new(Default::default(), mutants).unwrap();
+    let (batch, _) = machine.apply(&survivor.map, Position::default(), &entry).unwrap();
+    survivor.map.extend(batch.writes.into_iter().map(|(key, value)| (key, value.unwrap())));
+    ((write(&mut lost) + 1..1 << 53).contains(&write(&mut survivor)), survivor.events(cursor).next.is_none())
+}
+
+#[test]
+fn recovery_raises_versions_and_ends_watches_whatever_the_clock_was() {
+    for hours in [0, 8, 300 * 365 * 24] {
+        assert_eq!(
+            recover_lagging_replica(hours * 3_600_000, Mutants::default()),
+            (true, true),
+            "{hours} hours ahead"
+        );
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn recovery_mutants_are_detected() {
+    use eraft_base::mutants::MutantId::{VersionRepeatsAfterRecovery, WatchCursorSurvivesRecovery};
+    assert_eq!(
+        recover_lagging_replica(8 * 3_600_000, Mutants::with(VersionRepeatsAfterRecovery)),
+        (false, true)
+    );
+    assert_eq!(recover_lagging_replica(0, Mutants::with(WatchCursorSurvivesRecovery)), (true, false));
+}

@@ -22,7 +22,8 @@ use eraft_proto::raft as pb;
 /// | 5 | batches of puts, and rebalancing by load |
 /// | 6 | expiry of idempotency records by the leader |
 /// | 7 | versions, transactions, leases and events |
-pub(super) const LOG_VERSION: u32 = 7;
+/// | 8 | the jump of versions after a forced recovery or a restore |
+pub(crate) const LOG_VERSION: u32 = 8;
 
 /// The service that a Raft group provides. Groups in one cluster reuse node IDs, and the service distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

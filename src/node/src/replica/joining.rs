@@ -178,9 +178,14 @@ impl<M: StateMachine> JoiningNode<M> {
     /// its ID after the upgrade instead.
     fn new_identities(&self, place: &Place) -> pb::Identities {
         let surroundings = &self.setup.surroundings;
-        let is_upgraded = self.membership_state.all_know_identities(&place.membership)
+        let log_version = self.membership_state.common_log_version(&place.membership);
+        let is_upgraded = log_version >= super::fencing::LOG_VERSION_IDENTITIES
             && !surroundings.buggify.forces(Point::BootstrapWithoutId);
-        if is_upgraded { adopt::draw(surroundings, self.id()) } else { pb::Identities::default() }
+        if is_upgraded {
+            pb::Identities { log_version, ..adopt::draw(surroundings, self.id()) }
+        } else {
+            pb::Identities::default()
+        }
     }
 
     /// Takes the answer of `node`. Returns this node's place in its group, and the group's identities, if they follow from

@@ -17,7 +17,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use super::copies::{Copies, TurnedAway};
-use super::fencing::{Fencing, LOG_VERSION_IDENTITIES};
+use super::fencing::Fencing;
 use super::identity::{Identity, Service};
 use super::strangers::{Stranger, Strangers};
 use super::whereabouts::has_moved;
@@ -380,8 +380,12 @@ impl MembershipState {
     }
 
     /// Whether all members can apply entries of this log version. A member that has not contacted this node since
-    /// startup may run any version.
+    /// startup may run any version from the one that the group has recorded.
     pub fn all_apply(&self, log_version: u32) -> bool {
+        if mutate!(self.mutants, self.fencing.identities().log_version >= log_version, TxnNeedsEveryMember => false)
+        {
+            return true;
+        }
         let place = self.place();
         let Place::Group(known) = &*place else { return false };
         let versions = self.log_versions();
@@ -415,12 +419,11 @@ impl MembershipState {
         }
     }
 
-    /// Whether all other `members` of a group that this node bootstraps understand identities.
-    pub fn all_know_identities(&self, members: &Membership) -> bool {
+    /// The log version that all `members` of a group that this node bootstraps can apply.
+    pub fn common_log_version(&self, members: &Membership) -> u32 {
         let versions = self.log_versions();
-        let knows =
-            |node: &NodeId| versions.get(node).is_some_and(|version| *version >= LOG_VERSION_IDENTITIES);
-        members.members().iter().all(|node| *node == self.id() || knows(node))
+        let others = members.members().into_iter().filter(|node| *node != self.id());
+        others.map(|node| versions.get(&node).copied().unwrap_or_default()).fold(super::LOG_VERSION, u32::min)
     }
 
     /// Answers a discovery request received at `now`. `None` means that the sender should retry.

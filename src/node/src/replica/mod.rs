@@ -50,6 +50,7 @@ pub use eraft_env::{Surroundings, frames, link, names, timers};
 pub use eraft_proto::FORMAT_VERSION;
 pub use eraft_raft::wire;
 pub(crate) use fencing::file as group_file;
+pub(crate) use identity::LOG_VERSION;
 pub use identity::{Identity, RECOVERED, Service, cluster_name};
 pub use leadership::Leadership;
 #[doc(hidden)] // shared with the operations crate

@@ -67,8 +67,12 @@ impl Survivor {
     }
 
     /// Durably makes this replica the only member of its group, with the store ID `store`. All other members count as
-    /// removed, and their IDs are never reused.
-    pub(crate) async fn go_on_alone(self, store: StoreId) -> Result<Recovered, ReplicaError> {
+    /// removed, and their IDs are never reused. `command` follows in the same write.
+    pub(crate) async fn go_on_alone(
+        self,
+        store: StoreId,
+        command: Option<Vec<u8>>,
+    ) -> Result<Recovered, ReplicaError> {
         let Self { id, mut opened } = self;
         let (before, last) = (opened.raft.membership().clone(), opened.raft.log().last());
         let address = before.records.get(&id).map(|record| record.address.clone()).unwrap_or_default();
@@ -79,11 +83,16 @@ impl Survivor {
             removed: removed.filter(|node| *node != id).collect(),
             ..Membership::default()
         };
-        if before != alone {
+        if before != alone || command.is_some() {
             let term = opened.raft.hard().term.next();
-            let entry = Entry { index: last.index.next(), term, payload: Payload::Membership(alone) };
+            let payloads =
+                [Payload::Membership(alone)].into_iter().chain(command.map(|it| Payload::Command(it.into())));
+            let append = (last.index.0 + 1..)
+                .zip(payloads)
+                .map(|(index, payload)| Entry { index: Index(index), term, payload })
+                .collect();
             let hard = HardState { term, vote: Some(id) };
-            let persist = Persist { id: WriteId(1), hard, base: None, truncate: None, append: vec![entry] };
+            let persist = Persist { id: WriteId(1), hard, base: None, truncate: None, append };
             opened.log_store.write(&[persist]).await?;
         }
         Ok(Recovered { before, last })

@@ -2,6 +2,7 @@
 
 use eraft_env::caller::Role::{self, Client, Operator, Peer};
 use eraft_proto::kv::{Mutation, mutation, request};
+use eraft_proto::txn::step::Kind;
 
 /// The rights of which a caller needs one.
 type Needed = &'static [Role];
@@ -74,6 +75,33 @@ pub(super) fn operation(operation: &request::Operation) -> Needed {
     }
 }
 
+/// How far ahead of the clock a client may raise versions, for a restore: ten years. The limit does not accumulate.
+const CLIENT_VERSION_LEAD_MS: u64 = 3_650 * 24 * 3_600_000;
+
+/// Names the step in `operation` if it affects all clients of a shard, and so needs the operator role.
+pub(super) fn privileged_step(
+    operation: &request::Operation,
+    now_ms: impl FnOnce() -> u64,
+) -> Option<&'static str> {
+    let step = match operation {
+        request::Operation::Step(step) => step,
+        request::Operation::Execute(execute) => match execute.mutation.as_ref()?.operation.as_ref()? {
+            mutation::Operation::Step(step) => step,
+            _ => return None,
+        },
+        _ => return None,
+    };
+    match step.kind.as_ref()? {
+        Kind::Hold(_) => Some("pausing transactions"),
+        Kind::Track(track) if track.events_max != 0 || track.expired_max != 0 => {
+            Some("setting a shard's limits")
+        }
+        Kind::Track(track) => (track.version_min / 1_000 > now_ms() + CLIENT_VERSION_LEAD_MS)
+            .then_some("raising versions more than ten years ahead of the clock"),
+        _ => None,
+    }
+}
+
 /// Returns the roles that may forward a request for another caller. Only nodes may forward, and only the operations of the HTTP
 /// and typed gRPC APIs, so forwarding never confers an operator's rights.
 pub(super) fn forwarded(operation: &request::Operation) -> Needed {
@@ -130,6 +158,27 @@ mod tests {
             }
         }
         found
+    }
+
+    #[test]
+    fn privileged_step_allows_a_restore_but_no_limits_with_or_without_a_session() {
+        use eraft_proto::txn::{Hold, Step, Track};
+        const NOW_MS: u64 = 1_800_000_000_000;
+        let restore = eraft_machine::txn::version_after_loss(NOW_MS * 1_000, NOW_MS);
+        for (kind, is_privileged) in [
+            (Kind::Track(Track { version_min: restore, ..Track::default() }), false),
+            (Kind::Track(Track { version_min: 1 << 52, ..Track::default() }), true),
+            (Kind::Track(Track { events_max: 1, ..Track::default() }), true),
+            (Kind::Track(Track { expired_max: 1, ..Track::default() }), true),
+            (Kind::Hold(Hold::default()), true),
+        ] {
+            let step = Box::new(Step { kind: Some(kind), ..Step::default() });
+            let mutation = Some(Mutation { operation: Some(mutation::Operation::Step(step.clone())) });
+            let execute = eraft_proto::kv::Execute { mutation, ..Default::default() };
+            for operation in [request::Operation::Step(step), request::Operation::Execute(execute)] {
+                assert_eq!(privileged_step(&operation, || NOW_MS).is_some(), is_privileged, "{operation:?}");
+            }
+        }
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Streams a copy of the user keys for a backup while the node continues to serve.
 //!
 //! A stream is a point-in-time copy of the leader's state. It starts with a ReadIndex read, so it includes every write
-//! that was acknowledged before the request. The state is never held in memory as a whole. Keys with a time to live or a
-//! lease are omitted, because a restore would make them permanent.
+//! that was acknowledged before the request. The state is never held in memory as a whole. Keys with a lease are omitted,
+//! because their holders cannot renew it in a restored cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl<M: Served> Backup for ClientService<M> {
 
     async fn read(&self, request: Request<pb::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let caller = Caller::of(request.extensions());
-        let pb::ReadRequest { cluster_id, shards, known, waits } = request.into_inner();
+        let pb::ReadRequest { cluster_id, shards, known, waits, keeps_deadlines } = request.into_inner();
         self.check_cluster(&cluster_id).map_err(Status::failed_precondition)?;
         let one = self.copies.clone().try_acquire_owned().map_err(|_| {
             let id = self.identity.id;
@@ -58,7 +58,15 @@ impl<M: Served> Backup for ClientService<M> {
         let (frames, receiver) = mpsc::channel(FRAMES_PER_STREAM_MAX);
         let silence_max = if waits { WAITING_SILENCE_MAX } else { SILENCE_MAX };
         let splitter = Splitter::default();
-        let mut copy = Copy { service: self.clone(), frames, splitter, silence_max, omitted: 0, _one: one };
+        let mut copy = Copy {
+            service: self.clone(),
+            frames,
+            splitter,
+            silence_max,
+            keeps_deadlines,
+            omitted: 0,
+            _one: one,
+        };
         match self.up_to_date().await? {
             Ok(state) => {
                 caller.audit(self.identity.id, || "copy all data for a backup".to_owned(), "begun");
@@ -123,6 +131,8 @@ struct Copy<M: Served> {
     frames: mpsc::Sender<Bytes>,
     splitter: Splitter,
     silence_max: Duration,
+    /// False for a reader of an earlier release, which would make expiring keys permanent.
+    keeps_deadlines: bool,
     /// The number of keys that have been omitted from the current shard.
     omitted: u64,
     _one: OwnedSemaphorePermit,
@@ -144,7 +154,8 @@ impl<M: Served> Copy<M> {
         for shard in wanted {
             let prefix = self.service.machine.user_prefix(state, shard);
             if let Some(prefix) = self.readable(prefix).await? {
-                let activity = txn::activity(&shard_view(state, &prefix));
+                let activity =
+                    txn::activity_at(&shard_view(state, &prefix), self.service.surroundings.clock.wall_ms());
                 activities.push(self.readable(activity).await?);
                 served.push((shard.map_or(0, |shard| shard.0), prefix));
             }
@@ -198,18 +209,19 @@ impl<M: Served> Copy<M> {
         self.send_chunk(pb::Chunk { shard, before, last: true, omitted, ..pb::Chunk::default() }).await
     }
 
-    /// Reads the next page of `range` without the keys that expire, and removes it from `range`. Returns `None` at the end.
+    /// Reads the next page of `range` without the omitted keys, and removes it from `range`. Returns `None` at the end.
     async fn page(
         &mut self,
         state: &StateCopy,
         range: &mut KeyRange,
         prefix: &[u8],
-    ) -> Result<Option<Vec<Pair>>, String> {
+    ) -> Result<Option<Vec<pb::Pair>>, String> {
         let page = self.readable(state.page(range, CHUNK_LIMIT)).await?;
         let Some((last, _)) = page.last() else { return Ok(None) };
         *range = range.after(last);
         let read = page.len();
-        let page = self.readable(without_expiring(state, prefix, page)).await?;
+        let mut page = self.readable(without_leased(state, prefix, page)).await?;
+        page.retain(|pair| self.keeps_deadlines || pair.deadline_ms == 0);
         self.omitted += (read - page.len()) as u64;
         Ok(Some(page))
     }
@@ -219,7 +231,7 @@ impl<M: Served> Copy<M> {
         let mut sum = Sum::default();
         loop {
             let Some(page) = self.page(state, &mut range, prefix).await? else { return Ok(sum) };
-            sum = page.iter().fold(sum, |sum, (key, value)| sum.with(&key[prefix.len()..], value));
+            sum = page.iter().fold(sum, Sum::with_saved);
             // Reading holds up a thread, on which others wait.
             tokio::task::yield_now().await;
         }
@@ -235,12 +247,7 @@ impl<M: Served> Copy<M> {
         mut before: u64,
     ) -> Result<u64, String> {
         loop {
-            let Some(page) = self.page(state, &mut range, prefix).await? else { return Ok(before) };
-            let pair = |(mut key, value): Pair| {
-                key.drain(..prefix.len());
-                pb::Pair { key: key.into(), value: Some(value.into()) }
-            };
-            let pairs: Vec<pb::Pair> = page.into_iter().map(pair).collect();
+            let Some(pairs) = self.page(state, &mut range, prefix).await? else { return Ok(before) };
             let sent = pairs.len() as u64;
             self.send_chunk(pb::Chunk { shard, before, pairs, ..pb::Chunk::default() }).await?;
             before += sent;
@@ -283,14 +290,15 @@ fn shard_view<'a>(state: &'a StateCopy, prefix: &'a [u8]) -> Within<'a> {
     Within::new(state, prefix.strip_suffix(USER_PREFIX).unwrap_or(prefix))
 }
 
-/// Removes the keys with a time to live or a lease from a `page` of the shard whose user keys begin with `prefix`.
-fn without_expiring(state: &StateCopy, prefix: &[u8], page: Vec<Pair>) -> Result<Vec<Pair>, ViewError> {
+/// Converts a `page` of the shard whose user keys begin with `prefix`, and removes the keys with a lease.
+fn without_leased(state: &StateCopy, prefix: &[u8], page: Vec<Pair>) -> Result<Vec<pb::Pair>, ViewError> {
     let shard = shard_view(state, prefix);
     let expiring = Expiring::of(&shard)?;
     let mut kept = Vec::with_capacity(page.len());
-    for pair in page {
-        if !expiring.contains(&pair.0[prefix.len()..])? {
-            kept.push(pair);
+    for (mut key, value) in page {
+        key.drain(..prefix.len());
+        if let (0, deadline_ms) = expiring.lease_and_deadline(&key)? {
+            kept.push(pb::Pair { key: key.into(), value: Some(value.into()), deadline_ms });
         }
     }
     Ok(kept)
@@ -309,6 +317,9 @@ pub fn checksum(chunk: &pb::Chunk) -> u64 {
     for part in chunk.pairs.iter().flat_map(|pair| [Some(&pair.key), pair.value.as_ref()]) {
         hasher.update(&part.map_or(u64::MAX, |part| part.len() as u64).to_le_bytes());
         hasher.update(part.map_or(&[], |part| &part[..]));
+    }
+    for pair in chunk.pairs.iter().filter(|pair| pair.deadline_ms != 0) {
+        hasher.update(&pair.deadline_ms.to_le_bytes());
     }
     hasher.digest()
 }

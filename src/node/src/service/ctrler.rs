@@ -73,7 +73,15 @@ impl Served for CtrlerMachine {
             Past::Lost(reached) => (0, reached.0),
         };
         let config = config.as_ref().map(Into::into);
-        let answer = pb::Answer { config, latest: latest.0, oldest: oldest.0, left, lost, registry: None };
+        let answer = pb::Answer {
+            config,
+            latest: latest.0,
+            oldest: oldest.0,
+            left,
+            lost,
+            registry: None,
+            epochs: Default::default(),
+        };
         Ok((done::Result::Query(answer), index.0))
     }
 

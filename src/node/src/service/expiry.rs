@@ -6,9 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Served;
+use super::records::RecordBytes;
 use crate::replica::{Decision, Handle};
 use eraft_base::types::{ConfigNum, ShardId};
 use eraft_env::timers::Clock;
@@ -56,10 +58,12 @@ impl History {
 }
 
 /// Runs until the replica stops.
-pub(super) async fn run<M: Served>(machine: M, handle: Handle<M>, clock: Clock) {
+pub(super) async fn run<M: Served>(machine: M, handle: Handle<M>, records: Arc<RecordBytes>, clock: Clock) {
+    records.add_stored(&handle).await;
     let mut history = History::default();
     loop {
         clock.sleep(INTERVAL).await;
+        records.advance(INTERVALS_KEPT);
         let (reader, until) = (machine.clone(), clock.now().after(INTERVAL));
         let Some(queues) = handle.inspect(move |view| reader.expiry_queues(view)).await else { continue };
         for (shard, numbers) in history.advance(queues) {

@@ -1,17 +1,19 @@
-//! Identity checks on requests from other groups and from operators.
+//! Identity checks on requests. The receiver makes them before a request has any effect, and never changes its own state because
+//! of an identity that a caller names.
 //!
-//! A group names its own identities in each request to the controllers or to another group, and the identity that it
-//! expects there. Requests of earlier versions name none and are not checked, except for the confirmation of a shard.
+//! Every request names its [`pb::Route`]. Requests to the controllers and those of a migration also name identities in their
+//! operation, which releases before 0.1.4 check too. An identity that is absent is not checked, except for the confirmation of a shard.
 
 use super::replies::{accepted, denied, refusal};
 use super::{ClientService, Served};
 use crate::replica::{Decision, Denial, Service};
-use eraft_base::mutants::mutate;
+use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
+use eraft_client::Epochs;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::registry;
 use eraft_proto::ctrler::{Claim, Query};
-use eraft_proto::fencing::Relation;
+use eraft_proto::fencing::{Relation, cluster_mismatch};
 use eraft_proto::kv::{self as pb, RefusedReason, done, request};
 use eraft_proto::raft::{GroupIdentity, Identities};
 use eraft_proto::shardkv::ConfirmRequest;
@@ -28,6 +30,45 @@ pub(super) enum Mismatch {
     Cluster { expected: GroupIdentity, own: GroupIdentity },
     #[error("the controllers record group {group} as {recorded}, not as {found}")]
     Unrecorded { group: GroupId, recorded: GroupIdentity, found: GroupIdentity },
+    #[error("{}", cluster_mismatch(*own, *expected))]
+    OtherCluster { expected: u64, own: u64 },
+    #[error(
+        "the request is for the registered group {registered}, but this node belongs to group {own}; check `eraft status`"
+    )]
+    Receiver { registered: GroupIdentity, own: GroupIdentity },
+    #[error(
+        "the request comes from a node of group {found}, but the registered group is {registered}; use another node"
+    )]
+    Sender { registered: GroupIdentity, found: GroupIdentity },
+}
+
+impl Mismatch {
+    pub(super) fn reason(self) -> RefusedReason {
+        match self {
+            // Either side may not have heard of a registration yet. The sender tries other nodes, and fetches the config again.
+            Self::Receiver { .. } | Self::Sender { .. } => RefusedReason::RefusedUnhealthy,
+            _ => RefusedReason::RefusedNotServed,
+        }
+    }
+}
+
+/// Accepts a request only from the node's `own` cluster, from a registered epoch, and for the node's own epoch.
+fn check_route(route: pb::Route, own: Identities, epochs: &Epochs, mutants: Mutants) -> Result<(), Mismatch> {
+    let (cluster, own) = (own.of_cluster(), own.of_group());
+    if route.cluster != 0 && cluster.id != 0 && route.cluster != cluster.id {
+        return Err(Mismatch::OtherCluster { expected: route.cluster, own: cluster.id });
+    }
+    mutate!(mutants, (), FencingRouteUnchecked => return Ok(()));
+    if let Some(registered) = route.receiver.filter(|registered| !own.is_exactly(*registered)) {
+        return Err(Mismatch::Receiver { registered, own });
+    }
+    let Some(found) = route.sender else { return Ok(()) };
+    let checked = match GroupId(route.sender_group) {
+        // The controllers are not in their own registry. A group records the epoch of those that it follows.
+        GroupId(0) if cluster.id != 0 && found.relation_to(cluster) != Relation::Same => Err(cluster),
+        group => epochs.of(group).check(found),
+    };
+    checked.map_err(|registered| Mismatch::Sender { registered, found })
 }
 
 /// Checks that a request from another group was meant for a node with the identities `own`.
@@ -63,8 +104,15 @@ fn check_operation(
 }
 
 impl<M: Served> ClientService<M> {
-    /// Checks that a request from another group was meant for this group, and removes what must not enter the log yet.
-    pub(super) fn check_identities(&self, operation: &mut request::Operation) -> Result<(), Mismatch> {
+    /// Checks the sender and the receiver of any request, and removes what must not enter the log yet.
+    pub(super) fn check_identities(
+        &self,
+        route: Option<pb::Route>,
+        operation: &mut request::Operation,
+    ) -> Result<(), Mismatch> {
+        if let Some(route) = route {
+            check_route(route, self.handle.identities(), &self.epochs, self.handle.mutants())?;
+        }
         let request::Operation::Report(report) = operation else {
             mutate!(self.handle.mutants(), (), FencingRequestUnchecked => return Ok(()));
             return self.check_addressee(operation);
@@ -183,10 +231,39 @@ mod tests {
     }
 
     #[test]
+    fn check_route_accepts_only_the_own_cluster_and_registered_epochs() {
+        let own = Identities { group: identity(7, 1, 11), cluster: identity(3, 1, 31), log_version: 0 };
+        let (epochs, sender) = (Epochs::default(), identity(8, 1, 21));
+        let groups =
+            vec![eraft_proto::ctrler::Registration { group: 2, identity: sender, ..Default::default() }];
+        epochs.learn(eraft_proto::ctrler::Registry { controllers: None, groups });
+        let right = pb::Route { cluster: 3, receiver: own.group, sender, sender_group: 2 };
+        for (case, route, is_accepted) in [
+            ("registered", right, true),
+            ("an earlier release", pb::Route::default(), true),
+            ("unfenced", pb::Route { sender: identity(8, 3, 21), ..right }, true),
+            ("a controller", pb::Route { sender: own.cluster, sender_group: 0, ..right }, true),
+            (
+                "a replaced controller",
+                pb::Route { sender: identity(3, 0, 0), sender_group: 0, ..right },
+                false,
+            ),
+            ("another cluster", pb::Route { cluster: 4, ..right }, false),
+            ("a replaced member", pb::Route { sender: identity(8, 0, 0), ..right }, false),
+            ("a rival", pb::Route { sender: identity(8, 1, 22), ..right }, false),
+            ("a rehearsal", pb::Route { sender: identity(8, 2, 23), ..right }, false),
+            ("for an earlier epoch", pb::Route { receiver: identity(7, 0, 0), ..right }, false),
+            ("for a later epoch", pb::Route { receiver: identity(7, 2, 12), ..right }, false),
+        ] {
+            assert_eq!(check_route(route, own, &epochs, Mutants::default()).is_ok(), is_accepted, "{case}");
+        }
+    }
+
+    #[test]
     fn check_operation_rejects_a_pull_for_another_epoch_or_another_cluster() {
-        let own = Identities { group: identity(7, 1, 11), cluster: identity(3, 0, 0) };
+        let own = Identities { group: identity(7, 1, 11), cluster: identity(3, 0, 0), log_version: 0 };
         let pull = |cluster, expected| {
-            let sender = Some(Identities { group: identity(8, 0, 0), cluster });
+            let sender = Some(Identities { group: identity(8, 0, 0), cluster, log_version: 0 });
             check_operation(
                 &request::Operation::Pull(Pull { sender, expected, ..Pull::default() }),
                 own,
@@ -212,9 +289,15 @@ mod tests {
     #[test]
     fn check_operation_rejects_a_query_at_superseded_or_foreign_controllers() {
         let query = |own| {
-            let sender = Some(Identities { group: identity(8, 0, 0), cluster: identity(3, 1, 11) });
+            let sender =
+                Some(Identities { group: identity(8, 0, 0), cluster: identity(3, 1, 11), log_version: 0 });
             let operation = request::Operation::Query(Query { sender, ..Query::default() });
-            check_operation(&operation, Identities { group: own, cluster: own }, Service::Ctrler).is_ok()
+            check_operation(
+                &operation,
+                Identities { group: own, cluster: own, log_version: 0 },
+                Service::Ctrler,
+            )
+            .is_ok()
         };
         assert!(query(identity(3, 1, 11)) && query(identity(3, 2, 12)));
         assert!(!query(identity(3, 0, 0)) && !query(identity(3, 1, 12)) && !query(identity(4, 1, 11)));

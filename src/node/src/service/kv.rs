@@ -42,7 +42,7 @@ impl Served for KvMachine {
             }
             request::Operation::Execute(execute) => match refuse_early(self.limits(), &execute) {
                 Some(refusal) => Action::Refused(refusal),
-                None => Action::Command(command::Operation::Execute(execute)),
+                None => Action::Command(command_of(execute)),
             },
             request::Operation::Query(_) | request::Operation::Report(_) => Action::Refused(
                 Refusal::not_served("this node is a key-value node; send config queries to the controllers"),
@@ -108,6 +108,19 @@ impl Served for KvMachine {
         if let KvAnswer::Status(own) = answer {
             status.sessions = own.sessions;
         }
+    }
+}
+
+/// Takes a transaction that only reads out of its session and drops its idempotency key, because both would store its values.
+fn command_of(execute: eraft_proto::kv::Execute) -> command::Operation {
+    let mut command = command::Operation::Execute(execute);
+    match super::writes::step_of(&mut command) {
+        Some(step) if matches!(&step.kind, Some(Kind::Execute(it)) if eraft_machine::txn::is_read_only(it)) =>
+        {
+            step.idempotency = None;
+            command::Operation::Step(Box::new(std::mem::take(step)))
+        }
+        _ => command,
     }
 }
 

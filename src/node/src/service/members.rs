@@ -9,7 +9,7 @@ use eraft_env::timers::Moment;
 use eraft_proto::kv::{self as pb, done};
 
 impl<M: Served> ClientService<M> {
-    /// Answers the long poll `id` as soon as the members differ from those that the client knows.
+    /// Answers the long poll `id` as soon as the members or the registered epochs differ from those that the client knows.
     pub(super) async fn poll_members(&self, id: u64, poll: pb::Members, deadline: Moment) -> pb::Reply {
         let (clock, leadership) = (&self.surroundings.clock, self.handle.leadership());
         // A partitioned follower would report the same members forever.
@@ -20,13 +20,18 @@ impl<M: Served> ClientService<M> {
         loop {
             let mut changed = std::pin::pin!(self.handle.members_changed());
             changed.as_mut().enable();
-            let addresses = self.handle.addresses();
-            if addresses != poll.known || clock.now() >= until {
-                return accepted(id, done::Result::Members(pb::MembersResult { addresses }), 0);
+            let (registered, addresses, epochs) =
+                (self.epochs.changed(), self.handle.addresses(), self.epochs.encoded());
+            if addresses != poll.known
+                || poll.epochs.as_ref().is_some_and(|known| *known != epochs)
+                || clock.now() >= until
+            {
+                return accepted(id, done::Result::Members(pb::MembersResult { addresses, epochs }), 0);
             }
             tokio::select! {
                 biased;
                 () = changed => {}
+                () = registered => {}
                 () = leadership.end(term) => return denied(id, &Denial::NotLeader(None)),
                 () = clock.sleep_until(until) => {}
             }

@@ -7,7 +7,7 @@
 //! | `served.rs` | the trait that translates requests into commands and queries, and results into replies |
 //! | `kv.rs`, `ctrler.rs`, `application.rs`, [`shardkv`] | implementations of that trait for each state machine |
 //! | `writes.rs`, `changes.rs` | prepare conditional and idempotent writes; report changed keys to watchers |
-//! | `room.rs`, `expiry.rs` | admit writes to a full group; expire idempotency records |
+//! | `room.rs`, `expiry.rs`, `records.rs` | admit writes to a full group; expire and bound idempotency records |
 //! | `txn/` | the leader's part of versions, transactions, leases and events |
 //! | `members.rs` | reports changes of the members to long-lived clients |
 //! | `unsent.rs` | limits the memory of responses that clients have not read |
@@ -16,7 +16,7 @@
 //! | `operators.rs`, `controls.rs` | status, members and leadership; settings |
 //! | `health.rs` | liveness and readiness checks |
 //! | `access.rs`, `audit.rs`, `rate_limiter.rs` | authorization, the audit log, and per-client rate limits |
-//! | `fencing.rs`, [`recovery`] | identity checks on requests; forced recovery and unfencing |
+//! | `fencing.rs`, `epochs.rs`, [`recovery`] | identity checks on requests; the registered identities; forced recovery and unfencing |
 //! | `backup.rs` | streams all user keys for a backup |
 //! | [`node`], `listen.rs` | a whole node, and its connections |
 
@@ -30,6 +30,7 @@ mod backup;
 mod changes;
 mod controls;
 mod ctrler;
+mod epochs;
 #[cfg(all(test, not(madsim)))]
 mod error_code_tests;
 mod expiry;
@@ -46,6 +47,7 @@ mod members;
 pub mod node;
 mod operators;
 mod rate_limiter;
+mod records;
 pub mod recovery;
 mod replies;
 mod requests;

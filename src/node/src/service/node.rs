@@ -200,17 +200,22 @@ pub async fn serve_with<M: Served>(
     #[cfg(not(madsim))]
     let listener = listener.with_authenticator(asked.authenticator);
     let store = check_identity(&*volume, &identity, &surroundings, raft.mutants).await?;
+    if let Some(ctrlers) = &ctrlers {
+        super::epochs::restore(ctrlers.client.epochs(), &*volume).await?;
+    }
 
     let change_logs = Arc::new(ChangeLogs::new(identity.service, identity.id, &surroundings));
     let monitor = Arc::new(Monitor::default());
+    let records = Arc::new(super::records::RecordBytes::default());
+    let of_service = Both(change_logs.clone(), Arc::new(Both(monitor.clone(), records.clone())));
     let setup = Setup {
         machine: machine.clone(),
         config: raft,
         identity: identity.clone(),
         options: replica_options,
         surroundings: surroundings.clone(),
-        observer: Arc::new(Both(observer.clone(), Arc::new(Both(change_logs.clone(), monitor.clone())))),
-        volume,
+        observer: Arc::new(Both(observer.clone(), Arc::new(of_service))),
+        volume: volume.clone(),
     };
     let replica = match asked.joins {
         true => Replica::open_or_join(setup, store).await?,
@@ -223,8 +228,9 @@ pub async fn serve_with<M: Served>(
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
     let (id, clock) = (identity.id, surroundings.clock.clone());
-    let expiry = super::expiry::run(machine.clone(), handle.clone(), clock.clone());
-    let service = ClientService::new(machine.clone(), handle.clone(), identity, surroundings);
+    let expiry = super::expiry::run(machine.clone(), handle.clone(), records.clone(), clock.clone());
+    let mut service = ClientService::new(machine.clone(), handle.clone(), identity, surroundings);
+    service.records = records;
     let service = service
         .observed_by(observer)
         .following(ctrlers)
@@ -237,7 +243,15 @@ pub async fn serve_with<M: Served>(
     let shared = Arc::new(service.clone());
     let gateway = Gateway::of_node(&shared, address, asked.gateway, asked.rate_limiter);
     let store = gateway.store().clone();
-    let worker = Worker { machine, handle: handle.clone(), clock: clock.clone(), store, monitor };
+    let ctrlers = service.ctrlers_client.clone();
+    let worker = Worker { machine, handle: handle.clone(), clock: clock.clone(), store, ctrlers, monitor };
+    let epochs = super::epochs::maintain(
+        service.epochs.clone(),
+        service.identity.service,
+        handle.clone(),
+        volume,
+        clock.clone(),
+    );
     let kv_server = KvServer::new(service.clone())
         .max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(GRPC_MESSAGE_BYTES_MAX);
@@ -276,7 +290,8 @@ pub async fn serve_with<M: Served>(
     #[cfg(madsim)]
     let serving = serve_router(router, listener, id, clock, stopped);
     let server = spawn(serving);
-    let upkeep = spawn(futures_util::future::join3(handle.clone().adopt_identity(), expiry, worker.run()));
+    let upkeep =
+        spawn(futures_util::future::join4(handle.clone().adopt_identity(), expiry, epochs, worker.run()));
     let work = beside(handle.clone()).map(tokio::spawn);
     if let Some(ready) = ready {
         let _ = ready.send(handle);

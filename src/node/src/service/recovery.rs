@@ -4,9 +4,10 @@
 use prost::Message as _;
 
 use super::node::{IDENTITY_FILE, NodeError, read_identity};
-use crate::replica::{group_file, recover};
+use crate::replica::{LOG_VERSION, group_file, recover};
 use eraft_base::types::{NodeId, StoreId};
 use eraft_env::Surroundings;
+use eraft_machine::txn;
 use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
 #[cfg(not(madsim))]
 use eraft_raft::Membership;
@@ -81,18 +82,24 @@ pub async fn force_new_group(
         identity.store = random("store");
     }
     let survivor = recover::survivor(volume, id).await?;
-    let record = group_file::read(volume).await?;
+    let mut record = group_file::read(volume).await?;
     let mut group = record.identities.unwrap_or_default().of_group();
     // Repeating a completed recovery changes nothing.
-    if !survivor.is_alone() || identity.cluster_id != cluster_id || record.fenced_by.is_some() {
+    let is_interrupted = identity.alone_from == survivor.alone_from().0;
+    let is_new = !survivor.is_alone() || identity.cluster_id != cluster_id || record.fenced_by.is_some();
+    if is_new {
         group = GroupIdentity { epoch: next_epoch(&record), nonce: random("epoch"), ..group };
+        // Members that are added later must be able to apply the entry below.
+        record.identities.get_or_insert_default().log_version = LOG_VERSION;
         write_unfenced(volume, &record, group).await?;
+        identity.alone_from = survivor.alone_from().0;
     }
     // The epoch and the name change before the members do. So even if the rest fails, the old members are rejected.
     identity.cluster_id = cluster_id.to_owned();
-    identity.alone_from = survivor.alone_from().0;
     volume.replace_file(IDENTITY_FILE, identity.encode_to_vec()).await?;
-    let recovered = survivor.go_on_alone(StoreId(identity.store)).await?;
+    let entry = txn::Recovery { nonce: group.nonce, time_ms: surroundings.clock.wall_ms() };
+    let command = (is_new || is_interrupted).then(|| entry.encode());
+    let recovered = survivor.go_on_alone(StoreId(identity.store), command).await?;
     Ok(Recovered { last: recovered.last, identity: group })
 }
 
@@ -212,7 +219,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.put("h", pb::HardState { term: 1, vote: 0, base, base_membership }.encode_to_vec());
         volume.open("log").await.expect("a store").write(batch).await.expect("it writes");
-        let identities = Some(Identities { group: Some(ORIGINAL), cluster: None });
+        let identities = Some(Identities { group: Some(ORIGINAL), cluster: None, log_version: 0 });
         group_file::write(&volume, GroupRecord { identities, fenced_by }).await.expect("it writes");
         volume
     }

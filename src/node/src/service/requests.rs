@@ -17,6 +17,7 @@ use super::backup::COPIES_MAX;
 use super::changes::ChangeLogs;
 use super::in_flight::{Entry, First, InFlight};
 use super::node::Ctrlers;
+use super::records::RecordBytes;
 use super::replies::{accepted, decided, denied, read, refusal, refusal_of, unknown};
 use super::shardkv::LiveMigration;
 use super::stamps::Stamps;
@@ -24,7 +25,7 @@ use super::unsent::Unsent;
 use super::{Action, Controls, RateLimiter, Refusal, Served, access, audit, measured, txn, writes};
 use crate::replica::{Decision, Denial, Handle, Identity, Service, TxnMonitor as _, entry_trace};
 use eraft_base::types::{GroupId, NodeId, ShardId};
-use eraft_client::Client;
+use eraft_client::{Client, Epochs, Routed};
 use eraft_env::buggify::Point;
 use eraft_env::caller::{Caller, Role};
 use eraft_env::observe::{Measured, NoObserver, Observer};
@@ -93,6 +94,8 @@ pub struct ClientService<M: Served> {
     pub(super) ctrlers: Arc<[String]>,
     /// A client of these controllers.
     pub(super) ctrlers_client: Option<Arc<Client>>,
+    pub(super) epochs: Arc<Epochs>,
+    pub(super) records: Arc<RecordBytes>,
     rate_limiter: Option<Arc<RateLimiter>>,
     /// `None` unless the logs observe the replica.
     pub(super) change_logs: Option<Arc<ChangeLogs>>,
@@ -122,6 +125,8 @@ impl<M: Served> ClientService<M> {
             controls: None,
             ctrlers: Arc::default(),
             ctrlers_client: None,
+            epochs: Arc::default(),
+            records: Arc::default(),
             rate_limiter: None,
             change_logs: None,
             monitor: Arc::default(),
@@ -148,7 +153,12 @@ impl<M: Served> ClientService<M> {
     /// migration.
     pub(crate) fn following(self, ctrlers: Option<Ctrlers>) -> Self {
         let Some(Ctrlers { addresses, client }) = ctrlers else { return self };
-        Self { ctrlers: addresses.into(), ctrlers_client: Some(client), ..self }
+        Self {
+            ctrlers: addresses.into(),
+            epochs: client.epochs().clone(),
+            ctrlers_client: Some(client),
+            ..self
+        }
     }
 
     /// Lets operators change the settings of the node's process.
@@ -170,8 +180,11 @@ impl<M: Served> ClientService<M> {
         trace: Option<TraceContext>,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
-        match Traced::decode(bytes) {
-            Ok(Traced { request, trace: own }) => self.begin(request, caller, own.or(trace), answered),
+        match Routed::decode(bytes) {
+            Ok(mut routed) => {
+                routed.traced.trace = routed.traced.trace.or(trace);
+                self.begin(routed, caller, answered)
+            }
             Err(error) => {
                 let reply = refusal(0, RefusedReason::RefusedMalformed, error.to_string(), 0);
                 answered.add(Begun::default(), reply);
@@ -187,8 +200,13 @@ impl<M: Served> ClientService<M> {
         caller: &Caller,
         trace: Option<TraceContext>,
     ) -> pb::Reply {
+        self.answer_routed(Traced { request, trace }.into(), caller).await
+    }
+
+    /// Like [`Self::answer`], for a request that may have a route.
+    pub(super) async fn answer_routed(self: &Arc<Self>, request: Routed, caller: &Caller) -> pb::Reply {
         let answered = Arc::new(Answered::of_call(self.call_bytes.clone()));
-        if let Some(work) = self.begin(request, caller, trace, &answered) {
+        if let Some(work) = self.begin(request, caller, &answered) {
             work.await;
         }
         let (begun, mut reply) = std::future::poll_fn(|context| answered.poll_next(context)).await;
@@ -198,9 +216,8 @@ impl<M: Served> ClientService<M> {
 
     fn begin(
         self: &Arc<Self>,
-        mut request: pb::Request,
+        Routed { traced: Traced { mut request, trace }, route, .. }: Routed,
         caller: &Caller,
-        trace: Option<TraceContext>,
         answered: &Arc<Answered>,
     ) -> Option<Work> {
         let operation = measured::operation(request.operation.as_ref());
@@ -235,7 +252,7 @@ impl<M: Served> ClientService<M> {
             writes::scope_idempotency(operation, caller, &self.handle);
         }
         match admitted {
-            Ok(()) => self.decide(request, responder),
+            Ok(()) => self.decide(request, route, responder),
             Err((reason, detail)) => {
                 responder.respond(refusal(request.id, reason, detail, 0));
                 None
@@ -280,6 +297,12 @@ impl<M: Served> ClientService<M> {
             placement.ended(audit::outcome(reply));
         }
         self.refer(reply);
+        if let Some(reply::Outcome::Done(pb::Done { result: Some(pb::done::Result::Query(answer)), .. })) =
+            &mut reply.outcome
+            && answer.config.is_some()
+        {
+            answer.epochs = self.epochs.encoded();
+        }
         self.live_migration.replied(shard, reply);
         if let Some(shard) = shard.filter(|_| matches!(reply.outcome, Some(reply::Outcome::Done(_)))) {
             self.observer.served(self.identity.id, shard, operation);
@@ -307,6 +330,13 @@ impl<M: Served> ClientService<M> {
         let Some(asked) = &request.operation else { return Ok(()) };
         let needed = if caller.forwards() { access::forwarded(asked) } else { access::operation(asked) };
         caller.check(operation, needed).map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        if let Some(what) = access::privileged_step(asked, || self.surroundings.clock.wall_ms())
+            .filter(|_| !caller.forwards())
+        {
+            caller
+                .check(what, &[Role::Operator])
+                .map_err(|reason| (RefusedReason::RefusedForbidden, reason))?;
+        }
         if let request::Operation::Report(report) = asked
             && report.claim() != Claim::None
         {
@@ -363,7 +393,12 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Begins to execute a request that is admitted.
-    fn decide(self: &Arc<Self>, request: pb::Request, mut responder: Responder) -> Option<Work> {
+    fn decide(
+        self: &Arc<Self>,
+        request: pb::Request,
+        route: Option<pb::Route>,
+        mut responder: Responder,
+    ) -> Option<Work> {
         let id = request.id;
         if request.deadline_ms == 0 {
             responder.respond(refusal(
@@ -385,8 +420,8 @@ impl<M: Served> ClientService<M> {
             ));
             return None;
         };
-        if let Err(mismatch) = self.check_identities(&mut operation) {
-            responder.respond(refusal(id, RefusedReason::RefusedNotServed, mismatch.to_string(), 0));
+        if let Err(mismatch) = self.check_identities(route, &mut operation) {
+            responder.respond(refusal(id, mismatch.reason(), mismatch.to_string(), 0));
             return None;
         }
         if let request::Operation::Pull(pull) = &mut operation {
@@ -596,7 +631,7 @@ impl<M: Served> ClientService<M> {
         }
         let clock = &self.surroundings.clock;
         if let Some(step) = writes::step_of(&mut operation) {
-            step.stamp = Some(txn::stamp(&self.handle, clock)?);
+            txn::complete(step, &self.handle, clock)?;
         }
         let command = pb::Command {
             time_ms: self.stamps.next(shard, clock.wall_ms(), clock.now()),

@@ -1,4 +1,4 @@
-//! Decides which commands a group admits while it is at its quota or low on disk space.
+//! Decides which commands a group admits while it is at its quota, low on disk space, or at the bound of its idempotency records.
 
 use bytes::Bytes;
 
@@ -39,10 +39,18 @@ pub(super) struct Blocked {
 impl<M: Served> ClientService<M> {
     /// Returns `None` if the group has the space for `command`, or the command needs none.
     pub(super) fn blocked(&self, command: &command::Operation) -> Option<Blocked> {
-        let full = needs_room(command).then(|| self.handle.full())??;
         let has_idempotency_key = match mutation_of(command) {
+            // The transaction was admitted when it was prepared.
+            Some(Step(step)) if matches!(step.kind, Some(Kind::Decide(_))) => false,
             Some(Step(step)) => step.idempotency.is_some(),
             other => matches!(other, Some(Write(write)) if write.idempotency.is_some()),
+        };
+        let full = match self.handle.full() {
+            Some(full) if needs_room(command) => full,
+            full if has_idempotency_key => {
+                self.records.full(self.handle.options().quota_bytes, full.is_some_and(|it| it.is_disk))?
+            }
+            _ => return None,
         };
         Some(Blocked { full, has_idempotency_key })
     }

@@ -9,7 +9,7 @@ use super::chain::Chain;
 use super::rest::Rest;
 use crate::error::Error;
 use eraft_machine::Content;
-use eraft_proto::backup::Range;
+use eraft_proto::backup::{Pair, Range};
 
 /// The maximum number of ranges in a request.
 const RANGES_MAX: usize = 32 << 10;
@@ -21,7 +21,7 @@ const RANGE_BYTES: usize = 40;
 const SIZE_MIN: u64 = 64 << 10;
 
 /// The key-value pairs of a shard, in key order.
-pub(super) type Pairs = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Error>> + Send>;
+pub(super) type Pairs = Box<dyn Iterator<Item = Result<Pair, Error>> + Send>;
 
 /// The local data that a save compares the cluster against.
 pub(super) enum Before<'a> {
@@ -52,8 +52,7 @@ impl Before<'_> {
         let mut ranges = Ranges::default();
         for shard in 0..shards {
             for pair in self.pairs(shard).into_iter().flatten() {
-                let (key, value) = pair?;
-                ranges.add(shard, &key, &value);
+                ranges.add(shard, &pair?);
             }
         }
         Ok(ranges.finish())
@@ -79,13 +78,13 @@ impl Default for Ranges {
 }
 
 impl Ranges {
-    fn add(&mut self, shard: u64, key: &Bytes, value: &[u8]) {
+    fn add(&mut self, shard: u64, pair: &Pair) {
         let goes_on = |(open, sum, _): &(u64, Content, Bytes)| *open == shard && sum.bytes < self.size;
         if !self.open.as_ref().is_some_and(goes_on) {
             self.close();
         }
         let sum = self.open.take().map_or_else(Content::default, |(_, sum, _)| sum);
-        self.open = Some((shard, sum.with(key, value), key.clone()));
+        self.open = Some((shard, sum.with_saved(pair), pair.key.clone()));
     }
 
     fn close(&mut self) {
@@ -139,11 +138,15 @@ impl Ranges {
 mod tests {
     use super::*;
 
+    fn pair(key: String, value: &[u8]) -> Pair {
+        Pair { key: key.into(), value: Some(Bytes::copy_from_slice(value)), deadline_ms: 0 }
+    }
+
     fn ranges(pairs: u64, key_bytes: usize) -> Vec<Range> {
         let mut ranges = Ranges::default();
         let value = vec![b'v'; 1 << 10];
         for number in 0..pairs {
-            ranges.add(number * 2 / pairs, &format!("{number:0key_bytes$}").into(), &value);
+            ranges.add(number * 2 / pairs, &pair(format!("{number:0key_bytes$}"), &value));
         }
         ranges.finish()
     }
@@ -165,7 +168,7 @@ mod tests {
         for (shards, key_bytes) in [(10_000, 500), (40_000, 5)] {
             let mut ranges = Ranges::default();
             for shard in 0..shards {
-                ranges.add(shard, &format!("{shard:0key_bytes$}").into(), b"value");
+                ranges.add(shard, &pair(format!("{shard:0key_bytes$}"), b"value"));
             }
             let known: Vec<u64> = ranges.finish().iter().map(|range| range.shard).collect();
             assert!(known.len() > 1_000 && known.len() <= RANGES_MAX, "{}", known.len());

@@ -88,7 +88,7 @@ pub(super) struct State {
 
 impl State {
     /// Consumes all changes to the smallest remaining key, and returns that key with its latest change.
-    fn first(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, Error> {
+    fn first(&mut self) -> Result<Option<Pair>, Error> {
         let mut first: Option<Bytes> = None;
         for cursor in &mut self.cursors {
             if let Some(Err(failure)) = cursor.next_if(Result::is_err) {
@@ -107,21 +107,21 @@ impl State {
                 newest = Some(change?);
             }
         }
-        Ok(newest.map(|pair| (pair.key, pair.value)))
+        Ok(newest)
     }
 }
 
 impl Iterator for State {
-    type Item = Result<(Bytes, Bytes), Error>;
+    type Item = Result<Pair, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.first() {
-                Ok(Some((key, Some(value)))) => {
-                    self.content = self.content.with(&key, &value);
-                    return Some(Ok((key, value)));
+                Ok(Some(Pair { value: None, .. })) => {}
+                Ok(Some(pair)) => {
+                    self.content = self.content.with_saved(&pair);
+                    return Some(Ok(pair));
                 }
-                Ok(Some((_, None))) => {}
                 Ok(None) if self.cursors.is_empty() || Sum::from(self.content) == self.expected => {
                     return None;
                 }

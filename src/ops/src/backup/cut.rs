@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     fn snapshot(activities: &[(u64, bool)]) -> Opened {
-        let activity = |&(prepares, has_locks)| Activity { prepares, has_locks, version: 9 };
+        let activity = |&(prepares, has_locks)| Activity { prepares, has_locks, version: 9, clock_ms: 0 };
         Opened {
             shards: vec![3, 5],
             activities: activities.iter().map(activity).collect(),

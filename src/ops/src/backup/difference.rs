@@ -11,6 +11,7 @@ use super::before::{Before, Pairs};
 use super::writer::Writer;
 use crate::error::Error;
 use eraft_machine::Content;
+use eraft_proto::backup::Pair;
 
 /// The reason why a save attempt failed.
 #[derive(Debug)]
@@ -53,12 +54,12 @@ impl<'a> Difference<'a> {
         Self { writer, before, is_increment, content: Content::default(), last: None }
     }
 
-    pub(super) fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), Trouble> {
-        self.take(&key, &value)?;
-        self.leave_while(|old| *old < key)?;
-        let before = self.next_before(|old| *old == key)?;
-        if !self.is_increment || before.is_none_or(|(_, old)| old != value) {
-            self.writer.add(key, Some(value))?;
+    pub(super) fn add(&mut self, pair: Pair) -> Result<(), Trouble> {
+        self.take(&pair)?;
+        self.leave_while(|old| *old < pair.key)?;
+        let before = self.next_before(|old| *old == pair.key)?;
+        if !self.is_increment || before.is_none_or(|old| old != pair) {
+            self.writer.add(pair)?;
         }
         Ok(())
     }
@@ -69,44 +70,44 @@ impl<'a> Difference<'a> {
         if let Some(after) = after {
             self.leave_while(|old| old <= after)?;
         }
-        while let Some((key, value)) = self.next_before(|old| old <= up_to)? {
-            self.take(&key, &value)?;
+        while let Some(pair) = self.next_before(|old| old <= up_to)? {
+            self.take(&pair)?;
             if !self.is_increment {
-                self.writer.add(key, Some(value))?;
+                self.writer.add(pair)?;
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, key: &Bytes, value: &Bytes) -> Result<(), Trouble> {
-        if self.last.as_ref().is_some_and(|last| last >= key) {
+    fn take(&mut self, pair: &Pair) -> Result<(), Trouble> {
+        if self.last.as_ref().is_some_and(|last| *last >= pair.key) {
             return Err(Trouble::Lost("the node sent keys out of order".to_owned()));
         }
-        self.last = Some(key.clone());
-        self.content = self.content.with(key, value);
+        self.last = Some(pair.key.clone());
+        self.content = self.content.with_saved(pair);
         Ok(())
     }
 
-    /// Completes the part. `index` is the last log entry of `group` that the data reflects.
-    pub(super) fn end(mut self, group: Option<u64>, index: u64) -> Result<(), Trouble> {
+    /// Completes the part. `index` is the last log entry of `group` that the data reflects, and `clock_ms` the lease clock.
+    pub(super) fn end(mut self, group: Option<u64>, index: u64, clock_ms: u64) -> Result<(), Trouble> {
         self.leave_while(|_| true)?;
-        Ok(self.writer.end(group, index, self.content)?)
+        Ok(self.writer.end(group, index, clock_ms, self.content)?)
     }
 
     /// Skips keys of the previous state while `gone` is true for them. An incremental backup records them as deleted.
     fn leave_while(&mut self, gone: impl Fn(&Bytes) -> bool) -> Result<(), Trouble> {
-        while let Some((key, _)) = self.next_before(&gone)? {
+        while let Some(Pair { key, .. }) = self.next_before(&gone)? {
             if self.is_increment {
-                self.writer.add(key, None)?;
+                self.writer.add(Pair { key, ..Pair::default() })?;
             }
         }
         Ok(())
     }
 
     /// Consumes the next pair of the previous state if `wanted` is true for its key.
-    fn next_before(&mut self, wanted: impl Fn(&Bytes) -> bool) -> Result<Option<(Bytes, Bytes)>, Trouble> {
+    fn next_before(&mut self, wanted: impl Fn(&Bytes) -> bool) -> Result<Option<Pair>, Trouble> {
         let Some(before) = &mut self.before else { return Ok(None) };
-        let next = before.next_if(|pair| pair.as_ref().map_or(true, |(key, _)| wanted(key)));
+        let next = before.next_if(|pair| pair.as_ref().map_or(true, |pair| wanted(&pair.key)));
         next.transpose().map_err(Trouble::Base)
     }
 }
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn keys_that_were_deleted_at_the_end_of_a_range_do_not_count_with_the_next_one() {
         let directory = tempfile::tempdir().unwrap();
-        let pair = |key: &'static str| (Bytes::from_static(key.as_bytes()), Bytes::from_static(b"value"));
+        let pair = |key: &'static str| Pair { key: key.into(), value: Some("value".into()), deadline_ms: 0 };
         for is_increment in [false, true] {
             let mut writer = Writer::create(&directory.path().join("new.eraft")).unwrap();
             writer.begin(0);
@@ -126,11 +127,10 @@ mod tests {
             let (before, content) = (Some(before.peekable()), Content::default());
             let mut part = Difference { writer: &mut writer, before, is_increment, content, last: None };
             // The ranges end at b and d, and b was deleted.
-            let (key, value) = pair("a");
-            part.add(key, value).unwrap();
-            part.same(Some(&pair("b").0), &pair("d").0).unwrap();
+            part.add(pair("a")).unwrap();
+            part.same(Some(&pair("b").key), &pair("d").key).unwrap();
             let left = ["a", "c", "d"].map(pair);
-            let sum = left.iter().fold(Content::default(), |sum, (key, value)| sum.with(key, value));
+            let sum = left.iter().fold(Content::default(), Content::with_saved);
             assert_eq!(part.content, sum);
         }
     }

@@ -41,6 +41,8 @@ pub struct Verified {
     pub files: usize,
     /// The total number of keys in the latest backup of each intact chain.
     pub keys: u64,
+    /// The number of keys that those backups [omit](super::Manifest::omitted_keys).
+    pub omitted_keys: u64,
     /// One error for each chain that cannot be restored.
     pub errors: Vec<Error>,
 }
@@ -55,6 +57,7 @@ pub fn verify(path: &Path, reporter: &Reporter) -> Result<Verified, Error> {
             Ok(chain) => {
                 verified.files += chain.backups.len();
                 verified.keys += chain.newest().manifest.keys();
+                verified.omitted_keys += chain.newest().manifest.omitted_keys();
             }
             Err(error) => verified.errors.push(error),
         }

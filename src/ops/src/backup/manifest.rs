@@ -4,8 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use eraft_machine::Content;
 
-/// The format version that this program writes, which is also the highest that it reads.
+/// The format version of a file without expiring keys, which all releases read.
 pub(super) const FORMAT: u32 = 1;
+/// The format version of a file with expiring keys, which is the highest that this program reads.
+pub(super) const FORMAT_DEADLINES: u32 = 2;
 
 /// Describes a backup. It is stored as JSON in the last frame of the file. Fields may be added but are never renamed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -81,6 +83,9 @@ pub(super) struct Part {
     pub group: Option<u64>,
     /// The index of the group's last log entry that the copy reflects.
     pub index: u64,
+    /// The shard's lease clock at that entry. The deadlines of keys refer to it, also those in earlier files of the chain.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub clock_ms: u64,
     /// The digest of all keys and values in the shard, including those stored in earlier files of the chain.
     pub state: Sum,
     /// The number of keys that this file sets or deletes.
@@ -122,7 +127,8 @@ impl Manifest {
         self.parts.iter().map(|part| part.state.keys).sum()
     }
 
-    /// The number of keys that are not in the backup because they had a time to live or a lease.
+    /// The number of keys that are not in the backup because they had a lease. Releases before 0.1.4 also omit keys with
+    /// a time to live.
     pub fn omitted_keys(&self) -> u64 {
         self.omitted_keys
     }

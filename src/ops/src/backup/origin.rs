@@ -156,7 +156,7 @@ mod tests {
         let cluster = (cluster != 0).then_some(GroupIdentity { id: cluster, epoch: 0, nonce: 0 });
         Opened {
             cluster_id: name.to_owned(),
-            identities: Some(Identities { group, cluster }),
+            identities: Some(Identities { group, cluster, log_version: 0 }),
             ..Opened::default()
         }
     }

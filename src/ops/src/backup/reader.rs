@@ -14,7 +14,7 @@ use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::frames::{self, Kind};
-use super::manifest::{FORMAT, Manifest, Part};
+use super::manifest::{FORMAT_DEADLINES, Manifest, Part};
 use crate::error::{Error, ErrorKind};
 use eraft_proto::backup::{Chunk, Pair};
 
@@ -74,9 +74,9 @@ impl Backup {
         }
         let manifest: Manifest = serde_json::from_slice(&frame.content)
             .map_err(|error| format!("cannot parse the manifest: {error}"))?;
-        if manifest.format > FORMAT {
+        if manifest.format > FORMAT_DEADLINES {
             return Err(format!(
-                "the file has format version {}, but this eraft supports only up to {FORMAT}; upgrade eraft",
+                "the file has format version {}, but this eraft supports only up to {FORMAT_DEADLINES}; upgrade eraft",
                 manifest.format
             ));
         }

@@ -133,12 +133,12 @@ pub(super) struct RestPairs {
 }
 
 impl Iterator for RestPairs {
-    type Item = Result<(Bytes, Bytes), Error>;
+    type Item = Result<Pair, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             if let Some(pair) = self.pairs.next() {
-                return Some(Ok((pair.key, pair.value.unwrap_or_default())));
+                return Some(Ok(pair));
             }
             if self.offset >= self.end {
                 return None;

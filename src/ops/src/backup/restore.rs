@@ -9,6 +9,7 @@ use eraft_base::types::ShardId;
 use eraft_client::store::CallOptions;
 use eraft_client::{Client, ErrorCode, Store};
 use eraft_machine::ctrler::Config;
+use eraft_machine::txn::{ttl_left_ms, version_after_loss};
 use eraft_proto::admin::StatusRequest;
 use eraft_proto::txn::{Track, step::Kind};
 use futures_util::future::join_all;
@@ -53,6 +54,8 @@ pub struct Restored {
     pub total_keys: u64,
     /// Like `bytes`, but including the skipped keys.
     pub total_bytes: u64,
+    /// See [`Manifest::omitted_keys`](super::Manifest::omitted_keys).
+    pub omitted_keys: u64,
 }
 
 /// A restore stopped before all keys were written.
@@ -135,17 +138,21 @@ impl Restore {
         let mut bytes = 0;
         let loading = async {
             if manifest.key_version_max > 0 {
-                raise_versions(&connection, manifest.key_version_max, &reporter).await?;
+                // The old cluster's versions have kept pace with the time since the save, even if they were ahead of it.
+                let now_ms = connection.surroundings.clock.wall_ms();
+                let age_us = now_ms.saturating_sub(manifest.saved_ms).saturating_mul(1_000);
+                let version_min = version_after_loss(manifest.key_version_max.saturating_add(age_us), now_ms);
+                raise_versions(&connection, version_min, &reporter).await?;
             }
             // `Iterator::skip` would discard read errors along with the skipped keys.
             for (number, pair) in Interleaved::new(&chain).enumerate() {
-                let (key, value) = pair?;
+                let (key, value, ttl_ms) = pair?;
                 if number < skip {
                     continue;
                 }
                 if is_wanted(&key) {
                     bytes += (key.len() + value.len()) as u64;
-                    loader.put(key, value).await?;
+                    loader.put_from(key, value, ttl_ms, None).await?;
                 }
                 meter.advance(1);
             }
@@ -167,7 +174,14 @@ impl Restore {
         }
         loader.close().await;
         let total_bytes = if config.is_none() { manifest.bytes() } else { bytes };
-        Ok(Restored { path, keys: counts.written, bytes, total_keys, total_bytes })
+        Ok(Restored {
+            path,
+            keys: counts.written,
+            bytes,
+            total_keys,
+            total_bytes,
+            omitted_keys: manifest.omitted_keys(),
+        })
     }
 }
 
@@ -306,7 +320,8 @@ fn shards_at_once(files: usize) -> usize {
 struct Interleaved<'a> {
     chain: &'a Chain,
     shards: Range<u64>,
-    open: Vec<State>,
+    /// Each shard with its lease clock at the time of the save.
+    open: Vec<(State, u64)>,
     turn: usize,
 }
 
@@ -317,21 +332,28 @@ impl<'a> Interleaved<'a> {
 }
 
 impl Iterator for Interleaved<'_> {
-    type Item = <State as Iterator>::Item;
+    /// A key, its value, and the time to live that it had left, or 0.
+    type Item = Result<(Bytes, Bytes, u64), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             while self.open.len() < shards_at_once(self.chain.backups.len())
                 && let Some(shard) = self.shards.next()
             {
-                self.open.push(self.chain.state(shard));
+                let clock_ms = self.chain.newest().manifest.part(shard).map_or(0, |part| part.clock_ms);
+                self.open.push((self.chain.state(shard), clock_ms));
             }
             if self.open.is_empty() {
                 return None;
             }
             self.turn = (self.turn + 1) % self.open.len();
-            match self.open[self.turn].next() {
-                Some(pair) => return Some(pair),
+            let (state, clock_ms) = &mut self.open[self.turn];
+            match state.next() {
+                Some(pair) => {
+                    return Some(pair.map(|it| {
+                        (it.key, it.value.unwrap_or_default(), ttl_left_ms(it.deadline_ms, *clock_ms))
+                    }));
+                }
                 None => drop(self.open.remove(self.turn)),
             }
         }

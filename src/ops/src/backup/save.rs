@@ -37,7 +37,7 @@ use eraft_base::mutants::{Mutants, mutate};
 use eraft_base::types::GroupId;
 use eraft_client::{Client, Which};
 use eraft_env::timers::Moment;
-use eraft_proto::backup::{Opened, Range, ReadRequest};
+use eraft_proto::backup::{Opened, Pair, Range, ReadRequest};
 use eraft_proto::ctrler::Registry;
 use eraft_proto::raft::GroupIdentity;
 
@@ -459,7 +459,7 @@ impl Save<'_> {
         let cluster_id = self.connection.expected_name();
         let is_wanted = |range: &&Range| group.is_none() || shards.contains(&range.shard);
         let known: Vec<Range> = known.iter().filter(is_wanted).cloned().collect();
-        let request = ReadRequest { cluster_id, shards, known, waits };
+        let request = ReadRequest { cluster_id, shards, known, waits, keeps_deadlines: true };
         let source =
             match Source::open(nodes, &request, self.connection.timeout, &self.connection.surroundings).await
             {
@@ -558,7 +558,7 @@ impl Copy<'_> {
         known: &[Range],
     ) -> Result<(), Trouble> {
         self.meter.progress.total_keys += source.opened.keys;
-        for shard in source.opened.shards.clone() {
+        for (nth, shard) in source.opened.shards.clone().into_iter().enumerate() {
             if !self.missing.contains(&shard) {
                 return Err(Trouble::Lost(format!("the node sent shard {shard}, which was not requested")));
             }
@@ -571,7 +571,7 @@ impl Copy<'_> {
                 }
                 let before = part.content;
                 for pair in chunk.pairs {
-                    part.add(pair.key, pair.value.unwrap_or_default())?;
+                    part.add(Pair { value: Some(pair.value.unwrap_or_default()), ..pair })?;
                 }
                 self.meter.progress.received_bytes += part.content.bytes - before.bytes;
                 if chunk.known != 0 {
@@ -590,7 +590,8 @@ impl Copy<'_> {
                     break;
                 }
             }
-            part.end(group, source.opened.index)?;
+            let clock_ms = source.opened.activities.get(nth).map_or(0, |activity| activity.clock_ms);
+            part.end(group, source.opened.index, clock_ms)?;
             self.missing.remove(&shard);
         }
         Ok(())

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
@@ -17,6 +16,7 @@ use super::retention::{self, Plan};
 use super::writer::Writer;
 use crate::{Error, ErrorKind, Reporter};
 use eraft_machine::Content;
+use eraft_proto::backup::Pair;
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -33,15 +33,17 @@ fn write(writer: &mut Writer, shard: u64, before: &Before<'_>, keys: &Keys) {
             part.same(after, &range.up_to).unwrap();
         } else {
             for (key, value) in pairs {
-                part.add(key.clone().into(), value.clone().into()).unwrap();
+                part.add(Pair { key: key.clone().into(), value: Some(value.clone().into()), deadline_ms: 0 })
+                    .unwrap();
             }
         }
         after = Some(&range.up_to);
     }
     for (key, value) in rest {
-        part.add(key.clone().into(), value.clone().into()).unwrap();
+        part.add(Pair { key: key.clone().into(), value: Some(value.clone().into()), deadline_ms: 0 })
+            .unwrap();
     }
-    part.end(Some(100), 1).unwrap();
+    part.end(Some(100), 1, 0).unwrap();
 }
 
 /// Saves `shards` to the file `number`, as an incremental backup if there is a `base`.
@@ -79,7 +81,7 @@ fn finish(writer: Writer, number: u64, base: Option<&Chain>, shards: &[Keys]) {
 
 fn load(path: &Path) -> Result<Vec<Keys>, Error> {
     let chain = Chain::open(path)?;
-    let pair = |(key, value): (Bytes, Bytes)| (key.to_vec(), value.to_vec());
+    let pair = |pair: Pair| (pair.key.to_vec(), pair.value().to_vec());
     chain.shards().map(|shard| chain.state(shard).map(|read| read.map(pair)).collect()).collect()
 }
 

@@ -5,13 +5,12 @@ use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::chain::try_lock;
 use super::frames::{self, Compression, Kind};
-use super::manifest::{Manifest, Part, Sum};
+use super::manifest::{FORMAT_DEADLINES, Manifest, Part, Sum};
 use super::reader::{END, MAGIC};
 use crate::error::{Error, ErrorKind};
 use eraft_machine::Content;
@@ -34,6 +33,7 @@ pub(super) struct Writer {
     open: Open,
     /// Whether an unfinished file is kept, so that the next save can resume from it.
     keeps_partial: bool,
+    has_deadlines: bool,
     pub compression: Compression,
 }
 
@@ -74,6 +74,7 @@ impl Writer {
             parts,
             open,
             keeps_partial: false,
+            has_deadlines: false,
             compression: Compression::default(),
         };
         writer.write(&MAGIC)?;
@@ -95,20 +96,27 @@ impl Writer {
         self.open = Open { shard, begin: self.offset, ..Open::default() };
     }
 
-    /// Adds a new value to the current part, or a deletion if `value` is `None`. Keys must be added in order.
-    pub(super) fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Error> {
-        self.open.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        self.open.pairs.push(Pair { key, value });
+    /// Adds a new value or a deletion to the current part. Keys must be added in order.
+    pub(super) fn add(&mut self, pair: Pair) -> Result<(), Error> {
+        self.open.bytes += pair.key.len() + pair.value().len();
+        self.has_deadlines |= pair.deadline_ms != 0;
+        self.open.pairs.push(pair);
         if self.open.bytes >= FRAME_BYTES { self.write_chunk(false) } else { Ok(()) }
     }
 
     /// Completes the current part. `state` is the digest of the shard at log index `index` of `group`.
-    pub(super) fn end(&mut self, group: Option<u64>, index: u64, state: Content) -> Result<(), Error> {
+    pub(super) fn end(
+        &mut self,
+        group: Option<u64>,
+        index: u64,
+        clock_ms: u64,
+        state: Content,
+    ) -> Result<(), Error> {
         self.write_chunk(true)?;
         let Open { shard, begin, changes, checksum, .. } = std::mem::take(&mut self.open);
         let checksum = format!("{:016x}", checksum.digest());
         let (state, end) = (Sum::from(state), self.offset);
-        self.parts.push(Part { shard, group, index, state, changes, begin, end, checksum });
+        self.parts.push(Part { shard, group, index, clock_ms, state, changes, begin, end, checksum });
         Ok(())
     }
 
@@ -126,7 +134,8 @@ impl Writer {
     /// Adds the parts to `manifest`, writes it, and makes the file durable under its final name. Returns the manifest
     /// and the file size.
     pub(super) fn finish(mut self, manifest: Manifest) -> Result<(Manifest, u64), Error> {
-        let manifest = Manifest { parts: std::mem::take(&mut self.parts), ..manifest };
+        let format = if self.has_deadlines { FORMAT_DEADLINES } else { manifest.format };
+        let manifest = Manifest { format, parts: std::mem::take(&mut self.parts), ..manifest };
         let json = serde_json::to_vec(&manifest).map_err(|error| {
             Error::new(ErrorKind::Internal, format!("cannot encode the manifest: {error}"))
         })?;

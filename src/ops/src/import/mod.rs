@@ -143,7 +143,7 @@ pub struct Imported {
     pub written: u64,
     /// The number of keys that were skipped because of [`ImportOptions::strings_only`].
     pub skipped: u64,
-    /// The number of keys that had a TTL or lease in the source. They are imported without it.
+    /// The number of keys that had a TTL or lease in etcd or Redis. They are imported without it.
     pub expiring: u64,
 }
 
@@ -326,7 +326,7 @@ impl Run {
     }
 
     async fn handle(&mut self, event: Event) -> Result<(), Error> {
-        let Record { line, key, value, expires } = match event {
+        let Record { line, key, value, expires, ttl_ms } = match event {
             Event::Record(record) => record,
             Event::Invalid(problem) => {
                 return Err(Error::invalid_input(format!("{}: {problem}", self.prefix)));
@@ -359,7 +359,7 @@ impl Run {
             return Err(Error::new(ErrorKind::Refused, format!("{}key {}: {excess}", place(), shown(&key))));
         }
         let Some(loader) = &mut self.loader else { return Ok(()) };
-        loader.put_from(key.into(), value.into(), Some(line)).await?;
+        loader.put_from(key.into(), value.into(), ttl_ms, Some(line)).await?;
         if sizes.excess(self.accepted).is_some() {
             // The cluster may reject this record. Wait for the result, so that no later record is written in that case.
             loader.finish().await?;

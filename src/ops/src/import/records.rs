@@ -17,8 +17,10 @@ pub(super) struct Record {
     pub key: Vec<u8>,
     /// The value, or the name of its Redis type if it is not a string.
     pub value: Result<Vec<u8>, String>,
-    /// Whether the key had a TTL or lease in the source.
+    /// Whether the key had a TTL or lease in another store.
     pub expires: bool,
+    /// The time to live in eraft's own format, or 0.
+    pub ttl_ms: u64,
 }
 
 const ETCD_FIELDS: [&str; 6] = ["key", "value", "create_revision", "mod_revision", "version", "lease"];
@@ -29,7 +31,8 @@ const REDIS_TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream
 /// Whether `name` is a field of the records in `form`.
 pub(super) fn is_known(name: &str, form: Format) -> bool {
     match form {
-        Format::Eraft | Format::Rdbtools => ["key", "value"].contains(&name),
+        Format::Eraft => ["key", "value", "ttl_ms"].contains(&name),
+        Format::Rdbtools => ["key", "value"].contains(&name),
         Format::Etcd => ETCD_FIELDS.contains(&name),
         Format::Redis => REDIS_FIELDS.contains(&name),
     }
@@ -122,7 +125,7 @@ pub(super) fn convert(
     };
     if let Some(kind) = kind {
         // This key is never written, so its exact bytes do not matter.
-        return Ok(Record { line, key: spelled.into_bytes(), value: Err(kind), expires });
+        return Ok(Record { line, key: spelled.into_bytes(), value: Err(kind), expires, ttl_ms: 0 });
     }
     let key = decode(key).map_err(|problem| match &spelled[..] {
         "" => format!("the key {problem}"),
@@ -144,5 +147,19 @@ pub(super) fn convert(
         (None, None) if form == Format::Etcd => Vec::new(),
         (None, None) => return Err(format!("key {}: missing field `value`", shown(&key))),
     };
-    Ok(Record { line, key, value: Ok(value), expires })
+    let ttl_ms = match fields.get("ttl_ms").filter(|_| form == Format::Eraft) {
+        None | Some(Field::Null) => Some(0),
+        Some(Field::Integer(ms)) => {
+            u64::try_from(*ms).ok().filter(|ms| eraft_machine::txn::check_ttl(*ms).is_ok())
+        }
+        Some(_) => None,
+    };
+    let ttl_ms = ttl_ms.ok_or_else(|| {
+        let fix = "omit the field if the key does not expire";
+        format!(
+            "key {}: `ttl_ms` must be a whole number of milliseconds, from 1 ms to 10 years; {fix}",
+            shown(&key)
+        )
+    })?;
+    Ok(Record { line, key, value: Ok(value), expires, ttl_ms })
 }

@@ -70,7 +70,7 @@ proptest! {
         let line = |(key, value): &(Vec<u8>, Vec<u8>)| serde_json::to_string(&Line { key, value }).unwrap() + "\n";
         let text: String = pairs.iter().map(line).collect();
         let read = parse(&Options { allow_empty: true, ..options(Format::Eraft) }, text.as_bytes()).unwrap();
-        let expected = (1..).zip(pairs).map(|(line, (key, value))| Record { line, key, value: Ok(value), expires: false });
+        let expected = (1..).zip(pairs).map(|(line, (key, value))| Record { line, key, value: Ok(value), expires: false, ttl_ms: 0 });
         prop_assert_eq!(read, expected.collect::<Vec<_>>());
     }
 
@@ -88,7 +88,7 @@ proptest! {
         let line = serde_json::json!({ "key": "k", "value": value }).to_string() + if crlf { "\r\n" } else { "\n" };
         // Concatenated files have a byte order mark in the middle.
         let text = format!("{}{line}", if bom { "\u{feff}" } else { "" }).repeat(5);
-        let record = |line| Record { line, key: b"k".to_vec(), value: Ok(value.clone().into_bytes()), expires: false };
+        let record = |line| Record { line, key: b"k".to_vec(), value: Ok(value.clone().into_bytes()), expires: false, ttl_ms: 0 };
         let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             prop_assert_eq!(records(Format::Eraft, &bytes).unwrap(), (1..=5).map(record).collect::<Vec<_>>());
@@ -100,7 +100,7 @@ proptest! {
         let raw = |bytes: &[u8]| serde_json::json!(bytes.iter().copied().map(char::from).collect::<String>());
         let dump = format!("[{{\r\n{}:{}}}]", raw(&key), raw(&value));
         let read = parse(&Options { escape: Some(Escape::Raw), ..options(Format::Rdbtools) }, dump.as_bytes());
-        prop_assert_eq!(read.unwrap(), [Record { line: 2, key, value: Ok(value), expires: false }]);
+        prop_assert_eq!(read.unwrap(), [Record { line: 2, key, value: Ok(value), expires: false, ttl_ms: 0 }]);
     }
 }
 

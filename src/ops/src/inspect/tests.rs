@@ -477,7 +477,7 @@ fn groups_that_are_behind_or_missing_are_found() {
 
 fn at_epoch(status: &mut Status, epoch: u64) {
     let group = Some(eraft_proto::raft::GroupIdentity { id: 7, epoch, nonce: epoch });
-    status.identities = Some(eraft_proto::raft::Identities { group, cluster: group });
+    status.identities = Some(eraft_proto::raft::Identities { group, cluster: group, log_version: 0 });
 }
 
 #[test]

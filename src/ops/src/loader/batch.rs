@@ -21,6 +21,8 @@ pub(super) struct Record {
     pub line: Option<u64>,
     pub key: Bytes,
     pub value: Bytes,
+    /// 0 if the key does not expire.
+    pub ttl_ms: u64,
 }
 
 /// Writes of different keys of one shard, in input order.
@@ -28,6 +30,7 @@ pub(super) struct Record {
 pub(super) struct Batch {
     pub records: Vec<Record>,
     bytes: usize,
+    has_ttl: bool,
 }
 
 /// The result of sending a batch.
@@ -57,7 +60,13 @@ impl Record {
 impl Batch {
     pub(super) fn push(&mut self, record: Record) {
         self.bytes += record.bytes();
+        self.has_ttl |= record.ttl_ms != 0;
         self.records.push(record);
+    }
+
+    /// Whether a record with `ttl_ms` may be added. A batch with a time to live is a transaction, which has fewer keys.
+    pub(super) fn accepts(&self, ttl_ms: u64) -> bool {
+        self.records.len() < eraft_machine::txn::KEYS_MAX || (ttl_ms == 0 && !self.has_ttl)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -69,19 +78,36 @@ impl Batch {
     pub(super) async fn send(self, client: Arc<Client>, is_batching: bool, input: Arc<str>) -> Sent {
         let is_batching = is_batching && self.records.len() > 1;
         if is_batching {
-            let pairs =
-                || self.records.iter().map(|it| (it.key.clone(), it.value.clone())).collect::<Vec<_>>();
-            let result = retried(|| client.put_batch(pairs())).await;
+            let result = retried(|| write(&client, &self.records)).await;
             if !is_rejection(&result) {
                 let failures =
                     self.records.iter().filter_map(|it| it.failure(&input, result.clone())).collect();
                 return Sent { batch: self, failures, was_rejected: false };
             }
         }
-        let puts = self.records.iter().map(|it| retried(|| client.put(it.key.clone(), it.value.clone())));
+        let puts = self.records.chunks(1).map(|one| retried(|| write(&client, one)));
         let results = self.records.iter().zip(join_all(puts).await);
         let failures = results.filter_map(|(record, result)| record.failure(&input, result)).collect();
         Sent { batch: self, failures, was_rejected: is_batching }
+    }
+}
+
+/// Writes `records` with the oldest kind of request that can hold them.
+async fn write(client: &Client, records: &[Record]) -> Outcome<()> {
+    match records {
+        _ if records.iter().any(|it| it.ttl_ms != 0) => {
+            client
+                .put_expiring(
+                    records.iter().map(|it| (it.key.clone(), it.value.clone(), it.ttl_ms)).collect(),
+                )
+                .await
+        }
+        [one] => client.put(one.key.clone(), one.value.clone()).await,
+        _ => {
+            client
+                .put_batch(records.iter().map(|it| (it.key.clone(), it.value.clone())).collect::<Vec<_>>())
+                .await
+        }
     }
 }
 

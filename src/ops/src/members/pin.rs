@@ -129,7 +129,7 @@ mod tests {
             ..Default::default()
         };
         let group = (id != 0).then_some(GroupIdentity { id, epoch: nonce, nonce });
-        let identities = Some(Identities { group, cluster: group });
+        let identities = Some(Identities { group, cluster: group, log_version: 0 });
         Status { role: "leader".into(), identities, members: vec![member(1), member(2)], ..Status::default() }
     }
 

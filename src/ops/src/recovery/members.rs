@@ -113,7 +113,11 @@ mod tests {
     use eraft_proto::raft::{GroupIdentity, GroupRecord, Identities};
 
     fn identities(id: u64, epoch: u64) -> Option<Identities> {
-        Some(Identities { group: Some(GroupIdentity { id, epoch, nonce: epoch }), cluster: None })
+        Some(Identities {
+            group: Some(GroupIdentity { id, epoch, nonce: epoch }),
+            cluster: None,
+            log_version: 0,
+        })
     }
 
     fn survivor() -> Recovery {

@@ -183,6 +183,15 @@ impl World {
         self.plan.faults.iter().any(|fault| fault.kind() == kind)
     }
 
+    /// Whether a fault of a `wanted` kind has started.
+    pub fn has_hit(&self, wanted: impl Fn(FaultKind) -> bool) -> bool {
+        let hits = lock(&self.hits);
+        self.plan
+            .faults
+            .iter()
+            .any(|fault| wanted(fault.kind()) && hits.iter().any(|hit| hit.fault == fault.id))
+    }
+
     /// Whether the cluster has groups that serve shards.
     pub fn is_sharded(&self) -> bool {
         self.plan.configuration.cluster.groups > 0

@@ -1,8 +1,8 @@
 //! Nodes that run on the cluster's machines but are not part of its history: members that a forced recovery has left
 //! behind, and members of another cluster.
 //!
-//! The run's clients cannot reach an outsider, because writes that a superseded majority acknowledges are lost by design. For
-//! that reason gateways cannot reach a superseded member either. Other traffic between nodes is not affected.
+//! The run's clients cannot reach an outsider, because writes that a superseded majority acknowledges are lost by design.
+//! Other nodes exchange requests for keys with a superseded member once they have heard of the recovery, and none may take effect.
 //! The run's invariants do not observe outsiders; the `fencing.*` oracles do.
 
 use std::net::SocketAddr;
@@ -42,6 +42,28 @@ pub(crate) struct OutsiderNet {
     pub outsider: Outsider,
 }
 
+impl OutsiderNet {
+    /// Ends the `frames` between a superseded member and `peer` at a request that neither side can know to be wrong.
+    fn guarded(&self, route: Route, peer: Party, frames: Frames) -> Frames {
+        let (Outsider::Superseded { .. }, Channel::Client, Party::Node(peer)) =
+            (self.outsider, route.channel, peer)
+        else {
+            return frames;
+        };
+        let world = self.world.clone();
+        frames
+            .map(move |frame| {
+                frame.and_then(|frame| match world.upgrade() {
+                    Some(world) if is_for_keys(&frame) && !world.can_reject_old_members(peer) => {
+                        Err("this node is not reachable for gateways".to_owned())
+                    }
+                    _ => Ok(frame),
+                })
+            })
+            .boxed()
+    }
+}
+
 impl Hook for OutsiderNet {
     fn connect(&self, route: Route) -> BoxFuture<Result<(), String>> {
         let is_blocked = match (self.outsider, route.to) {
@@ -59,6 +81,7 @@ impl Hook for OutsiderNet {
     }
 
     fn outbound(&self, route: Route, frames: Frames) -> Frames {
+        let frames = self.guarded(route, route.to, frames);
         // Other old members cannot know that they are outsiders until they are fenced.
         let is_rival = |id| {
             self.world.upgrade().is_some_and(|world| world.is_survivor(id) && world.superseded(id).is_some())
@@ -85,15 +108,7 @@ impl Hook for OutsiderNet {
             let refused = Err("this node is not reachable for clients".to_owned());
             return futures_util::stream::iter([refused]).boxed();
         }
-        let frames = self.net.inbound(route, frames);
-        if self.outsider == Outsider::Foreign || route.channel != Channel::Client {
-            return frames;
-        }
-        let check = |frame: Bytes| match is_for_keys(&frame) {
-            true => Err("this node is not reachable for gateways".to_owned()),
-            false => Ok(frame),
-        };
-        frames.map(move |frame| frame.and_then(check)).boxed()
+        self.guarded(route, route.from, self.net.inbound(route, frames))
     }
 
     fn gate(&self, node: NodeId) -> BoxFuture<()> {

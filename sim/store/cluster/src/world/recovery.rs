@@ -3,7 +3,7 @@
 //!
 //! The operator picks the member with the most up-to-date log, as the manual says. That log has every committed entry,
 //! so the run's history must stay linearizable and no shard may be lost. The old members return once the rest of the
-//! cluster has learned of the new epoch. They may be unable to reach the survivor, and one of them may have been recovered
+//! cluster has learned of the new epoch. They may be unable to reach the survivor or the controllers, and one of them may have been recovered
 //! as well (the *rival*).
 
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use eraft_base::types::{NodeId, Term};
 use eraft_env::link::{Channel, Party};
-use eraft_proto::ctrler::Registration;
+use eraft_proto::ctrler::{Registration, Registry};
 use eraft_proto::raft::{Entry, GroupIdentity, GroupRecord, HardState, Identities};
 use madsim::time::sleep;
-use prost::Message as _;
+use prost::Message;
 
 use super::outsiders::Outsider;
 use super::{End, World, lock};
@@ -32,6 +32,8 @@ const FENCED_WITHIN: Duration = Duration::from_secs(8);
 const FENCED_WITHIN_TIMEOUTS: u32 = 20;
 /// The share of recoveries whose old members cannot reach the survivor until the end of the run.
 const PARTITIONED_SHARE: f64 = 0.5;
+/// The share of the recoveries of shard groups whose old members cannot reach the controllers either.
+const UNFENCED_SHARE: f64 = 0.4;
 /// The share of recoveries in which a second member is recovered independently.
 const RIVAL_SHARE: f64 = 0.4;
 
@@ -53,6 +55,8 @@ pub(crate) struct Recovery {
 enum Hidden {
     Nobody,
     Survivor,
+    /// Nobody can fence the old members of a shard group, but they reach all other groups.
+    SurvivorAndCtrlers,
     Everybody,
 }
 
@@ -97,17 +101,24 @@ impl World {
     pub(crate) fn is_hidden_from_old_members(&self, node: NodeId, channel: Channel) -> bool {
         self.recovery().is_some_and(|recovery| match recovery.hidden {
             Hidden::Nobody => false,
+            Hidden::SurvivorAndCtrlers if Place::of(node) == Place::Ctrlers => true,
             // A client numbers the nodes of a group by their places in its list, so only peers name the survivor.
-            Hidden::Survivor => node == recovery.survivor && channel != Channel::Client,
+            Hidden::Survivor | Hidden::SurvivorAndCtrlers => {
+                node == recovery.survivor && channel != Channel::Client
+            }
             Hidden::Everybody => true,
         })
     }
 
     /// The identity file of `id`, read from its disk.
     fn record_of(&self, id: NodeId) -> GroupRecord {
-        let file = self.disk.file(id, "group").unwrap_or_default();
+        self.record_in(id, "group")
+    }
+
+    fn record_in<M: Message + Default>(&self, id: NodeId, file: &str) -> M {
+        let file = self.disk.file(id, file).unwrap_or_default();
         let record = file.split_last_chunk::<8>().map(|(record, _checksum)| record).unwrap_or_default();
-        GroupRecord::decode(record).unwrap_or_default()
+        M::decode(record).unwrap_or_default()
     }
 
     /// The identities on the disk of `id`.
@@ -130,7 +141,7 @@ impl World {
     fn may_recover(&self, place: Place) -> bool {
         let members = self.nodes_of(place);
         let is_identified = |id: NodeId| {
-            let Identities { group, cluster } = self.identities_of(id);
+            let Identities { group, cluster, .. } = self.identities_of(id);
             let needs_cluster = matches!(Place::of(id), Place::Group(_));
             !self.is_astray(id)
                 && group.is_some_and(|group| group.id != 0)
@@ -158,6 +169,8 @@ impl World {
         let mut draw = self.draws.draw(&fault.id, 1, 0);
         let hidden = if draw.chance(PARTITIONED_SHARE) { Hidden::Survivor } else { Hidden::Nobody };
         let rival = draw.pick(&old).copied().filter(|_| draw.chance(RIVAL_SHARE));
+        let is_unfenced = matches!(place, Place::Group(_)) && draw.chance(UNFENCED_SHARE);
+        let hidden = if is_unfenced { Hidden::SurvivorAndCtrlers } else { hidden };
         let pending = [survivor].into_iter().chain(rival).collect();
         *lock(&self.recovery) =
             Some(Recovery { survivor, rival, pending, last_term, has_returned: false, hidden });
@@ -193,13 +206,32 @@ impl World {
                 let mut of_groups = self.node_ids().into_iter().filter(|id| Place::of(*id) != Place::Ctrlers);
                 of_groups.all(|id| is_new(self.identities_of(id).cluster))
             }
-            Place::Group(group) => self.nodes_of(Place::Ctrlers).into_iter().any(|id| {
-                let key = [b"i/", &group.0.to_be_bytes()[..]].concat();
-                let state = self.disk.durable(id, &self.state_store(id)).unwrap_or_default();
-                let record = state.get(&key[..]).and_then(|record| Registration::decode(record.clone()).ok());
-                is_new(record.and_then(|record| record.identity))
-            }),
+            Place::Group(_) => {
+                self.nodes_of(Place::Ctrlers).into_iter().any(|id| self.has_stored_epoch_of(id, survivor))
+            }
         }
+    }
+
+    /// Whether the disk of `id` has the present identity of `member`'s shard group.
+    fn has_stored_epoch_of(&self, id: NodeId, member: NodeId) -> bool {
+        let Place::Group(group) = Place::of(member) else { return false };
+        let record = if Place::of(id) == Place::Ctrlers {
+            let key = [b"i/", &group.0.to_be_bytes()[..]].concat();
+            let state = self.disk.durable(id, &self.state_store(id)).unwrap_or_default();
+            state
+                .get(&key[..])
+                .and_then(|record| Registration::decode(record.clone()).ok())
+                .unwrap_or_default()
+        } else {
+            self.record_in::<Registry>(id, "epochs").of(group)
+        };
+        record.identity == self.identities_of(member).group
+    }
+
+    /// Whether `id` belongs to the cluster and has heard of the recovery, so that it can recognize the replaced members.
+    pub(crate) fn can_reject_old_members(&self, id: NodeId) -> bool {
+        self.superseded(id).is_none()
+            && self.recovery().is_some_and(|it| self.has_stored_epoch_of(id, it.survivor))
     }
 
     /// Checks that no node of the cluster has been fenced by a node of another cluster.
@@ -227,7 +259,8 @@ impl World {
 
         // The controllers alone must stop a majority of them.
         let has_majority = 2 * old.len() > self.nodes_of(Place::of(survivor)).len();
-        if hidden == Hidden::Survivor && has_majority && matches!(Place::of(survivor), Place::Group(_)) {
+        if hidden != Hidden::Nobody && has_majority && matches!(Place::of(survivor), Place::Group(_)) {
+            self.change_recovery(|recovery| recovery.hidden = Hidden::Survivor);
             self.expect_fenced(&old, within, "can reach the controllers").await;
         }
         self.change_recovery(|recovery| recovery.hidden = Hidden::Nobody);

@@ -85,7 +85,7 @@ pub(super) struct Write {
     /// 0 in a standalone group.
     pub shard: u64,
     pub key: Bytes,
-    /// `None` for a deletion, and for a value with a time to live or a lease, which backups omit.
+    /// `None` for a deletion, and for a value with a lease, which backups omit.
     pub value: Option<Bytes>,
 }
 
@@ -224,7 +224,7 @@ impl State {
             } else {
                 self.keys.remove(&key);
             }
-            let value = value.as_deref().filter(|_| !expires(batch, &key)).map(Bytes::copy_from_slice);
+            let value = value.as_deref().filter(|_| !is_leased(batch, &key)).map(Bytes::copy_from_slice);
             self.writes.push(Write { shard, key, value });
         }
         let applied = Applied { replica_hash, user_keys: self.keys.len() as u64, writes: self.writes.len() };
@@ -232,14 +232,13 @@ impl State {
     }
 }
 
-/// Whether `batch` leaves the user's `key` with a time to live or a lease.
-fn expires(batch: &Batch, key: &[u8]) -> bool {
+/// Whether `batch` leaves the user's `key` with a lease.
+fn is_leased(batch: &Batch, key: &[u8]) -> bool {
     let name = [KEY_RECORDS, key].concat();
     let is_record = |stored: &[u8]| DataKey::of(stored).map_or(stored, |data| data.key) == name;
     let record =
         batch.writes.iter().find(|(stored, _)| is_record(stored)).and_then(|(_, record)| record.as_deref());
-    KeyRecord::decode(record.unwrap_or_default())
-        .is_ok_and(|record| record.lease != 0 || record.deadline_ms != 0)
+    KeyRecord::decode(record.unwrap_or_default()).is_ok_and(|record| record.lease != 0)
 }
 
 /// Whether a client sent the command in `entry`. Migrations also write and delete user keys.

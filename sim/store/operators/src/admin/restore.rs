@@ -22,9 +22,8 @@ use super::Admin;
 use super::ensure;
 use super::journal::Pairs;
 use crate::observer::transactions::Applied;
+use crate::scenario::FaultKind;
 use crate::scenario::oracles::VERSION_RISES;
-use crate::scenario::{Action, FaultKind};
-use crate::schedule::FaultEvent;
 use crate::world::lock;
 
 /// The name of the new cluster.
@@ -58,21 +57,6 @@ impl Admin {
 
     /// version.rises: the restored cluster at `address` does not reuse versions, not even those of writes that its backup lacks.
     async fn check_restored_versions(&self, address: SocketAddr) {
-        // Versions continue from the wall clock, so a clock that was ahead voids this promise.
-        let ahead = |fault: &&FaultEvent| match &fault.action {
-            Action::ClockSkew { speed } => *speed > 1.0,
-            action => matches!(action, Action::ClockJump { .. }),
-        };
-        if self
-            .world
-            .plan
-            .faults
-            .iter()
-            .filter(ahead)
-            .any(|fault| Duration::from_millis(fault.at_ms) <= self.world.time.elapsed())
-        {
-            return;
-        }
         let highest = self.world.watcher.applied(Applied::highest_version);
         sleep(Duration::from_millis(1)).await;
         let options = ClientOptions {
@@ -125,13 +109,10 @@ impl Observer for Contents {
         let Event::Applied { batch, .. } = event else { return };
         let mut pairs = lock(&self.0);
         for (key, value) in &batch.writes {
-            match (key.strip_prefix(USER_PREFIX), value) {
-                (Some(key), Some(value)) => {
-                    pairs.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))
-                }
-                (Some(key), None) => pairs.remove(key),
-                (None, _) => None,
-            };
+            // A restore deletes nothing, but its keys may expire before it ends.
+            if let (Some(key), Some(value)) = (key.strip_prefix(USER_PREFIX), value) {
+                pairs.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            }
         }
     }
 }

@@ -267,8 +267,11 @@ pub(super) async fn agreement(bed: Arc<Bed>, third: Third) -> Checked {
     let has_id = identity_in(&status).is_some_and(|identity| identity.id != 0);
     same("whether the new group has an ID", has_id, third != Third::Old)?;
     group.record(ID.0, status.store);
-    let expected =
+    let mut expected =
         pb::Belongs { store: status.store, term: 0, ..belongs(1, &group.membership, identity_in(&status)) };
+    if has_id {
+        expected.identities.get_or_insert_default().log_version = 2; // the lowest among the members
+    }
     same("the new group", rpc::discover(address, group.peer(2).hello()).await?, Some(expected))?;
     mentions(
         "the text",

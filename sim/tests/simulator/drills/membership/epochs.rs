@@ -158,7 +158,7 @@ pub(super) async fn recovery(bed: Arc<Bed>) -> Checked {
     same("the first entry of the recovered group", alone_from, group.last.index.0 + 1)?;
     let second = recover(&bed, &mut group.node).await?;
     let found = (second.identity, second.last.index.0, second.last.term > group.last.term);
-    same("the result of a repeated recovery", found, (after, alone_from, true))?;
+    same("the result of a repeated recovery", found, (after, alone_from + 1, true))?;
     same("the result of a third recovery", &recover(&bed, &mut group.node).await?, &second)?;
 
     group.node.start().await?;

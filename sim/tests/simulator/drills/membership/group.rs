@@ -28,7 +28,7 @@ pub(super) fn store_of(id: u64) -> u64 {
 }
 
 pub(super) fn identities(group: Option<GroupIdentity>) -> Identities {
-    Identities { group, cluster: None }
+    Identities { group, cluster: None, log_version: 0 }
 }
 
 /// The identity of the group of the node that reported `status`.

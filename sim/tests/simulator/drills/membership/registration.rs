@@ -90,7 +90,7 @@ pub(super) async fn run(bed: Arc<Bed>) -> Checked {
         )?;
     }
     let (status, cluster) = (node.status().await?, identity_in(&controller.status().await?));
-    let expected = (joined.0, Some(Identities { group: Some(own), cluster }), "");
+    let expected = (joined.0, Some(Identities { group: Some(own), cluster, log_version: 8 }), "");
     same(
         "the config, identities and notice",
         (status.config, status.identities, status.notice.as_str()),
@@ -122,7 +122,7 @@ pub(super) async fn run(bed: Arc<Bed>) -> Checked {
 /// Checks that the group rejects migration requests that are meant for another identity or come from an unrecorded one.
 async fn check_requests(node: &Node, own: GroupIdentity, cluster: GroupIdentity) -> Checked {
     let foreign = |identity: GroupIdentity| Some(GroupIdentity { id: identity.id ^ 1, ..identity });
-    let sender = Identities { group: foreign(own), cluster: Some(cluster) };
+    let sender = Identities { group: foreign(own), cluster: Some(cluster), log_version: 0 };
     let pull = |sender, expected| {
         request::Operation::Pull(Pull { sender: Some(sender), expected, ..Default::default() })
     };

@@ -113,7 +113,7 @@ pub(super) async fn run(bed: Arc<Bed>) -> Checked {
         let (id, epoch, nonce) = (bed.pick(&[7, 7, 7, 8, 0]), bed.between(0, 2), bed.pick(&[0, 11, 12]));
         let sender =
             before.identity.filter(|_| bed.chance(0.3)).unwrap_or(GroupIdentity { id, epoch, nonce });
-        let from = Identities { group: Some(sender), cluster };
+        let from = Identities { group: Some(sender), cluster, log_version: 0 };
         let (request, outcome, expected) = match bed.between(0, 9) {
             0..=5 if !before.is_active => {
                 latest = join_group(&bed, &client, group).await?;
@@ -128,7 +128,7 @@ pub(super) async fn run(bed: Arc<Bed>) -> Checked {
             0..=3 => {
                 let (sender, holds) =
                     (before.identity.filter(|_| !before.is_joined).unwrap_or(sender), bed.chance(0.2));
-                let from = Some(Identities { group: Some(sender), cluster });
+                let from = Some(Identities { group: Some(sender), cluster, log_version: 0 });
                 let report = pb::Report {
                     group: group.0,
                     reached: latest.0,
@@ -185,7 +185,7 @@ async fn check_queries(bed: &Bed, client: &Client, own: GroupIdentity, latest: C
     let foreign = GroupIdentity { id: own.id ^ 1, ..own };
     let later = GroupIdentity { epoch: own.epoch + 1, nonce: 12, ..own };
     for cluster in [own, foreign, later] {
-        let sender = Identities { group: None, cluster: Some(cluster) };
+        let sender = Identities { group: None, cluster: Some(cluster), log_version: 0 };
         let is_served = is_accepted(client.query_as(sender, Which::Num(latest)).await)?;
         let found = (is_served, client.registry(sender, &GROUPS[..1]).await.is_ok());
         same(

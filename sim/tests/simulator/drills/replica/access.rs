@@ -173,7 +173,12 @@ pub(super) async fn client_streams(bench: &mut Bench) -> Checked {
 pub(super) async fn older_member(bench: &mut Bench) -> Checked {
     const CONDITIONAL_WRITES: u32 = 3;
     const BATCHES: u32 = 5;
-    let node = bench.start_leader().await?;
+    let node = bench.start().await?;
+    settle().await;
+    // A leader that finds all members upgraded records that, and rejects older ones from then on.
+    node.connect_as(pb::Hello { log_version: BATCHES, ..node.hello_of(N3) });
+    settle().await;
+    node.lead().await?;
     let client = node.client();
     let write = async || {
         let write =

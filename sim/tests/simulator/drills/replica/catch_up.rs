@@ -80,8 +80,9 @@ pub(super) async fn follower(bench: &mut Bench) -> Checked {
 pub(super) async fn leader(bench: &mut Bench) -> Checked {
     let node = bench.start().await?;
     node.peers.script_both(|script| script.ignores_entries = true);
+    let no_op = node.last() + 1;
     node.lead().await?;
-    same("the announcement of a new leader", node.peers.condition_at(N2).commit, node.last())?;
+    same("the announcement of a new leader", node.peers.condition_at(N2).commit, no_op)?;
     check_behind(&node, "a leader that has committed nothing", 1).await?;
     (0..bench.draw.between(1, 5)).for_each(|_| drop(node.propose(filler(1))));
     settle().await;

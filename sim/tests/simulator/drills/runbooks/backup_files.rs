@@ -122,7 +122,7 @@ fn defects(
     };
     let framed = |header| with_manifest(intact, header, manifest);
     let chunk = |before: u64, keys: [u64; 2]| {
-        let pairs = keys.map(|number| Pair { key: key(number), value: None }).into();
+        let pairs = keys.map(|number| Pair { key: key(number), value: None, deadline_ms: 0 }).into();
         with_chunk(&Chunk { before, pairs, last: true, ..Chunk::default() }, manifest.clone())
     };
     let last = intact.len() as u64 - 1;

@@ -1,7 +1,7 @@
 //! The file in a data directory that holds the group's identity and the member's fence: a [`GroupRecord`], followed by
 //! its xxh3 checksum in 8 little-endian bytes. Directories of earlier versions do not have it.
 
-use prost::Message as _;
+use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 use eraft_proto::raft::GroupRecord;
@@ -12,10 +12,18 @@ const FILE: &str = "group";
 
 /// Reads the record; an empty one if there is no file.
 pub(crate) async fn read(volume: &dyn Volume) -> Result<GroupRecord, StorageError> {
-    let Some(bytes) = volume.read_file(FILE).await? else { return Ok(GroupRecord::default()) };
+    read_as(volume, FILE).await
+}
+
+/// Like [`read`], for another file of the same form.
+pub(crate) async fn read_as<M: Message + Default>(
+    volume: &dyn Volume,
+    file: &str,
+) -> Result<M, StorageError> {
+    let Some(bytes) = volume.read_file(file).await? else { return Ok(M::default()) };
     let intact = bytes.split_last_chunk().filter(|(record, sum)| xxh3_64(record).to_le_bytes() == **sum);
-    intact.and_then(|(record, _)| GroupRecord::decode(record).ok()).ok_or_else(|| StorageError::Corrupt {
-        path: format!("the file {FILE:?}"),
+    intact.and_then(|(record, _)| M::decode(record).ok()).ok_or_else(|| StorageError::Corrupt {
+        path: format!("the file {file:?}"),
         offset: 0,
         reason: "its checksum does not match; replace it with the same file of another member of this group"
             .to_owned(),
@@ -24,9 +32,18 @@ pub(crate) async fn read(volume: &dyn Volume) -> Result<GroupRecord, StorageErro
 
 /// Replaces the record atomically and durably.
 pub(crate) async fn write(volume: &dyn Volume, record: GroupRecord) -> Result<(), StorageError> {
+    write_as(volume, FILE, &record).await
+}
+
+/// Like [`write()`], for another file of the same form.
+pub(crate) async fn write_as(
+    volume: &dyn Volume,
+    file: &str,
+    record: &impl Message,
+) -> Result<(), StorageError> {
     let mut bytes = record.encode_to_vec();
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
-    volume.replace_file(FILE, bytes).await
+    volume.replace_file(file, bytes).await
 }
 
 #[cfg(all(test, not(madsim)))]

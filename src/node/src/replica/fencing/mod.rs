@@ -39,6 +39,8 @@ pub(super) enum Rejection {
     OtherIdentity { from: NodeId, theirs: GroupIdentity, own: GroupIdentity },
     #[error("{0} runs an earlier version that does not check group identities; upgrade it")]
     EarlierVersion(NodeId),
+    #[error("{0} runs an earlier version than the rest of its group, and cannot apply its log; upgrade it")]
+    Downgraded(NodeId),
 }
 
 impl Fencing {
@@ -79,6 +81,9 @@ impl Fencing {
         if self.identities().of_group().id != 0 && hello.log_version < LOG_VERSION_IDENTITIES {
             return Err(Rejection::EarlierVersion(NodeId(hello.from)));
         }
+        if hello.log_version < self.identities().log_version {
+            return Err(Rejection::Downgraded(NodeId(hello.from)));
+        }
         Ok(())
     }
 
@@ -111,7 +116,7 @@ mod tests {
     use super::*;
 
     fn identities(id: u64, epoch: u64, nonce: u64) -> Identities {
-        Identities { group: Some(GroupIdentity { id, epoch, nonce }), cluster: None }
+        Identities { group: Some(GroupIdentity { id, epoch, nonce }), cluster: None, log_version: 0 }
     }
 
     fn check(own: Identities, theirs: Identities, is_recorded: bool) -> Result<(), Rejection> {

@@ -70,7 +70,7 @@ mod tests {
 
     fn status(store: u64, group: GroupIdentity, members: &[u64]) -> Status {
         let members = members.iter().map(|id| MemberStatus { id: *id, ..MemberStatus::default() }).collect();
-        let identities = Some(Identities { group: Some(group), cluster: None });
+        let identities = Some(Identities { group: Some(group), cluster: None, log_version: 0 });
         Status { store, identities, members, ..Status::default() }
     }
 

@@ -8,13 +8,15 @@ use super::meter::Observed;
 use super::{Gateway, GatewayOptions};
 use crate::replica::{Service, cluster_name};
 use crate::service::{ClientService, RateLimiter, Served};
-use eraft_client::{Client, ClientOptions, Host};
+use eraft_base::types::GroupId;
+use eraft_client::{Client, ClientOptions, Epochs, Host, Routed};
 use eraft_env::BoxFuture;
 use eraft_env::caller::Caller;
 use eraft_env::names::one_dialable;
 use eraft_env::trace::Traced;
 use eraft_machine::kv::KvLimits;
 use eraft_proto::kv as pb;
+use eraft_proto::raft::GroupIdentity;
 
 /// Gives the gateway's client direct access to its own node.
 struct Node<M: Served> {
@@ -35,6 +37,20 @@ impl<M: Served> Host for Node<M> {
         self.service.upgrade().is_none_or(|service| service.handle.is_initialized())
     }
 
+    fn group(&self) -> Option<(GroupId, GroupIdentity)> {
+        let service = self.service.upgrade()?;
+        let number = match service.identity.service {
+            Service::Kv => return None,
+            Service::Ctrler => GroupId(0),
+            Service::Shard(group) => group,
+        };
+        Some((number, service.handle.identities().of_group()))
+    }
+
+    fn epochs(&self) -> Arc<Epochs> {
+        self.service.upgrade().map(|service| service.epochs.clone()).unwrap_or_default()
+    }
+
     fn members(&self) -> Vec<String> {
         let Some(service) = self.service.upgrade() else { return Vec::new() };
         match &service.ctrlers_client {
@@ -44,10 +60,14 @@ impl<M: Served> Host for Node<M> {
     }
 
     fn call(&self, request: Traced) -> Option<BoxFuture<pb::Reply>> {
+        self.call_routed(request.into())
+    }
+
+    fn call_routed(&self, request: Routed) -> Option<BoxFuture<pb::Reply>> {
         let service = self.service.upgrade()?;
-        Some(Box::pin(async move {
-            service.answer(request.request, &Caller::internal().forwarding(true), request.trace).await
-        }))
+        Some(Box::pin(
+            async move { service.answer_routed(request, &Caller::internal().forwarding(true)).await },
+        ))
     }
 }
 

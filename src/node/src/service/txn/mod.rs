@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `monitor.rs` | notices which shards may need the leader's work, and collects the status |
 //! | `worker.rs` | does that work: ticks, the cleanup of leases, and the recovery of abandoned transactions |
+//! | `audit.rs` | finds the keys whose leases another group has lost |
 //! | `reads.rs` | reads of versions and events |
 
+mod audit;
 mod monitor;
 mod reads;
 mod worker;
@@ -14,7 +16,7 @@ use super::{ClientService, Refusal, Served};
 use crate::replica::{Denial, Handle};
 use eraft_env::timers::Clock;
 use eraft_machine::StateMachine;
-use eraft_machine::txn::{STATE_KEY, check_step};
+use eraft_machine::txn::{CLOCK_VERSION_MAX, STATE_KEY, check_step};
 use eraft_proto::kv::{self, RefusedReason, done, reply};
 use eraft_proto::shardkv::pulled;
 use eraft_proto::txn::{self as pb, step::Kind};
@@ -24,6 +26,8 @@ pub(super) use worker::Worker;
 
 /// The first log version with steps.
 const LOG_VERSION_STEPS: u32 = 7;
+/// The first log version in which a restore can raise versions further than a clock can.
+const LOG_VERSION_JUMPS: u32 = 8;
 
 /// Whether all members of the group can apply steps. A group that has applied one need not hear from every member again.
 pub(super) fn is_supported<M: StateMachine>(handle: &Handle<M>) -> bool {
@@ -53,6 +57,22 @@ pub(super) fn stamp<M: StateMachine>(handle: &Handle<M>, clock: &Clock) -> Resul
             Err(Refusal::new(RefusedReason::RefusedNotLeader, Denial::NotLeader(None).to_string()))
         }
     }
+}
+
+/// Sets the fields of a client's `step` that the leader decides, or returns the reason why it must not propose the step.
+pub(super) fn complete<M: StateMachine>(
+    step: &mut pb::Step,
+    handle: &Handle<M>,
+    clock: &Clock,
+) -> Result<(), Refusal> {
+    step.stamp = Some(stamp(handle, clock)?);
+    if let Some(Kind::Track(track)) = &mut step.kind {
+        track.exceeds_clock = track.version_min > CLOCK_VERSION_MAX;
+        if track.exceeds_clock && !handle.all_apply(LOG_VERSION_JUMPS) {
+            return Err(super::writes::not_upgraded());
+        }
+    }
+    Ok(())
 }
 
 /// The answer to a pull by a group that would ignore the locks of a shard.

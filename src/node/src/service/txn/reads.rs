@@ -51,7 +51,10 @@ impl<M: Served> ClientService<M> {
         loop {
             let query = query.clone();
             let answer = self.read_shard(asked, move |view, state| {
-                if state.first_version == 0 && matches!(form, Form::Items | Form::Versions) {
+                if state.first_version == 0
+                    && !lookup.is_passive
+                    && matches!(form, Form::Items | Form::Versions)
+                {
                     return Ok(None);
                 }
                 let answer = KvMachine::default().read(view, &query)?;

@@ -12,7 +12,7 @@ use crate::replica::{Decision, Handle};
 use crate::service::Served;
 use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
-use eraft_client::Store;
+use eraft_client::{Client, Store};
 use eraft_env::timers::{Clock, Moment};
 use eraft_machine::shardkv::data_of_key;
 use eraft_machine::txn::{STATE_KEY, load_pending, load_state, needs_tick};
@@ -37,6 +37,8 @@ const TICK_TIMEOUT: Duration = Duration::from_millis(500);
 enum Task {
     Tick,
     EndHold(u64),
+    /// The audit of leased keys in this data epoch.
+    Audit(u64),
     /// The recovery of the transaction with this ID.
     Recover(u64, u64),
 }
@@ -57,6 +59,8 @@ pub(in crate::service) struct Worker<M: Served> {
     pub clock: Clock,
     /// A client of the whole cluster.
     pub store: Store,
+    /// A client of the controllers, in a shard group.
+    pub ctrlers: Option<Arc<Client>>,
     pub monitor: Arc<Monitor>,
 }
 
@@ -75,6 +79,18 @@ impl<'a> Tasks<'a> {
         let since = self.since[0].get(&id).copied().unwrap_or(now);
         self.since[1].insert(id, since);
         now.since(since)
+    }
+
+    /// Runs the tasks until `end` completes.
+    async fn run_until(&mut self, end: impl Future<Output = ()>) {
+        let mut end = std::pin::pin!(end);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut end => break,
+                Some(id) = self.running.next() => drop(self.started.remove(&id)),
+            }
+        }
     }
 
     /// Starts a task, unless it is running.
@@ -109,9 +125,7 @@ impl<M: Served> Worker<M> {
         shards.into_iter().for_each(|shard| self.monitor.mark(shard));
         let mut tasks = Tasks::default();
         loop {
-            if tasks.running.is_empty() {
-                self.monitor.wait().await;
-            }
+            tasks.run_until(self.monitor.wait()).await;
             let (machine, marked) = (self.machine.clone(), self.monitor.take_marked());
             let asked = marked.clone();
             let Some(seen) = self.handle.inspect(move |view| look(&machine, view, asked)).await else {
@@ -125,14 +139,7 @@ impl<M: Served> Worker<M> {
                 shards.extend(statuses);
             }
             tasks.since = [std::mem::take(&mut tasks.since[1]), BTreeMap::new()];
-            let mut pause = std::pin::pin!(self.clock.sleep(INTERVAL));
-            loop {
-                tokio::select! {
-                    biased;
-                    () = &mut pause => break,
-                    Some(id) = tasks.running.next() => drop(tasks.started.remove(&id)),
-                }
-            }
+            tasks.run_until(self.clock.sleep(INTERVAL)).await;
         }
     }
 
@@ -154,6 +161,14 @@ impl<M: Served> Worker<M> {
             && stamp(&self.handle, &self.clock).is_ok_and(|stamp| needs_tick(&state, stamp, data_epoch))
         {
             tasks.start((shard, Task::Tick), || self.expire(shard, data_epoch));
+        }
+        if let (Some(id), Some(ctrlers), 1..) = (shard, &self.ctrlers, state.leased_keys) {
+            if may_work {
+                mutate!(self.handle.mutants(), tasks.start((shard, Task::Audit(data_epoch)), || self.keep_auditing(id, ctrlers)),
+                    LeaseLostKeepsKeys => ());
+            } else {
+                self.monitor.mark(shard);
+            }
         }
         let end_hold = (shard, Task::EndHold(state.hold));
         if may_work && state.hold != 0 && tasks.age(end_hold, now) >= HOLD_PATIENCE {

@@ -123,7 +123,7 @@ impl Directory {
             ..Default::default()
         };
         disk.set_file("identity", own.encode_to_vec());
-        let identities = Some(pb::Identities { group: Some(GROUP), cluster: None });
+        let identities = Some(pb::Identities { group: Some(GROUP), cluster: None, log_version: 0 });
         let mut group = pb::GroupRecord { identities, ..Default::default() }.encode_to_vec();
         group.extend(xxh3_64(&group).to_le_bytes());
         disk.set_file("group", group);

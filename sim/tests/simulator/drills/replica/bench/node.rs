@@ -160,7 +160,7 @@ impl Node {
 
     /// The first message of a stream from `peer`.
     pub fn hello_of(&self, peer: NodeId) -> pb::Hello {
-        let identities = Some(pb::Identities { group: Some(GROUP), cluster: None });
+        let identities = Some(pb::Identities { group: Some(GROUP), cluster: None, log_version: 0 });
         let hello = Identity { id: peer, ..self.identity.clone() }.hello(N1);
         pb::Hello { store: store_of(peer).0, known_store: store_of(N1).0, identities, ..hello }
     }

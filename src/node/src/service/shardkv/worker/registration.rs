@@ -96,7 +96,7 @@ impl Worker {
 
     /// Replicates the identity of the `controllers`, if it is new. From then on the group follows no others.
     async fn join_cluster(&self, own: Identities, controllers: GroupIdentity) {
-        let news = Identities { group: None, cluster: Some(controllers) };
+        let news = Identities { group: None, cluster: Some(controllers), log_version: 0 };
         if own.merged(news) != own {
             // A failure is repaired by the next comparison.
             self.handle

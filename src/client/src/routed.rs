@@ -1,0 +1,54 @@
+//! The encoding of a request with its route. The route is not a field of the request, because released programs construct that struct.
+
+use bytes::{Buf, BufMut};
+use prost::encoding::{DecodeContext, WireType, message};
+use prost::{DecodeError, Message};
+
+use eraft_env::trace::Traced;
+use eraft_proto::kv::Route;
+
+/// The number of the field, which `proto/kv.proto` reserves.
+const TAG: u32 = 14;
+
+/// A request on a client stream.
+#[derive(Debug, Default, PartialEq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Routed {
+    pub traced: Traced,
+    pub route: Option<Route>,
+}
+
+impl From<Traced> for Routed {
+    fn from(traced: Traced) -> Self {
+        Self { traced, route: None }
+    }
+}
+
+impl Message for Routed {
+    fn encode_raw(&self, buf: &mut impl BufMut) {
+        self.traced.encode_raw(buf);
+        self.route.iter().for_each(|route| message::encode(TAG, route, buf));
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buf: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        match tag {
+            TAG => message::merge(wire_type, self.route.get_or_insert_default(), buf, context),
+            _ => self.traced.merge_field(tag, wire_type, buf, context),
+        }
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.traced.encoded_len() + self.route.map_or(0, |route| message::encoded_len(TAG, &route))
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}

@@ -1,0 +1,82 @@
+//! Keeps versions rising, and invalidates watch cursors, when a forced recovery or a restore discards the end of a history.
+
+use prost::Message as _;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::edit::{CLOCK_VERSION_MAX, STATE_KEY, load_state};
+use crate::session::load_table;
+use crate::view::{Batch, View, ViewError};
+use eraft_base::mutants::{Mutants, mutate};
+use eraft_proto::txn as pb;
+
+/// The jump of versions after a loss: as far as they rise in one day.
+const VERSION_MARGIN: u64 = 24 * 3_600 * 1_000_000;
+
+/// The highest version to which a loss jumps. It leaves space for counting below 2^53, the limit of JSON numbers.
+pub(super) const VERSION_JUMP_MAX: u64 = 3 << 51;
+
+/// A log time that is less than this ahead of a wall clock is ordinary skew.
+const SKEW_MS_MAX: u64 = 1_000;
+
+/// The start of a recovery entry. It is not valid protobuf, so other state machines ignore the entry.
+const PREFIX: &[u8] = b"\0eraft: recovery ";
+
+/// Returns the version from which a history continues that had `reached` a version before its end was lost.
+pub fn version_after_loss(reached: u64, now_ms: u64) -> u64 {
+    reached.max(version_at(now_ms)).saturating_add(VERSION_MARGIN).min(VERSION_JUMP_MAX)
+}
+
+/// Versions follow the time in microseconds.
+pub(super) fn version_at(time_ms: u64) -> u64 {
+    time_ms.saturating_mul(1_000).min(CLOCK_VERSION_MAX)
+}
+
+/// Returns the version that the shard's next write would exceed, or 0 if the shard keeps no versions and would start them at
+/// the present time.
+pub(super) fn version_reached(view: &dyn View, state: &pb::State, now_ms: u64) -> Result<u64, ViewError> {
+    let time_ms = load_table(view)?.time_ms;
+    let is_ahead = time_ms > now_ms.saturating_add(SKEW_MS_MAX);
+    Ok(if state.version != 0 || is_ahead { state.version.max(version_at(time_ms)) } else { 0 })
+}
+
+/// The entry that a forced recovery appends to the survivor's log. Requires log version 8.
+#[derive(Clone, Copy, Debug)]
+pub struct Recovery {
+    /// The nonce of the new recovery epoch.
+    pub nonce: u64,
+    /// The wall clock time of the recovery.
+    pub time_ms: u64,
+}
+
+impl Recovery {
+    /// Returns the command of the entry.
+    pub fn encode(self) -> Vec<u8> {
+        [PREFIX, &self.nonce.to_be_bytes(), &self.time_ms.to_be_bytes()].concat()
+    }
+
+    /// The inverse of [`Self::encode`].
+    pub fn decode(command: &[u8]) -> Option<Self> {
+        let (nonce, time_ms) = command.strip_prefix(PREFIX)?.split_first_chunk()?;
+        Some(Self {
+            nonce: u64::from_be_bytes(*nonce),
+            time_ms: u64::from_be_bytes(time_ms.try_into().ok()?),
+        })
+    }
+
+    /// Returns the entry's writes to the shard in `view`.
+    pub(crate) fn apply(self, view: &dyn View, mutants: Mutants) -> Result<Batch, ViewError> {
+        let (mut state, mut batch) = (load_state(view)?.unwrap_or_default(), Batch::new());
+        let reached = version_reached(view, &state, self.time_ms)?;
+        if reached != 0 {
+            state.version = mutate!(mutants, reached.max(version_after_loss(reached, self.time_ms)),
+                VersionRepeatsAfterRecovery => state.version);
+            // A watch that has started in the lost history may have this cursor, although the shard does not keep its prefix.
+            if let Some(next) = &mut state.next_event {
+                next.checksum = mutate!(mutants, xxh3_64_with_seed(&next.checksum.to_be_bytes(), self.nonce) as u32,
+                    WatchCursorSurvivesRecovery => next.checksum);
+            }
+            batch.put(STATE_KEY, state.encode_to_vec());
+        }
+        Ok(batch)
+    }
+}
