@@ -18,6 +18,9 @@ const CONDITIONAL: [(&str, &str); 2] =
 pub(super) struct Statistics {
     /// The checks and the occasions of each oracle in `CONDITIONAL`.
     applied: [(u64, u64); CONDITIONAL.len()],
+    runs: u64,
+    /// Each enabled oracle, with the number of runs in which it checked something.
+    exercised: BTreeMap<String, u64>,
     /// Each enabled kind of fault, with the kinds that had an effect in a run in which it had one.
     partners: BTreeMap<String, BTreeSet<String>>,
 }
@@ -33,6 +36,12 @@ impl Statistics {
         for ((oracle, _), (checks, occasions)) in CONDITIONAL.iter().zip(&mut self.applied) {
             *checks += run.judged.get(*oracle).unwrap_or(&0);
             *occasions += run.judged.get(&occasions_key(oracle)).unwrap_or(&0);
+        }
+        self.runs += 1;
+        let conditional = run.judged.keys().filter(|id| oracles::ids().any(|oracle| oracle == *id));
+        for oracle in run.checks.iter().chain(conditional).collect::<BTreeSet<_>>() {
+            *self.exercised.entry(oracle.clone()).or_default() +=
+                u64::from(run.judged.get(oracle) > Some(&0));
         }
         let had_effect = |kind: &&String| run.line.faults.get(*kind).is_some_and(|count| *count > 0);
         for kind in &run.kinds {
@@ -60,8 +69,9 @@ impl Statistics {
             #[serde(flatten)]
             summary: &'a Summary,
             pairs_never_combined: Vec<[&'a str; 2]>,
+            runs_by_oracle: &'a BTreeMap<String, u64>,
         }
-        Whole { summary, pairs_never_combined: self.uncombined() }
+        Whole { summary, pairs_never_combined: self.uncombined(), runs_by_oracle: &self.exercised }
     }
 
     fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
@@ -74,6 +84,17 @@ impl Statistics {
                 )
             })
             .collect();
+        let mut exercised = Vec::from_iter(&self.exercised);
+        exercised.sort_by_key(|(_, runs)| **runs);
+        let share = |(oracle, runs): (&String, &u64)| {
+            format!("{oracle} {:.1}%", 100.0 * *runs as f64 / self.runs as f64)
+        };
+        if !exercised.is_empty() {
+            facts.push((
+                "runs checked",
+                shortened("", &exercised.into_iter().map(share).collect::<Vec<_>>(), details),
+            ));
+        }
         let (kinds, never) = (self.partners.len(), self.uncombined());
         if kinds > 1 {
             let pairs = kinds * (kinds - 1) / 2;
@@ -178,10 +199,13 @@ mod tests {
     fn statistics_report_applied_oracles_and_pairs_without_a_common_effect() {
         assert_eq!(Statistics::default().facts(false), []);
         let statistics =
-            Statistics::of(&[run(&[("a", 1), ("b", 2), ("c", 0)], 10), run(&[("b", 1), ("c", 1)], 50)]);
+            Statistics::of(&[run(&[("a", 1), ("b", 2), ("c", 0)], 0), run(&[("b", 1), ("c", 1)], 60)]);
         let values: Vec<String> = statistics.facts(false).into_iter().map(|(_, value)| value).collect();
         let applied = "availability.leader to 30% of 200 heartbeats during faults";
-        assert_eq!(values, [applied, "2 of 3 had an effect in the same run", "a + c"]);
+        assert_eq!(
+            values,
+            [applied, "availability.leader 50.0%", "2 of 3 had an effect in the same run", "a + c"]
+        );
         let json = serde_json::to_value(statistics.with(&Summary::default())).unwrap();
         assert_eq!(
             (&json["pairs_never_combined"], &json["runs"]),

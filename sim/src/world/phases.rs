@@ -147,13 +147,9 @@ fn heal(run: &Run, group: u64, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
     // Either all nodes of a group have begun, or none.
     let has_begun = nodes.iter().filter(|id| world.is_member(**id)).count() >= majority;
     let changes = world.plan.configuration.cluster.spares > 0 || world.is_recovered(Place::of(nodes[0]));
-    // A group without an ID rejects idempotency keys until its leader has heard from every member.
-    let needs_all = run.clients.has_gateway_clients()
+    // A group of an earlier release rejects idempotency keys and transactions until its leader has heard from every member.
+    let needs_all = (run.clients.has_gateway_clients() || run.clients.has_transactions())
         && world.points.forced().contains_key(Point::BootstrapWithoutId.id());
-    // A group that keeps no versions yet also needs every member, for transactions and to pull a shard that keeps them.
-    let needs_all = needs_all
-        || (run.clients.has_transactions()
-            && (world.is_sharded() || world.watcher.applied(|applied| applied.highest_version() == 0)));
     let healthy = match world.plan.configuration.heal {
         _ if !has_begun && !changes => nodes.len(),
         Heal::Majority if !needs_all && !changes => majority,

@@ -105,6 +105,9 @@ impl Admin {
         let is_user = |key: &[u8]| DataKey::of(key).map_or(key, |data| data.key).starts_with(b"k/");
         let key = self.world.disk.durable(id, &name)?.keys().find(|key| is_user(key)).cloned()?;
         self.world.disk.turn_bit(id, &name, &key).then(|| {
+            let stored = self.world.disk.durable(id, &name).unwrap_or_default();
+            let user_key = &DataKey::of(&key).map_or(&key[..], |data| data.key)[b"k/".len()..];
+            self.world.watcher.value_is_corrupt(user_key, &stored[&key]);
             lock(&self.world.rotten).insert(id);
             self.world.watcher.state_is_bad(id);
             id

@@ -79,7 +79,7 @@ impl Admin {
         }
         *lock(&self.loss) =
             Some(Loss { group, fault: fault.to_owned(), config: config.num.0, has_flag: false });
-        self.world.watcher.group_is_lost(group);
+        self.world.watcher.shards_are_lost(group, &lost);
         self.journal.forget(Place::Group(group));
         let writes = self.journal.writes().into_iter().filter(|write| lost.contains(&ShardId(write.shard)));
         for key in writes.map(|write| write.key).collect::<BTreeSet<_>>() {

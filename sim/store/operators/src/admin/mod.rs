@@ -140,9 +140,12 @@ impl Admin {
     /// Whether a node may run outside the cluster's history, where the journal does not see it.
     fn may_have_outsiders(&self) -> bool {
         use FaultKind::{OpsNoMount, OpsOtherCluster, OpsOtherGroup, OpsRecover};
-        [OpsNoMount, OpsOtherCluster, OpsOtherGroup, OpsRecover]
-            .into_iter()
-            .any(|kind| self.world.plans(kind))
+        let kinds = [OpsNoMount, OpsOtherCluster, OpsOtherGroup, OpsRecover];
+        match self.world.phases.now() {
+            // The fault may start in the middle of the operation.
+            Phase::Safety => kinds.into_iter().any(|kind| self.world.plans(kind)),
+            _ => self.world.has_hit(|kind| kinds.contains(&kind)),
+        }
     }
 
     /// Returns a connection to the group at `place`.

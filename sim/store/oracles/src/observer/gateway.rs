@@ -28,6 +28,8 @@ pub(super) struct Writes {
     versions: BTreeMap<Bytes, Vec<Option<ETag>>>,
     /// The index at which the write with each pair of key and idempotency key was executed.
     first: BTreeMap<(Bytes, Bytes), Index>,
+    /// The values that the simulator has corrupted on a disk, beneath all checksums.
+    corrupted: Vec<(Bytes, Option<ETag>)>,
     /// The number of later entries with such a pair.
     pub(super) retries: u64,
 }
@@ -122,6 +124,20 @@ impl Watcher {
         let state = self.lock();
         let versions = state.writes.as_ref().expect("writes are tracked").versions(key);
         (versions.len() - 1, versions[versions.len() - 1])
+    }
+
+    /// Notes that one replica now stores the corrupt `value` for `key`, which only a consistency check can detect.
+    #[doc(hidden)]
+    pub fn value_is_corrupt(&self, key: &[u8], value: &[u8]) {
+        if let Some(writes) = &mut self.lock().writes {
+            writes.corrupted.push((Bytes::copy_from_slice(key), Some(ETag::of(value))));
+        }
+    }
+
+    /// Whether [`Self::value_is_corrupt`] has named this `state` of `key`.
+    #[doc(hidden)]
+    pub fn is_corrupt(&self, key: &Bytes, state: Option<ETag>) -> bool {
+        self.lock().writes.as_ref().is_some_and(|writes| writes.corrupted.contains(&(key.clone(), state)))
     }
 
     /// Returns the first version of `key` from `oldest` on that has `state`.

@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use eraft_base::types::Index;
 use eraft_machine::kv::USER_PREFIX;
+use eraft_machine::txn::Recovery;
 use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, command, mutation};
 use eraft_proto::txn::{self as pb, Decision, step::Kind};
-use eraft_raft::Entry;
+use eraft_raft::{Entry, Payload};
 use prost::Message;
 
 use super::Watcher;
@@ -110,6 +111,11 @@ pub struct Applied {
     /// The states of each key that was ever written. The first one is the missing key.
     pub keys: BTreeMap<Bytes, Vec<Change>>,
     pub leases: BTreeMap<u64, LeaseLife>,
+    /// The time at which a group with keys applied its forced recovery.
+    pub recovered: Option<Duration>,
+    /// The number of the state that each key had when its shard lost its data.
+    lost_keys: BTreeMap<Bytes, usize>,
+    lost_leases: Vec<u64>,
     shards: BTreeMap<u64, Shard>,
     commits: BTreeMap<u64, Commit>,
     /// The keys that each attempt has named at each shard. They come from the requests, and not from the stored locks.
@@ -125,6 +131,9 @@ impl Applied {
             return;
         }
         *seen = entry.index;
+        if matches!(&entry.payload, Payload::Command(command) if Recovery::decode(command).is_some()) {
+            self.recovered = Some(now);
+        }
         let Some((shard, command)) = command_in(place, entry) else { return };
         let (number, step) = (shard.unwrap_or_default(), step_in(command).unwrap_or_default());
         let stored: BTreeMap<&[u8], Option<&[u8]>> = (batch.writes.iter())
@@ -189,10 +198,21 @@ impl Applied {
         }
     }
 
-    /// Notes that the group at `place` has lost its log, and the locks of its shards.
-    pub(super) fn forget(&mut self, place: Place) {
+    /// Notes that the group at `place` has lost its log, and the keys, leases and locks of its shards.
+    pub(super) fn forget(&mut self, place: Place, is_lost: impl Fn(u64) -> bool) {
         self.seen.remove(&place);
-        self.shards.values_mut().for_each(|shard| shard.claims.clear());
+        let keys = self.keys.iter().filter(|(_, changes)| changes.last().is_some_and(|it| is_lost(it.shard)));
+        self.lost_keys = keys.map(|(key, changes)| (key.clone(), changes.len() - 1)).collect();
+        let leases = self.leases.iter().filter(|(_, it)| is_lost(it.shard) && it.removed.is_none());
+        self.lost_leases = leases.map(|(id, _)| *id).collect();
+        // A transaction whose decision is lost may have written a key, and then not attach it to its lease.
+        let claims = self.shards.values().flat_map(|shard| &shard.claims);
+        self.lost_leases
+            .extend(claims.filter(|claim| is_lost(claim.primary)).flat_map(|claim| &claim.leases));
+        self.shards
+            .iter_mut()
+            .filter(|(number, _)| is_lost(**number))
+            .for_each(|(_, shard)| shard.claims.clear());
     }
 
     fn follow_commit(&mut self, step: &pb::Step) {
@@ -211,6 +231,15 @@ impl Applied {
             }
             _ => {}
         }
+    }
+
+    pub fn is_lease_lost(&self, id: u64) -> bool {
+        self.lost_leases.contains(&id)
+    }
+
+    /// Returns the number of the state in which `key` was lost with its shard.
+    pub fn lost_state(&self, key: &[u8]) -> Option<usize> {
+        self.lost_keys.get(key).copied()
     }
 
     pub fn commit_of(&self, call: usize) -> Commit {

@@ -1,10 +1,11 @@
 //! Removes the random faults and the oracles of a plan that do not fit the rest of it. One scenario can therefore enable all
 //! features, although some of them exclude each other.
 
+use eraft_env::buggify::Point;
+
 use super::faults::SCRIPTED;
 use super::{FaultEvent, Plan};
 use crate::scenario::FaultKind::{self, ClientApi, ClientApplication, ClientGateway, ClientTransactions};
-use crate::scenario::oracles::{GATEWAY_ERROR_CODE, TRANSACTION_ORACLES, TXN_LOCKS_END, VERSION_RISES};
 use crate::scenario::{Action, Heal, RotStore, Target};
 
 /// Whether a run with `kind` cannot have `other`.
@@ -44,22 +45,16 @@ impl Plan {
                 .checks
                 .retain(|id| has_history || !matches!(&id[..], "kv.linearizable" | "kv.durability"));
         }
-        // A damaged log retires its node, and a group starts to keep versions only after it has heard from every member.
-        if self.faults.iter().any(|fault| fault.kind() == ClientTransactions) {
+        // A damaged log retires its node, and a group of an earlier release needs every member to finish its upgrade.
+        if self.configuration.buggify.contains_key(Point::BootstrapWithoutId.id())
+            && self.faults.iter().any(|fault| fault.kind() == ClientTransactions)
+        {
             self.faults.retain(|fault| {
                 !is_random(fault) || fault.action != Action::DiskBitrot { store: RotStore::Log }
             });
         }
         let cluster = self.configuration.cluster.clone();
         self.remove_random(|kind| kind.check_cluster(&cluster).is_err());
-        // Only the check of the history knows which keys may vanish with a lost group.
-        if self.faults.iter().any(|fault| is_random(fault) && fault.kind() == FaultKind::OpsDataLost) {
-            self.configuration.checks.retain(|id| id == GATEWAY_ERROR_CODE || !id.starts_with("gateway."));
-            // After the loss, versions continue from the wall clock.
-            let has_true_clocks = !self.kinds.iter().any(|kind| kind.starts_with("clock."));
-            let survives = |id: &str| id == TXN_LOCKS_END || (id == VERSION_RISES && has_true_clocks);
-            self.configuration.checks.retain(|id| survives(id) || !TRANSACTION_ORACLES.contains(&&id[..]));
-        }
         // Administrative operations are repeated after the faults, but only on groups whose members are all healthy.
         if heals_all && self.faults.iter().any(|fault| is_random(fault) && fault.kind().is_administrative()) {
             self.configuration.heal = Heal::All;

@@ -18,7 +18,7 @@ use madsim::time::sleep;
 use tokio::sync::Notify;
 
 use crate::Clients;
-use crate::scenario::oracles::GATEWAY_WATCH_LIVENESS;
+use crate::scenario::oracles::{FENCING_FOREIGN, GATEWAY_WATCH_LIVENESS};
 use crate::scenario::places::{self, Place};
 use crate::scenario::{Action, FaultKind};
 use crate::schedule::FaultEvent;
@@ -91,18 +91,34 @@ impl Clients {
         for node in healthy {
             let place = Place::of(*node);
             if self.world.watcher.voters(place).is_none_or(|voters| voters.contains(node))
-                && !self.may_follow_other_cluster(place)
+                && self.has_joined(place)
             {
                 self.check_forwarding(*node, limit).await;
             }
         }
+        if let Some(node) = healthy.iter().find(|node| self.has_never_joined(Place::of(**node))) {
+            let reply = transport::unary(&self.world, 1, *node, probe(*node), 2 * PROBE_TIMEOUT).await;
+            let message = format!(
+                "{} forwarded a write, although its group has joined no cluster",
+                places::name(*node)
+            );
+            self.world.check(
+                FENCING_FOREIGN,
+                (reply.is_ok() && self.has_never_joined(Place::of(*node))).then_some(message),
+            );
+        }
     }
 
-    /// A group has no cluster ID until it joins, so its gateways trust the first controller that answers.
-    fn may_follow_other_cluster(&self, place: Place) -> bool {
-        let mut joined = (0..self.world.plan.configuration.cluster.joined).map(places::group);
-        self.world.plans(FaultKind::OpsOtherCluster)
-            && matches!(place, Place::Group(group) if !joined.any(|it| it == group))
+    fn has_never_joined(&self, place: Place) -> bool {
+        let mut configs = (1..).map_while(|num| self.world.watcher.config(eraft_base::types::ConfigNum(num)));
+        matches!(place, Place::Group(group) if configs.all(|config| !config.groups.contains_key(&group)))
+    }
+
+    /// A node forwards nothing until its group has first joined.
+    fn has_joined(&self, place: Place) -> bool {
+        let Place::Group(group) = place else { return true };
+        self.world.watcher.latest_config().is_some_and(|config| config.groups.contains_key(&group))
+            || self.world.nodes_of(place).into_iter().any(|id| self.world.identities_of(id).cluster.is_some())
     }
 
     async fn check_watchers(&self, limit: Duration) {
@@ -120,10 +136,8 @@ impl Clients {
     /// The workload alone would not notice one broken gateway, because its clients retry at the next node.
     async fn check_forwarding(self: &Arc<Self>, node: NodeId, limit: Duration) {
         let until = self.world.time.elapsed() + limit;
-        let operation = Operation::Put { key: "probe".into(), value: places::name(node).into() };
-        let call = Call::Execute { operation, idempotency_key: String::new(), timeout: PROBE_TIMEOUT };
         self.world.judged("sim.liveness", 1);
-        while let Err(failure) = transport::unary(&self.world, 1, node, call.clone(), 2 * PROBE_TIMEOUT).await
+        while let Err(failure) = transport::unary(&self.world, 1, node, probe(node), 2 * PROBE_TIMEOUT).await
         {
             if self.world.time.elapsed() >= until {
                 let (name, ms) = (places::name(node), limit.as_millis());
@@ -134,4 +148,9 @@ impl Clients {
             sleep(AGAIN).await;
         }
     }
+}
+
+fn probe(node: NodeId) -> Call {
+    let operation = Operation::Put { key: "probe".into(), value: places::name(node).into() };
+    Call::Execute { operation, idempotency_key: String::new(), timeout: PROBE_TIMEOUT }
 }

@@ -228,6 +228,11 @@ impl Watcher {
                 Reply::Unchanged(state) => (state, confirmed),
                 Reply::Done(_) => unreachable!("a watch returns only states"),
             };
+            if self.world.watcher.is_corrupt(&self.key, state) {
+                return Err(Failure::Lost(
+                    "the replica has served the value that was corrupted on its disk".to_owned(),
+                ));
+            }
             let version = self.world.watcher.find_version(&self.key, state, due);
             let violation = version.as_ref().err().map(|reason| format!("{} {reason}", self.name(node)));
             self.world.check(GATEWAY_WATCH_ORDER, violation);

@@ -189,7 +189,10 @@ impl Caller {
             results: committed.results.into_iter().map(state_of).collect(),
         });
         let succeeded = self.end(call, outcome);
-        if let (Ok(first), Some(true)) = (result, repeats) {
+        // A transaction that only reads has no idempotency record, so its repetition reads again.
+        let writes =
+            transaction.then.iter().chain(&transaction.otherwise).any(|it| it.action() != Action::Get);
+        if let (Ok(first), Some(true), true) = (result, repeats, writes) {
             match self.store.transact(built).await {
                 Ok(second) if second == first => {}
                 Err(error)

@@ -69,7 +69,7 @@ impl Caller {
 
     pub(super) fn check_leases(&self, record: &Record, applied: &Applied) -> Result<(), Failure> {
         let ended = |id: u64| applied.leases.get(&id).and_then(|life| life.ended);
-        for (id, lease) in &record.leases {
+        for (id, lease) in record.leases.iter().filter(|(id, _)| !applied.is_lease_lost(**id)) {
             let ms = lease.renewed.as_millis();
             if let Some(at) = ended(*id).into_iter().chain(lease.missed).min() {
                 if !self.may_have_ended(lease, at) {
@@ -87,7 +87,7 @@ impl Caller {
                 }
             }
         }
-        for (id, life) in &applied.leases {
+        for (id, life) in applied.leases.iter().filter(|(id, _)| !applied.is_lease_lost(**id)) {
             let lived_ms = applied.measured_ms(life.shard, life.renewed, life.ended.unwrap_or(Duration::MAX));
             if lived_ms > life.ttl_ms + LATE_MS_MAX {
                 let message = format!(
@@ -100,8 +100,10 @@ impl Caller {
         for (number, call) in record.calls.iter().enumerate() {
             let leases = |succeeded| call.branch(succeeded).iter().map(|operation| operation.lease);
             let ended_before = |id: u64, time: Duration| ended(id).is_some_and(|ended| ended <= time);
-            let may_have_ended =
-                |id, time| record.leases.get(&id).is_some_and(|lease| self.may_have_ended(lease, time));
+            let may_have_ended = |id, time| {
+                applied.is_lease_lost(id)
+                    || record.leases.get(&id).is_some_and(|lease| self.may_have_ended(lease, time))
+            };
             match &call.end {
                 Some((at, Outcome::LeaseNotFound))
                     if !leases(true).chain(leases(false)).any(|id| may_have_ended(id, *at)) =>
@@ -134,6 +136,10 @@ impl Caller {
                     change.written.value.as_ref().and_then(|value| writer_of(elements(value).first()?));
                 if writer != put.1 {
                     put = (change.at, writer);
+                }
+                // The keys of a lost lease only have to be gone by the end of the run.
+                if applied.lost_state(key) == Some(number) || applied.is_lease_lost(change.written.lease) {
+                    continue;
                 }
                 let request = writer.and_then(|(call, place)| {
                     let call = record.calls.get(call)?;

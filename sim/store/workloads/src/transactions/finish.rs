@@ -132,9 +132,10 @@ impl Caller {
 
     fn check_record(&self) {
         let record = lock(&self.shared.record);
+        let had_wrong_clock = self.world.has_hit(|kind| kind.id().starts_with("clock."));
         let (results, changes): ([Result<(), Failure>; 4], usize) = self.world.watcher.applied(|applied| {
             let results = [
-                model::check_versions(applied),
+                model::check_versions(applied, had_wrong_clock),
                 model::check_calls(&record.calls, applied),
                 self.check_leases(&record, applied),
                 self.check_expiring_keys(&record, applied),
@@ -150,8 +151,11 @@ impl Caller {
 
 /// Names a lease or a key that has yet to expire.
 fn expiring(applied: &Applied) -> Option<String> {
-    let lease = applied.leases.iter().find(|(_, life)| life.removed.is_none());
-    let mut latest = applied.keys.iter().filter_map(|(key, changes)| Some((key, &changes.last()?.written)));
+    let lease =
+        applied.leases.iter().find(|(id, life)| life.removed.is_none() && !applied.is_lease_lost(**id));
+    let kept =
+        applied.keys.iter().filter(|(key, changes)| applied.lost_state(key) != Some(changes.len() - 1));
+    let mut latest = kept.filter_map(|(key, changes)| Some((key, &changes.last()?.written)));
     let key = latest.find(|(_, state)| state.has_ttl || state.lease != 0);
     let key = key.map(|(key, state)| format!("{} with {state:?} has not expired", key.escape_ascii()));
     lease.map(|(id, _)| format!("lease {id:016x} still exists")).or(key)

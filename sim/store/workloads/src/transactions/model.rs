@@ -172,8 +172,14 @@ fn last_writer(change: &Change) -> Option<usize> {
 }
 
 /// version.rises. The model has compared these versions with those that clients got.
-pub(super) fn check_versions(applied: &Applied) -> Result<(), Failure> {
-    for (key, changes) in &applied.keys {
+pub(super) fn check_versions(applied: &Applied, had_wrong_clock: bool) -> Result<(), Failure> {
+    // A shard that has lost its data takes its versions from the wall clock again.
+    let histories = applied.keys.iter().flat_map(|(key, changes)| {
+        let lost = applied.lost_state(key).filter(|_| had_wrong_clock);
+        let (before, after) = changes.split_at(lost.map_or(0, |number| number + 1));
+        [(key, before), (key, after)]
+    });
+    for (key, changes) in histories {
         let versions: Vec<u64> =
             changes.iter().map(|it| it.state().version).filter(|version| *version != 0).collect();
         if let Some(pair) = versions.windows(2).find(|pair| pair[0] >= pair[1]) {

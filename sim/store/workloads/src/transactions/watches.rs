@@ -27,6 +27,7 @@ const WATCH_MS_MAX: u64 = 800;
 pub(super) struct Position {
     prefix: &'static str,
     cursor: Cursor,
+    begun: Duration,
     /// For each key, the numbers of the changes that may come next. There are several until the key's first event, if the key
     /// changed while the watch was starting.
     next: BTreeMap<Bytes, RangeInclusive<usize>>,
@@ -42,6 +43,7 @@ impl Position {
         Self {
             prefix,
             cursor,
+            begun,
             next: all_keys().filter(|key| key.starts_with(prefix.as_bytes())).map(next).collect(),
         }
     }
@@ -133,7 +135,9 @@ impl Caller {
         let after = position.as_ref().map(|position| position.cursor.to_string().parse()).transpose()?;
         let (begun, mut watch) = (self.now(), self.store.watch_prefix(prefix, after));
         while let Some(item) = watch.next().await {
-            let Events { events, cursor, .. } = item.inspect_err(|error| self.check_error(prefix, error))?;
+            let first_begun = position.as_ref().map_or(begun, |position| position.begun);
+            let Events { events, cursor, .. } =
+                item.inspect_err(|error| self.check_error(prefix, first_begun, error))?;
             self.world.judged(WATCH_EVENTS, events.len() as u64);
             self.note("client.result", &format!("watch {prefix}: {} events up to {cursor}", events.len()));
             let is_behind = self.world.watcher.applied(|applied| {
@@ -152,11 +156,15 @@ impl Caller {
         Ok(())
     }
 
-    /// Events can only be gone if a ring is full.
-    fn check_error(&self, prefix: &str, error: &Error) {
+    /// Events can only be gone if a ring is full, or if the watch has `begun` before a forced recovery.
+    fn check_error(&self, prefix: &str, begun: Duration, error: &Error) {
         self.note("client.result", &format!("watch {prefix}: {error}"));
         let writes = self.world.watcher.applied(|applied| applied.keys.values().map(Vec::len).sum::<usize>());
-        if error.code() == ErrorCode::EventsGone && !(1..=writes as u64).contains(&self.events_max()) {
+        let is_recovered = self.world.watcher.applied(|applied| applied.recovered >= Some(begun));
+        if error.code() == ErrorCode::EventsGone
+            && !is_recovered
+            && !(1..=writes as u64).contains(&self.events_max())
+        {
             self.report((
                 WATCH_EVENTS,
                 format!("a watch of {prefix} has lost its events after only {writes} writes"),
