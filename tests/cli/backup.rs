@@ -283,8 +283,16 @@ fn an_interrupted_restore_says_how_to_go_on() {
     let restoring = restore.stderr(std::process::Stdio::piped()).spawn().unwrap();
     // Keys are written concurrently, and only the first key of the backup gives the restore something to skip.
     let first = all.keys().next().unwrap();
-    while other.run(&["get", first]).code != Some(0) {}
-    crate::support::kill(restoring.id(), libc::SIGINT);
+    // The restore runs in short slices, so that it cannot finish while a slow `get` starts.
+    let signal = |signal| crate::support::kill(restoring.id(), signal);
+    signal(libc::SIGSTOP);
+    while other.run(&["get", first]).code != Some(0) {
+        signal(libc::SIGCONT);
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        signal(libc::SIGSTOP);
+    }
+    signal(libc::SIGINT);
+    signal(libc::SIGCONT);
     let stopped = restoring.wait_with_output().unwrap();
     let said = String::from_utf8(stopped.stderr).unwrap();
     assert_eq!(stopped.status.code(), Some(4), "{said}");
