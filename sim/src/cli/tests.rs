@@ -435,17 +435,28 @@ fn annotations_are_not_among_the_lines_of_json() {
 
 #[test]
 fn a_campaign_without_an_end_keeps_its_page_and_begins_nowhere_twice() {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::{Arc, LazyLock};
+
+    // Each campaign stops after 20 seeds, one of which fails.
+    static STOP: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+    let simulate: crate::runner::Simulate = |request, options| {
+        STOP.fetch_or(request.seed % 20 == 19, Ordering::SeqCst);
+        fake(request, options)
+    };
     let place = Place::new();
     let campaign = crate::fuzz::Campaign {
         sources: vec![read_scenario(&place.path("fake.toml")).unwrap()],
         end_seed: None,
-        time: Some(std::time::Duration::from_millis(100)),
+        jobs: 1,
+        stop: STOP.clone(),
         ..crate::fuzz::tests::campaign(1, 2, &place.path("out"))
     };
     let run = |is_resumed: bool| {
+        STOP.store(false, Ordering::SeqCst);
         let mut out = Vec::new();
         let ci = fuzz::Ci::default();
-        let code = forever::execute(&campaign, is_resumed, &ci, fake, output::Output::Plain, &mut out);
+        let code = forever::execute(&campaign, is_resumed, &ci, simulate, output::Output::Plain, &mut out);
         code.map(|code| (code, String::from_utf8(out).unwrap()))
     };
     let (code, said) = run(false).unwrap();
