@@ -59,7 +59,7 @@ impl History {
 
 /// Runs until the replica stops.
 pub(super) async fn run<M: Served>(machine: M, handle: Handle<M>, records: Arc<RecordBytes>, clock: Clock) {
-    records.add_stored(&handle).await;
+    records.count_stored(&handle).await;
     let mut history = History::default();
     loop {
         clock.sleep(INTERVAL).await;

@@ -206,7 +206,7 @@ pub async fn serve_with<M: Served>(
 
     let change_logs = Arc::new(ChangeLogs::new(identity.service, identity.id, &surroundings));
     let monitor = Arc::new(Monitor::default());
-    let records = Arc::new(super::records::RecordBytes::default());
+    let records = Arc::new(super::records::RecordBytes::uncounted());
     let of_service = Both(change_logs.clone(), Arc::new(Both(monitor.clone(), records.clone())));
     let setup = Setup {
         machine: machine.clone(),

@@ -3,9 +3,11 @@
 //! Every replica sums the records that it has stored in each interval of `expiry.rs`, and forgets a sum when its records expire.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytesize::ByteSize;
+use tokio::sync::Notify;
 
 use super::Served;
 use crate::replica::{Full, Handle};
@@ -23,13 +25,35 @@ const BOUND_MAX: u64 = 4 << 30;
 /// The size of a record's key and of its entry in the expiry queue.
 const OVERHEAD: usize = 96;
 
-/// The size of the records from each interval, latest first.
 #[derive(Default)]
-pub(super) struct RecordBytes(Mutex<VecDeque<u64>>);
+pub(super) struct RecordBytes {
+    /// The size of the records from each interval, latest first.
+    intervals: Mutex<VecDeque<u64>>,
+    /// Whether the records from before the start have yet to be added.
+    is_counting: AtomicBool,
+    counted: Notify,
+}
 
 impl RecordBytes {
+    /// Returns sums that are incomplete until [`Self::count_stored`] has returned.
+    pub fn uncounted() -> Self {
+        Self { is_counting: true.into(), ..Self::default() }
+    }
+
+    pub fn is_counting(&self) -> bool {
+        self.is_counting.load(Ordering::SeqCst)
+    }
+
+    /// Waits until the sums are complete.
+    pub async fn counted(&self) {
+        let counted = self.counted.notified();
+        if self.is_counting() {
+            counted.await;
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, VecDeque<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.intervals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn add(&self, record: &[u8]) {
@@ -46,7 +70,13 @@ impl RecordBytes {
     }
 
     /// Adds the records that the replica had when it started. They expire as if they were new.
-    pub async fn add_stored<M: Served>(&self, handle: &Handle<M>) -> Option<()> {
+    pub async fn count_stored<M: Served>(&self, handle: &Handle<M>) {
+        self.add_stored(handle).await;
+        self.is_counting.store(false, Ordering::SeqCst);
+        self.counted.notify_waiters();
+    }
+
+    async fn add_stored<M: Served>(&self, handle: &Handle<M>) -> Option<()> {
         // The records are under the prefix of each shard's session table.
         for table in handle.inspect(M::own_prefixes_in).await? {
             let Some(data) = table.strip_suffix(&RECORD_PREFIX[..1]) else { continue };

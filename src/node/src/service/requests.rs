@@ -552,7 +552,10 @@ impl<M: Served> ClientService<M> {
         let opens = matches!(command, command::Operation::OpenSession(_));
         let delayed_until =
             self.live_migration.admit_write(shard, &command, &self.surroundings.clock, deadline);
-        let is_plain = !opens && delayed_until.is_none() && self.blocked(&command).is_none();
+        let is_plain = !opens
+            && delayed_until.is_none()
+            && !self.awaits_records(&command)
+            && self.blocked(&command).is_none();
         if is_plain && self.surroundings.buggify.usually(Point::AnswerFromLoop) {
             self.execute_in_loop(first, command, shard, deadline, responder);
             return None;
@@ -581,6 +584,9 @@ impl<M: Served> ClientService<M> {
         // Opening a session removes those that the latest time in the log shows as expired: this node has to know that time.
         if matches!(operation, command::Operation::OpenSession(_)) {
             self.look_at_time(shard, deadline).await;
+        }
+        if self.awaits_records(&operation) {
+            self.records.counted().await;
         }
         let blocked = self.blocked(&operation);
         let entry = match self.entry(operation, shard, parent) {

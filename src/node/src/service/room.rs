@@ -30,6 +30,15 @@ fn needs_room(command: &command::Operation) -> bool {
     }
 }
 
+fn has_idempotency_key(command: &command::Operation) -> bool {
+    match mutation_of(command) {
+        // The transaction was admitted when it was prepared.
+        Some(Step(step)) if matches!(step.kind, Some(Kind::Decide(_))) => false,
+        Some(Step(step)) => step.idempotency.is_some(),
+        other => matches!(other, Some(Write(write)) if write.idempotency.is_some()),
+    }
+}
+
 /// A write that the group rejects, unless it turns out to be a retry.
 pub(super) struct Blocked {
     full: Full,
@@ -37,14 +46,16 @@ pub(super) struct Blocked {
 }
 
 impl<M: Served> ClientService<M> {
+    /// Whether `command` has to wait until this leader, which has just started, knows the size of its idempotency records.
+    pub(super) fn awaits_records(&self, command: &command::Operation) -> bool {
+        self.records.is_counting()
+            && has_idempotency_key(command)
+            && self.handle.leadership().term().is_some()
+    }
+
     /// Returns `None` if the group has the space for `command`, or the command needs none.
     pub(super) fn blocked(&self, command: &command::Operation) -> Option<Blocked> {
-        let has_idempotency_key = match mutation_of(command) {
-            // The transaction was admitted when it was prepared.
-            Some(Step(step)) if matches!(step.kind, Some(Kind::Decide(_))) => false,
-            Some(Step(step)) => step.idempotency.is_some(),
-            other => matches!(other, Some(Write(write)) if write.idempotency.is_some()),
-        };
+        let has_idempotency_key = has_idempotency_key(command);
         let full = match self.handle.full() {
             Some(full) if needs_room(command) => full,
             full if has_idempotency_key => {
