@@ -460,24 +460,24 @@ impl Save<'_> {
         let is_wanted = |range: &&Range| group.is_none() || shards.contains(&range.shard);
         let known: Vec<Range> = known.iter().filter(is_wanted).cloned().collect();
         let request = ReadRequest { cluster_id, shards, known, waits, keeps_deadlines: true };
-        let source =
-            match Source::open(nodes, &request, self.connection.timeout, &self.connection.surroundings).await
-            {
-                // The group may have left the cluster, in which case its shards have a new owner.
-                Err(failure) if is_previous || group.is_some() && failure.kind == ErrorKind::Unavailable => {
-                    return Err(Trouble::Lost(failure.message));
-                }
-                source => source?,
-            };
+        let source = match Source::open(
+            nodes,
+            recorded,
+            &request,
+            self.connection.timeout,
+            &self.connection.surroundings,
+        )
+        .await
+        {
+            // The group may have left the cluster, in which case its shards have a new owner.
+            Err(failure) if is_previous || group.is_some() && failure.kind == ErrorKind::Unavailable => {
+                return Err(Trouble::Lost(failure.message));
+            }
+            source => source?,
+        };
         if group.is_none() && source.opened.shards.is_empty() {
             let message = "backup: refused: these nodes are part of a sharded cluster; pass the addresses of its controllers with --ctrlers";
             return Err(Error::new(ErrorKind::Refused, message).into());
-        }
-        let found = source.opened.identities.unwrap_or_default().of_group();
-        if let Some(recorded) = recorded.filter(|recorded| !found.is_exactly(*recorded)) {
-            return Err(Trouble::Lost(format!(
-                "the responding group has the identity {found}, but the controllers record {recorded}"
-            )));
         }
         Ok(Some(Snapshot { owner, known: request.known, source }))
     }

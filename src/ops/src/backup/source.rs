@@ -18,6 +18,7 @@ use eraft_node::service::backup_checksum;
 use eraft_proto::backup::backup_client::BackupClient;
 use eraft_proto::backup::piece::Content;
 use eraft_proto::backup::{Chunk, Opened, Piece, ReadRequest};
+use eraft_proto::raft::GroupIdentity;
 
 /// The time to wait for a node's response before trying the next node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -37,9 +38,11 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Finds the leader among `nodes` and sends it `request`, retrying for up to `patience`.
+    /// Finds the leader among `nodes` and sends it `request`, retrying for up to `patience`. Skips the leaders of other groups than
+    /// the `recorded` one, such as members that a forced recovery has replaced.
     pub(super) async fn open(
         nodes: impl IntoIterator<Item = SocketAddr>,
+        recorded: Option<GroupIdentity>,
         request: &ReadRequest,
         patience: Duration,
         around: &Surroundings,
@@ -48,15 +51,32 @@ impl Source {
         let sending_ms = request.encoded_len() * 1_000 / REQUEST_BYTES_PER_S_MIN;
         let answer_max = ANSWER_MAX + Duration::from_millis(sending_ms as u64);
         let mut nodes: VecDeque<SocketAddr> = nodes.into_iter().collect();
-        let mut unanswered = 0;
+        let (mut unanswered, mut foreign) = (0, Vec::new());
         let mut last = "no node address is known".to_owned();
         while let Some(node) = nodes.pop_front() {
             nodes.push_back(node);
             match around.clock.timeout(answer_max, Self::ask(node, request, around)).await {
-                Some(Ok(Ok(source))) => return Ok(source),
+                Some(Ok(Ok(source))) => {
+                    let found = source.opened.identities.unwrap_or_default().of_group();
+                    let Some(recorded) = recorded.filter(|recorded| !found.is_exactly(*recorded)) else {
+                        return Ok(source);
+                    };
+                    last = format!(
+                        "the responding group has the identity {found}, but the controllers record {recorded}"
+                    );
+                    foreign.push(node);
+                    nodes.pop_back();
+                    if nodes.is_empty() {
+                        return Err(Error::new(ErrorKind::Unavailable, last));
+                    }
+                }
                 Some(Ok(Err(leader))) => {
-                    last = format!("{} is not the leader", written(node));
-                    if let Some(leader) = one_dialable(&leader).filter(|leader| *leader != node) {
+                    if foreign.is_empty() {
+                        last = format!("{} is not the leader", written(node));
+                    }
+                    if let Some(leader) =
+                        one_dialable(&leader).filter(|leader| *leader != node && !foreign.contains(leader))
+                    {
                         nodes.retain(|known| *known != leader);
                         nodes.push_front(leader);
                     }
