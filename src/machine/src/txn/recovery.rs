@@ -67,16 +67,15 @@ impl Recovery {
     pub(crate) fn apply(self, view: &dyn View, mutants: Mutants) -> Result<Batch, ViewError> {
         let (mut state, mut batch) = (load_state(view)?.unwrap_or_default(), Batch::new());
         let reached = version_reached(view, &state, self.time_ms)?;
-        if reached != 0 {
-            state.version = mutate!(mutants, reached.max(version_after_loss(reached, self.time_ms)),
+        // The lost history may have used versions even if this one has not.
+        state.version = mutate!(mutants, reached.max(version_after_loss(reached, self.time_ms)),
                 VersionRepeatsAfterRecovery => state.version);
-            // A watch that has started in the lost history may have this cursor, although the shard does not keep its prefix.
-            if let Some(next) = &mut state.next_event {
-                next.checksum = mutate!(mutants, xxh3_64_with_seed(&next.checksum.to_be_bytes(), self.nonce) as u32,
+        // A watch that has started in the lost history may have this cursor, although the shard does not keep its prefix.
+        if let Some(next) = &mut state.next_event {
+            next.checksum = mutate!(mutants, xxh3_64_with_seed(&next.checksum.to_be_bytes(), self.nonce) as u32,
                     WatchCursorSurvivesRecovery => next.checksum);
-            }
-            batch.put(STATE_KEY, state.encode_to_vec());
         }
+        batch.put(STATE_KEY, state.encode_to_vec());
         Ok(batch)
     }
 }
