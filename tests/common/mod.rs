@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 #[cfg(target_os = "linux")]
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -117,13 +118,15 @@ pub fn free_ports(count: u16) -> u16 {
     /// The blocks of this process, and what is left of the last one.
     static OWN: Mutex<(Vec<TcpListener>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
     let listen = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
+    // Closing is not enough: a process that another thread is starting has a copy of the socket until its exec.
+    let release = |probe: TcpListener| TcpStream::from(OwnedFd::from(probe)).shutdown(Shutdown::Both);
     let mut own = OWN.lock().unwrap_or_else(PoisonError::into_inner);
     let (blocks, left) = &mut *own;
     loop {
         while left.len() >= usize::from(count) {
             let first = left.start;
             // Programs that are no tests know nothing of blocks.
-            match (first..first + count).rfind(|port| listen(*port).is_none()) {
+            match (first..first + count).rfind(|port| listen(*port).map(release).is_none()) {
                 Some(taken) => left.start = taken + 1,
                 None => {
                     left.start += count;

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -66,7 +67,9 @@ impl Layout {
         let (mut nodes, mut listeners) = (BTreeMap::new(), BTreeMap::new());
         for (place, ids) in places::of(cluster) {
             for (number, id) in (1..).zip(ids) {
-                let (_, listen) = free_port()?;
+                let (probe, listen) = free_port()?;
+                // Closing is not enough: a process that another thread is starting has a copy of the socket until its exec.
+                let _ = TcpStream::from(OwnedFd::from(probe)).shutdown(Shutdown::Both);
                 let (listener, address) = free_port()?;
                 nodes.insert(id, Node { id, place, number, listen, address });
                 listeners.insert(id, listener);
