@@ -36,9 +36,10 @@ test-ci: test ## the first tier: `make test`, real processes, the simulator's te
 	@AHEAD=sim scripts/timed "tests, long" scripts/cargo-tests long
 	@scripts/timed "tests, simulator" scripts/cargo-tests sim
 	@scripts/timed "corpus, campaign" $(MAKE) $(WITH_TEST_BUILDS) fuzz-ci
-	@scripts/timed "documentation" scripts/cargo-tests docs
+	@scripts/timed "remaining targets" scripts/cargo-tests rest
 
 test-all: test-ci ## both tiers: adds the slowest tests, more campaigns, the mutants, and the installation and deployment checks
+	@scripts/timed "documentation" scripts/cargo-tests docs
 	@scripts/timed "tests, nightly" scripts/cargo-tests nightly
 	@scripts/timed "campaigns, mutants" $(MAKE) $(WITH_TEST_BUILDS) fuzz-short
 	@scripts/timed "API listing generator" scripts/released-api-test
@@ -94,7 +95,7 @@ fuzz: ## run a campaign on every swarm scenario and on the production build, in 
 	$(SIM) fuzz scenarios/swarm/api.toml --seeds 0..250 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/shard_api.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/txn.toml --seeds 0..100 --check-determinism 3
-	$(SIM) fuzz scenarios/swarm/shard_recovery.toml scenarios/swarm/first_transaction.toml --seeds 0..50 --check-determinism 3
+	$(SIM) fuzz scenarios/swarm/recovery.toml scenarios/swarm/shard_recovery.toml scenarios/swarm/first_transaction.toml --seeds 0..50 --check-determinism 3
 	$(SIM) fuzz scenarios/swarm/application.toml --seeds 0..50 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/departed.toml --seeds 0..20 --check-determinism 1
 	$(SIM) core --seconds 20
