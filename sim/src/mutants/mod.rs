@@ -40,7 +40,7 @@ const OF_CONSENSUS: [&str; 2] = ["election", "replication"];
 /// Mutants of these groups are tested with the swarm of transactions.
 const OF_TRANSACTIONS: [&str; 3] = ["lease", "watch", "version"];
 /// Mutants that need a specific situation, each with a scenario that creates it, as a path relative to the swarms.
-const SITUATIONS: [(&str, &str); 30] = [
+const SITUATIONS: [(&str, &str); 33] = [
     ("election.timer_not_randomised", "lockstep"),
     ("election.no_leader_stickiness", "bad_link"),
     ("failover.reset_is_evidence", "bad_link"),
@@ -63,6 +63,9 @@ const SITUATIONS: [(&str, &str); 30] = [
     ("gateway.forwards_before_join", "shard_combined"),
     ("fencing.route_unchecked", "shard_recovery"),
     ("lease.lost_keeps_keys", "shard_recovery"),
+    ("version.repeats_after_recovery", "recovery"),
+    ("watch.cursor_survives_recovery", "recovery"),
+    ("txn.read_is_recorded", "shard_recovery"),
     ("txn.needs_every_member", "first_transaction"),
     // These need a script, whose steps say what has to happen.
     ("room.stays_short", "../scripted/quota_is_reached_and_left"),

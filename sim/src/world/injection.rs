@@ -191,8 +191,9 @@ pub(super) fn of(action: &Action) -> Injection {
             .follow_up(|run, _, hit| Box::pin(async move { run.transfer_leadership(&hit).await })),
         Action::OpsMembers => Injection::new()
             .follow_up(|run, fault, _| Box::pin(async move { run.operators.change_members(&fault).await })),
-        Action::OpsRecover => Injection::new()
-            .follow_up(|run, fault, hit| Box::pin(async move { run.world.recover(&fault, &hit) })),
+        Action::OpsRecover => Injection::new().follow_up(|run, fault, hit| {
+            Box::pin(async move { run.world.recover_after_lag(&fault, &hit).await })
+        }),
         Action::OpsOtherList => Injection::mistake(Mistake::OtherList),
         Action::OpsNoMount => Injection::mistake(Mistake::NoMount),
         Action::OpsOtherGroup => Injection::mistake(Mistake::OtherGroup).follow_up(|run, fault, hit| {

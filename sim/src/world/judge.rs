@@ -30,18 +30,31 @@ pub(crate) fn judge(
     remains: Remains,
     started: Instant,
 ) -> Result<Outcome, RunError> {
-    let Remains { watcher, history, operations, delivered, buggify, elapsed, ended, hits, judged: looked } =
-        remains;
+    let Remains {
+        watcher,
+        history,
+        operations,
+        delivered,
+        buggify,
+        elapsed,
+        epoch,
+        ended,
+        hits,
+        judged: looked,
+    } = remains;
     let seen = watcher.finish();
     if let (Err(error), Some(path)) = (&seen.trace, &options.trace) {
         return Err(RunError::trace(path, error));
     }
     history.flush().map_err(|error| RunError::Internal(error.to_string()))?;
-    let clients = history.clients();
+    let mut clients = history.clients();
+    let mut history = resolve(history.memory().unwrap_or_default(), seen.effects);
+    for loss in watcher.losses() {
+        history = super::lost::excuse(&history, &mut clients, &loss, epoch);
+    }
     if let Some(stage) = &options.stage {
         stage.lock().clients.clone_from(&clients);
     }
-    let history = resolve(history.memory().unwrap_or_default(), seen.effects);
     let is_complete = ended.is_some_and(|ended| ended.is_complete);
     let faults: BTreeMap<String, u64> =
         delivered.iter().map(|(kind, count)| (kind.id().to_owned(), *count)).collect();

@@ -6,6 +6,7 @@ mod faults;
 mod hints;
 mod injection;
 mod judge;
+mod lost;
 mod phases;
 mod script;
 mod targets;
@@ -13,7 +14,7 @@ mod targets;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use eraft::history;
 use eraft::mutants::{MutantId, Mutants};
@@ -58,6 +59,8 @@ pub(crate) struct Remains {
     pub(crate) delivered: BTreeMap<FaultKind, u64>,
     pub(crate) buggify: BTreeMap<String, u64>,
     pub(crate) elapsed: Duration,
+    /// The wall-clock time at the start.
+    pub(crate) epoch: Duration,
     pub(crate) ended: Option<Ended>,
     pub(crate) hits: Vec<Hit>,
     pub(crate) judged: BTreeMap<&'static str, u64>,
@@ -162,6 +165,9 @@ impl Run {
             delivered: lock(&world.delivered).clone(),
             buggify: world.points.forced(),
             elapsed: world.time.elapsed(),
+            epoch: (world.time.now_time() - world.time.elapsed())
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default(),
             ended,
             hits: lock(&world.hits).clone(),
             judged: {

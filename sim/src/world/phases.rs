@@ -17,8 +17,8 @@ use super::script;
 use crate::net::{LinkConfig, Partition};
 use crate::observer::Watcher;
 use crate::outcome::Violation;
-use crate::scenario::Heal;
 use crate::scenario::places::{self, Place};
+use crate::scenario::{FaultKind, Heal};
 use crate::timing::Spread;
 use crate::world::Run;
 use eraft_sim_cluster::world::{End, Exit, Phase, Pulse, World, is_led, lock};
@@ -49,6 +49,9 @@ pub(crate) async fn drive(
     }
     if run.clients.has_transactions() {
         world.watcher.track_transactions();
+    }
+    if world.plans(FaultKind::OpsRecover) || world.plans(FaultKind::OpsDataLost) {
+        world.watcher.track_logs();
     }
     world.prepare_api_clients();
     world.start_nodes();

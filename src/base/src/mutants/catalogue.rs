@@ -549,10 +549,10 @@ catalogue! {
     VersionRewinds = "version"."rewinds", caught by "version.rises" at [Simulation],
         "Versions and event numbers only count writes, so a restore or a forced recovery reuses them.",
         seen in "kubernetes/kubernetes#107457";
-    VersionRepeatsAfterRecovery = "version"."repeats_after_recovery", caught by "version.rises" at [Unit],
+    VersionRepeatsAfterRecovery = "version"."repeats_after_recovery", caught by "version.rises" at [Unit, Simulation],
         "A forced recovery does not raise versions, so they repeat if a clock has been ahead.",
         seen in "this project: a stale conditional write succeeded";
-    WatchCursorSurvivesRecovery = "watch"."cursor_survives_recovery", caught by "watch.events" at [Unit],
+    WatchCursorSurvivesRecovery = "watch"."cursor_survives_recovery", caught by "watch.events" at [Unit, Simulation],
         "A cursor from the history that a forced recovery has lost stays valid, although the shard does not keep its prefix.",
         seen in "this project: a watch silently missed all later writes";
     LeaseLostKeepsKeys = "lease"."lost_keeps_keys", caught by "lease.expires" at [Simulation],
@@ -567,6 +567,9 @@ catalogue! {
     GatewayForwardsBeforeJoin = "gateway"."forwards_before_join", caught by "fencing.foreign" at [Simulation],
         "A node whose group has not joined forwards requests to the cluster of the first controller that answers.",
         seen in "this project: an acknowledged write went to another cluster";
+    TxnReadIsRecorded = "txn"."read_is_recorded", caught by "resource.sessions" at [Simulation],
+        "A transaction that only reads keeps its idempotency key, so its values are stored for ten minutes.",
+        seen in "this project: reads filled a disk past its reserve";
 
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::{CallOptions, Committed, ETag, Error, Item, Store, Transaction};
 use crate::ErrorCode;
+use eraft_base::mutants::mutate;
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_machine::txn::{self, EXPIRING_MAX, PREPARED_MAX, RESULT_BYTES_MAX, keys_of};
@@ -70,7 +71,8 @@ impl Store {
         txn::check(&whole).map_err(Error::invalid)?;
         let idempotency = idempotency_key.map(|key| idempotency(key, caller, &whole)).transpose()?;
         // Repeating a read is harmless, and a record would store its values.
-        let idempotency = idempotency.filter(|_| !txn::is_read_only(&whole));
+        let idempotency = mutate!(self.0.client.context.options.mutants, idempotency.filter(|_| !txn::is_read_only(&whole)),
+            TxnReadIsRecorded => idempotency);
         let deadline = self.deadline(options);
         let mut parts = self.split(whole, deadline).await?;
         let outcome = if parts.len() > 1 {

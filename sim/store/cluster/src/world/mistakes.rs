@@ -53,6 +53,9 @@ impl World {
     }
 
     pub(crate) fn set_mistake(&self, id: NodeId, mistake: Option<Mistake>) {
+        if self.is_astray(id) {
+            self.note_other_history();
+        }
         if let Some(node) = lock(&self.nodes).get_mut(&id) {
             node.mistake = mistake;
             node.has_missed_its_disk |= mistake == Some(Mistake::NoMount);
@@ -67,6 +70,17 @@ impl World {
             self.mistake_of(id),
             Some(Mistake::NoMount | Mistake::OtherGroup | Mistake::OtherCluster { .. })
         )
+    }
+
+    /// Notes that a node returns to its own directory, or that a group is recovered or loses its disks.
+    pub fn note_other_history(&self) {
+        *lock(&self.other_history_until) = Some(self.time.elapsed());
+    }
+
+    /// Whether an operator who has started at `begun` may have been answered from a foreign or a lost history.
+    pub fn had_other_history(&self, begun: Duration) -> bool {
+        *lock(&self.other_history_until) >= Some(begun)
+            || self.node_ids().into_iter().any(|id| self.is_astray(id))
     }
 
     /// Whether `id` has started without its disk, and a leader has then proposed the empty directory in its place.

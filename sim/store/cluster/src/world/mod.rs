@@ -99,6 +99,8 @@ pub struct World {
     pub balancer: OnceLock<NodeHandle>,
     supervisor: OnceLock<Weak<dyn Supervisor>>,
     recovery: Mutex<Option<recovery::Recovery>>,
+    /// The last time at which an address stopped serving a history that is not the cluster's present one.
+    other_history_until: Mutex<Option<Duration>>,
 }
 
 impl World {
@@ -147,6 +149,7 @@ impl World {
             balancer: OnceLock::new(),
             supervisor: OnceLock::new(),
             recovery: Mutex::default(),
+            other_history_until: Mutex::default(),
             plan: plan.clone(),
         })
     }

@@ -111,6 +111,9 @@ pub trait Supervisor: Send + Sync {
     /// Notes that the process of a node has exited.
     fn process_ended(&self, id: NodeId);
 
+    /// Notes that a forced recovery has lost entries.
+    fn entries_are_lost(&self, _loss: &crate::observer::Loss) {}
+
     /// Returns an observer of the nodes' events.
     fn observer(&self) -> Arc<dyn Observer>;
 }

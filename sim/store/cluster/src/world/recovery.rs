@@ -1,18 +1,19 @@
 //! The fault `ops.recover`: a whole group loses power, an operator forces a new group from one member, and the other
 //! members come back later. At most one group is recovered in a run.
 //!
-//! The operator picks the member with the most up-to-date log, as the manual says. That log has every committed entry,
-//! so the run's history must stay linearizable and no shard may be lost. The old members return once the rest of the
+//! The operator picks the member with the most up-to-date log, which has every committed entry, or one that lags. The oracles are
+//! told exactly which entries are lost then. The old members return once the rest of the
 //! cluster has learned of the new epoch. They may be unable to reach the survivor or the controllers, and one of them may have been recovered
 //! as well (the *rival*).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use eraft_base::types::{NodeId, Term};
+use eraft_base::types::{Index, NodeId, Position, Term};
 use eraft_env::link::{Channel, Party};
+use eraft_node::replica::APPLIED_KEY;
 use eraft_proto::ctrler::{Registration, Registry};
-use eraft_proto::raft::{Entry, GroupIdentity, GroupRecord, HardState, Identities};
+use eraft_proto::raft::{AppliedState, Entry, GroupIdentity, GroupRecord, HardState, Identities};
 use madsim::time::sleep;
 use prost::Message;
 
@@ -36,6 +37,10 @@ const PARTITIONED_SHARE: f64 = 0.5;
 const UNFENCED_SHARE: f64 = 0.4;
 /// The share of recoveries in which a second member is recovered independently.
 const RIVAL_SHARE: f64 = 0.4;
+
+/// The share of recoveries from a member that has been down, and the longest time for which it has been.
+const LAGGING_SHARE: f64 = 0.6;
+const LAG_MS_MAX: u64 = 1_000;
 
 /// The forced recovery of a run.
 #[derive(Clone, Debug)]
@@ -153,8 +158,44 @@ impl World {
             && self.node_ids().into_iter().all(is_identified)
     }
 
+    /// Sometimes stops a member and lets the others advance, before it recovers their group.
+    pub async fn recover_after_lag(self: &Arc<Self>, fault: &FaultEvent, hit: &[Party]) {
+        let mut draw = self.draws.draw(&fault.id, 2, 0);
+        // Controllers that lag need a manual repair, and scripts and API clients expect every write to stay.
+        let lagging = places::nodes(hit).next().filter(|id| {
+            Place::of(*id) != Place::Ctrlers
+                && fault.is_random()
+                && self.plan.steps.is_empty()
+                && self.api_limits().is_none()
+                && self.may_recover(Place::of(*id))
+                && draw.chance(LAGGING_SHARE)
+        });
+        if let Some(id) = lagging {
+            self.stop(id, End::Power, Some(&fault.id));
+            sleep(Duration::from_millis(draw.below(LAG_MS_MAX))).await;
+        }
+        self.recover_from(fault, hit, lagging);
+    }
+
+    /// Tells the oracles that the entries which the stopped member `id` lacks are lost. Returns false if they cannot follow that.
+    fn lose_entries_after(&self, id: NodeId) -> bool {
+        let state = self.disk.durable(id, &self.state_store(id)).unwrap_or_default();
+        let applied =
+            state.get(APPLIED_KEY).and_then(|record| AppliedState::decode(record.clone()).ok()?.applied);
+        let (term, index) = self.log_of(id).1.max(applied.map_or((0, 0), |it| (it.term, it.index)));
+        let kept = Position { index: Index(index), term: Term(term) };
+        let Some(loss) = self.watcher.entries_are_lost(Place::of(id), kept) else { return false };
+        self.watcher.note("world", "lost", &format!("the entries of {} after {index}", loss.place));
+        self.supervisor().inspect(|supervisor| supervisor.entries_are_lost(&loss));
+        true
+    }
+
     /// Recovers the group of the first node in `hit`, and lets its old members return later.
     pub fn recover(self: &Arc<Self>, fault: &FaultEvent, hit: &[Party]) {
+        self.recover_from(fault, hit, None);
+    }
+
+    fn recover_from(self: &Arc<Self>, fault: &FaultEvent, hit: &[Party], lagging: Option<NodeId>) {
         let Some(place) = places::nodes(hit).next().map(Place::of).filter(|place| self.may_recover(*place))
         else {
             return;
@@ -163,7 +204,9 @@ impl World {
         for id in &old {
             self.stop(*id, End::Power, None);
         }
-        old.sort_by_key(|id| self.log_of(*id).1);
+        let lagging = lagging.filter(|id| self.lose_entries_after(*id));
+        old.sort_by_key(|id| (Some(*id) == lagging, self.log_of(*id).1));
+        self.note_other_history();
         let last_term = old.iter().map(|id| self.log_of(*id).0).max().unwrap_or_default();
         let survivor = old.pop().expect("the group has several members");
         let mut draw = self.draws.draw(&fault.id, 1, 0);

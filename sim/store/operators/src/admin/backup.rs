@@ -22,11 +22,12 @@ use tokio::sync::{Mutex, Notify};
 use super::Admin;
 use super::journal::{Pairs, Write};
 use super::{Order, ensure};
-use crate::observer::transactions::check_whole;
+use crate::observer::transactions::check_whole_after_losses;
 use crate::scenario::FaultKind;
 use crate::scenario::oracles::ADMIN_BACKUP;
 use crate::scenario::places::Place;
 use crate::schedule::Plan;
+use crate::world::lock;
 use eraft_testbed_core::RunError;
 
 /// The fractions of saves that are forced to be full, that resume an interrupted save, that find the latest backup
@@ -53,11 +54,13 @@ pub(super) struct Backups {
     pub root: PathBuf,
     /// The latest backup in the directory of incremental backups. Locked while an operator uses that directory.
     latest: Mutex<Option<PathBuf>>,
+    /// The start of the save of the backup on which the next one can build.
+    begun: std::sync::Mutex<Duration>,
 }
 
 impl Backups {
     pub(super) fn new(root: PathBuf) -> Self {
-        Self { root, latest: Mutex::default() }
+        Self { root, latest: Mutex::default(), begun: Default::default() }
     }
 
     /// Removes the name of the temporary directory from a message, because a violation must be the same in every replay.
@@ -78,12 +81,9 @@ struct Part {
 type Attempt = Result<Result<Saved, Error>, String>;
 
 impl Admin {
-    /// Whether the cluster has keys, and keeps one history from which the contents of a backup follow.
+    /// Whether the cluster has keys.
     pub(super) fn can_back_up(&self) -> bool {
-        let cluster = &self.world.plan.configuration.cluster;
-        (cluster.ctrlers == 0 || cluster.groups > 0)
-            && !self.may_have_outsiders()
-            && !self.world.plans(FaultKind::OpsDataLost)
+        self.world.plan.configuration.cluster.ctrlers == 0 || self.world.is_sharded()
     }
 
     pub(super) async fn back_up(self: Arc<Self>, mut order: Order) -> bool {
@@ -116,18 +116,21 @@ impl Admin {
         let corrupted = latest.take_if(|_| draw.chance(CORRUPTED_FRACTION));
         if let Some(file) = &corrupted {
             corrupt(file, draw)?;
+            *lock(&self.backups.begun) = Duration::ZERO;
         }
+        let begun = self.world.time.elapsed();
+        options.new_cluster = self.world.had_other_history(*lock(&self.backups.begun));
         let saved = self.save_and_restore(&directory, &options, draw).await?;
         if let Some(file) = &corrupted {
             std::fs::remove_file(file).map_err(|error| format!("{}: {error}", file.display()))?;
         }
         let Ok(Saved { path, manifest, .. }) = &saved else { return Ok(saved) };
         let is_full = manifest.kind() == "full";
-        let must_be_full = options.full || corrupted.is_some();
+        let must_be_full = options.full || options.new_cluster || corrupted.is_some();
         ensure(is_full == must_be_full || (is_full && latest.is_none()), || {
             format!("{} has the wrong kind: {}", path.display(), manifest.kind())
         })?;
-        *latest = Some(path.clone());
+        (*latest, *lock(&self.backups.begun)) = (Some(path.clone()), begun);
         if draw.chance(PRUNED_FRACTION) {
             prune(&directory, path)?;
         }
@@ -140,7 +143,7 @@ impl Admin {
 
     async fn save_and_restore(&self, path: &Path, options: &SaveOptions, draw: &mut Draw) -> Attempt {
         let mut written = self.journal.write_count();
-        let mut saved = None;
+        let (begun, mut saved) = (self.world.time.elapsed(), None);
         if draw.chance(INTERRUPTED_FRACTION) {
             saved = self
                 .save_partly(path, options, draw.below(self.world.plan.configuration.workload.keys))
@@ -154,14 +157,20 @@ impl Admin {
             }
         };
         let saved = match saved {
+            _ if self.world.had_other_history(begun) => return Ok(saved),
             Ok(saved) => saved,
             Err(error) if self.is_excusable(&error) => return Ok(Err(error)),
             Err(error) => return Err(format!("a save failed with {:?}: {error}", error.kind)),
         };
         let expected = self.expected_contents(&saved, written)?;
+        // A restore does not pick the latest backup of a directory by itself if that one is much smaller and from another history.
+        let path = if self.world.had_other_history(Duration::ZERO) { &saved.path } else { path };
         let restored = self.restored(path, draw).await?;
         check_contents(&expected, &restored)?;
-        check_whole(&restored).map_err(|part| format!("the backup contains {part}"))?;
+        self.world
+            .watcher
+            .applied(|applied| check_whole_after_losses(&restored, applied))
+            .map_err(|part| format!("the backup contains {part}"))?;
         ensure(saved.manifest.keys() == expected.len() as u64, || {
             format!("the manifest counts {} keys instead of {}", saved.manifest.keys(), expected.len())
         })?;

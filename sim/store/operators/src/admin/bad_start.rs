@@ -60,7 +60,8 @@ const DEFECTS: [Defect; 13] = [
 impl Admin {
     pub(super) async fn start_on_bad_copy(self: Arc<Self>, mut order: Order) -> bool {
         let (id, place) = (order.node, Place::of(order.node));
-        if self.may_have_outsiders()
+        if self.is_outside(id)
+            || self.world.is_recovered(place)
             || self.world.nodes_of(place).len() < 2
             || lock(&self.world.rotten).contains(&id)
         {

@@ -49,7 +49,7 @@ impl Admin {
     /// Returns the latest complete checksum of a node, after checking it against the journal.
     async fn checked_checksum(self: &Arc<Self>, id: NodeId) -> Option<Compared> {
         let compared = self.world.status(id).await?.compared.filter(|compared| !compared.under_way)?;
-        if !self.may_have_outsiders() {
+        if !self.is_outside(id) {
             let expected = self.journal.applied(Place::of(id), compared.index);
             let may_be_corrupt = lock(&self.world.rotten).contains(&id);
             let result =

@@ -17,6 +17,7 @@ use super::Admin;
 use super::OPERATOR;
 use crate::invariants::shards::{Known, is_deleting};
 use crate::outcome::Violation;
+use crate::scenario::FaultKind::{ClientGateway, ClientTransactions, OpsBackup};
 use crate::scenario::oracles::ADMIN_DATA_LOST;
 use crate::scenario::places::{self, Place};
 use crate::world::{End, lock};
@@ -67,11 +68,19 @@ impl Admin {
         // The next owner keeps what it has copied, and a deletion cannot stand for the return of an old value.
         let known =
             self.world.watcher.shards().remove(&group).filter(|known| !known.has_changed_during_copy());
+        // Only kv.linearizable can follow a shard of which the next owner may have copied some keys.
+        let is_exact =
+            [ClientGateway, ClientTransactions, OpsBackup].into_iter().any(|kind| self.world.plans(kind));
+        let is_outgoing = |tenure: &Tenure| tenure.next.is_some() && !is_deleting(tenure);
+        let known = known.filter(|known| !is_exact || !known.tenures.values().flatten().any(is_outgoing));
         let lost = known.and_then(|known| lost_shards(&known.tenures));
         let is_possible = is_registered && config.groups.contains_key(&group) && !self.has_lost_a_group();
-        let Some(lost) = lost.filter(|_| is_possible && !self.may_have_outsiders()) else { return false };
-
+        // An empty group trusts the first controllers that answer.
         let nodes = self.world.nodes_of(Place::Group(group));
+        let has_outsider =
+            nodes.iter().chain(&self.world.nodes_of(Place::Ctrlers)).any(|id| self.is_outside(*id));
+        let Some(lost) = lost.filter(|_| is_possible && !has_outsider) else { return false };
+
         for id in &nodes {
             self.world.stop(*id, End::Power, None);
             self.world.disk.replace(*id);
@@ -79,8 +88,8 @@ impl Admin {
         }
         *lock(&self.loss) =
             Some(Loss { group, fault: fault.to_owned(), config: config.num.0, has_flag: false });
-        self.world.watcher.shards_are_lost(group, &lost);
-        self.journal.forget(Place::Group(group));
+        self.journal.rewind(&self.world.watcher.shards_are_lost(group, &lost));
+        self.world.note_other_history();
         let writes = self.journal.writes().into_iter().filter(|write| lost.contains(&ShardId(write.shard)));
         for key in writes.map(|write| write.key).collect::<BTreeSet<_>>() {
             let deletion = Operation::Delete { key };

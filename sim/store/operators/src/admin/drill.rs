@@ -60,15 +60,17 @@ impl Admin {
         for task in tasks {
             let _ = task.await;
         }
-        if self.may_have_outsiders() {
-            return;
-        }
         let (admin, healthy) = (self.clone(), healthy.to_vec());
         let _ = self.as_operator(Box::pin(async move { admin.drill_all(&healthy).await })).await;
     }
 
     async fn drill_all(self: &Arc<Self>, healthy: &[NodeId]) {
-        let is_intact = |id: &NodeId| healthy.contains(id) && !self.world.has_bad_log(*id);
+        let is_intact = |id: &NodeId| {
+            healthy.contains(id)
+                && !self.world.has_bad_log(*id)
+                && !self.is_outside(*id)
+                && !self.world.may_have_retired_disk(*id)
+        };
         let mut groups: Vec<Vec<NodeId>> = self.world.places().into_iter().map(|(_, nodes)| nodes).collect();
         groups.retain(|nodes| {
             self.world.plan.configuration.cluster.spares == 0

@@ -17,6 +17,7 @@ use madsim::time::TimeHandle;
 use prost::Message as _;
 
 use crate::invariants::shards::DataKey;
+use crate::observer::Loss;
 use crate::scenario::places::Place;
 use crate::world::lock;
 
@@ -150,9 +151,14 @@ impl Journal {
         lock(&self.state).writes.clone()
     }
 
-    /// Forgets the entries of a group that starts again with an empty log.
-    pub(super) fn forget(&self, place: Place) {
-        lock(&self.state).applied.retain(|(known, _), _| *known != place);
+    /// Forgets the lost entries. The restored values count as new writes.
+    pub(super) fn rewind(&self, loss: &Loss) {
+        let state = &mut *lock(&self.state);
+        state.applied.retain(|(place, index), _| *place != loss.place || *index <= loss.kept.0);
+        for (shard, key, value) in loss.under(USER_PREFIX) {
+            let is_leased = loss.record_of(shard, &key).lease != 0;
+            state.write(loss.place, Write { shard, key, value }, is_leased);
+        }
     }
 }
 
@@ -209,6 +215,15 @@ impl Observer for Journal {
 }
 
 impl State {
+    fn write(&mut self, place: Place, write: Write, is_leased: bool) {
+        if place == Place::Alone && write.value.is_some() {
+            self.keys.insert(write.key.clone());
+        } else {
+            self.keys.remove(&write.key);
+        }
+        self.writes.push(Write { value: write.value.filter(|_| !is_leased), ..write });
+    }
+
     fn apply(&mut self, place: Place, entry: &Entry, batch: &Batch, replica_hash: u64) {
         if self.applied.contains_key(&(place, entry.index.0)) {
             return;
@@ -219,13 +234,12 @@ impl State {
                 _ => (0, &key[..]),
             };
             let Some(key) = key.strip_prefix(USER_PREFIX).map(Bytes::copy_from_slice) else { continue };
-            if place == Place::Alone && value.is_some() {
-                self.keys.insert(key.clone());
-            } else {
-                self.keys.remove(&key);
-            }
-            let value = value.as_deref().filter(|_| !is_leased(batch, &key)).map(Bytes::copy_from_slice);
-            self.writes.push(Write { shard, key, value });
+            let is_leased = is_leased(batch, &key);
+            self.write(
+                place,
+                Write { shard, key, value: value.as_deref().map(Bytes::copy_from_slice) },
+                is_leased,
+            );
         }
         let applied = Applied { replica_hash, user_keys: self.keys.len() as u64, writes: self.writes.len() };
         self.applied.insert((place, entry.index.0), applied);

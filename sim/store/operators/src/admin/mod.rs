@@ -137,15 +137,13 @@ impl Admin {
         lock(&self.machine).get_or_insert_with(|| self.world.client_machine(OPERATOR)).spawn(task)
     }
 
-    /// Whether a node may run outside the cluster's history, where the journal does not see it.
-    fn may_have_outsiders(&self) -> bool {
-        use FaultKind::{OpsNoMount, OpsOtherCluster, OpsOtherGroup, OpsRecover};
-        let kinds = [OpsNoMount, OpsOtherCluster, OpsOtherGroup, OpsRecover];
-        match self.world.phases.now() {
-            // The fault may start in the middle of the operation.
-            Phase::Safety => kinds.into_iter().any(|kind| self.world.plans(kind)),
-            _ => self.world.has_hit(|kind| kinds.contains(&kind)),
-        }
+    /// Whether `id` runs outside the cluster's history, where the journal does not see it.
+    fn is_outside(&self, id: NodeId) -> bool {
+        self.world.is_astray(id) || self.world.outsider(id).is_some()
+    }
+
+    fn has_recovered_a_group(&self) -> bool {
+        self.world.places().into_iter().any(|(place, _)| self.world.is_recovered(place))
     }
 
     /// Returns a connection to the group at `place`.

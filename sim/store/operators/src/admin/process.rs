@@ -119,6 +119,10 @@ impl Supervisor for Admin {
         lock(&self.processes).remove(&id);
     }
 
+    fn entries_are_lost(&self, loss: &crate::observer::Loss) {
+        self.journal.rewind(loss);
+    }
+
     fn observer(&self) -> Arc<dyn Observer> {
         self.journal.clone()
     }

@@ -42,6 +42,7 @@ impl Admin {
             id: NodeId(1),
             nodes: Default::default(),
         };
+        let highest = self.world.watcher.applied(Applied::highest_version);
         let contents = Arc::new(Contents::default());
         let node = self.start_isolated(identity, || Arc::new(MemoryVolume::default()), contents.clone());
         let nodes =
@@ -49,15 +50,14 @@ impl Admin {
         let result = restore(path, &Connection::group(nodes, self.isolated_surroundings()), draw).await;
         let result = result.map(|()| lock(&contents.0).clone());
         if result.is_ok() && self.world.plans(FaultKind::ClientTransactions) {
-            self.check_restored_versions(node.address).await;
+            self.check_restored_versions(node.address, highest).await;
         }
         self.world.handle.kill(node.machine);
         result
     }
 
     /// version.rises: the restored cluster at `address` does not reuse versions, not even those of writes that its backup lacks.
-    async fn check_restored_versions(&self, address: SocketAddr) {
-        let highest = self.world.watcher.applied(Applied::highest_version);
+    async fn check_restored_versions(&self, address: SocketAddr, highest: u64) {
         sleep(Duration::from_millis(1)).await;
         let options = ClientOptions {
             cluster_id: CLUSTER.to_owned(),

@@ -16,14 +16,16 @@ use super::drill::Settled;
 use super::process::Process;
 use super::{CLUSTER_NAME, Order, ensure};
 use crate::scenario::oracles::ADMIN_SETTINGS;
-use crate::scenario::places;
-use crate::world::lock;
+use crate::scenario::places::{self, Place};
+use crate::world::{Phase, lock};
 
 const HEARTBEAT: &str = "heartbeat-ms";
 const ELECTION_TIMEOUT: &str = "election-timeout-ms";
 const APPLY_FLUSH: &str = "apply-flush-ms";
 const LOG_BYTES: &str = "log-bytes-max";
 
+/// The share of the changes that make a group full.
+const FULL_SHARE: f64 = 0.4;
 /// An election timeout that never fires during a drill.
 const LONG_ELECTION_TIMEOUT: &str = "60000-60000";
 const LONG_HEARTBEAT_MS: u64 = 30_000;
@@ -78,6 +80,10 @@ impl Admin {
     /// Changes one setting, and restores all settings after the order's duration.
     pub(super) async fn change_settings(self: Arc<Self>, mut order: Order) -> bool {
         let Some(process) = self.process(order.node) else { return false };
+        if self.world.plan.steps.is_empty() && order.draw.chance(FULL_SHARE) {
+            self.fill_group(order).await;
+            return true;
+        }
         let (Tuning { heartbeat_ms, election_timeout_ms: (low, high), .. }, draw) =
             (*lock(&process.tuning), &mut order.draw);
         let mut one_of = |values: &[u64]| draw.pick(values).copied().unwrap_or_default();
@@ -96,6 +102,18 @@ impl Admin {
         self.sleep_during_faults(order.duration).await;
         self.reset_settings(&process).await;
         is_answered
+    }
+
+    /// Raises the disk reserve of a whole group for the order's duration, so that it accepts only deletes, as at its quota.
+    async fn fill_group(&self, order: Order) {
+        let nodes = self.world.nodes_of(Place::of(order.node));
+        self.world.watcher.set_low_on_space(true);
+        nodes.iter().for_each(|id| _ = self.world.tell_of_room(*id, true));
+        self.sleep_during_faults(order.duration).await;
+        nodes.iter().for_each(|id| _ = self.world.tell_of_room(*id, false));
+        // A leader learns this from its followers, which faults can delay.
+        self.world.phases.reached(Phase::Final).await;
+        self.world.watcher.set_low_on_space(false);
     }
 
     /// Applies `change` to the settings of a process, and checks the replica's answer.

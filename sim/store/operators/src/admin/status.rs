@@ -24,7 +24,7 @@ use crate::scenario::oracles::ADMIN_STATUS;
 use crate::scenario::places::{self, Place};
 use crate::world::End;
 
-/// The checks that report diverged replicas and forced recoveries, which these runs do not have.
+/// The checks that report diverged replicas and forced recoveries.
 const IMPOSSIBLE_FINDINGS: [&str; 4] = ["diverged", "epochs", "fenced", "refused"];
 /// How long an inspection waits for transient problems to end, in milliseconds.
 const PATIENCE_MS: [u64; 3] = [0, 0, 1_200];
@@ -41,16 +41,21 @@ impl Admin {
     async fn checked_inspection(self: &Arc<Self>, patience: Duration) -> Inspection {
         let begun = self.world.time.elapsed();
         let inspection = inspect(&self.connect_to_cluster(), patience).await;
-        if self.may_have_outsiders() {
+        if self.world.had_other_history(begun) {
             return inspection;
         }
         for node in &inspection.status.nodes {
-            if let Some(status) = node.status().filter(|status| status.role != "waiting") {
+            if let Some(status) = node
+                .status()
+                .filter(|status| status.role != "waiting" && !self.is_outside(NodeId(status.node_id)))
+            {
                 self.world.check(ADMIN_STATUS, self.check_status(&node.address, status, begun).err());
             }
         }
         let findings = &inspection.verdict.findings;
         let impossible = findings.iter().find(|finding| IMPOSSIBLE_FINDINGS.contains(&finding.check));
+        let impossible =
+            impossible.filter(|finding| finding.check == "diverged" || !self.has_recovered_a_group());
         self.world.check(
             ADMIN_STATUS,
             impossible.map(|finding| format!("inspect reports falsely: {}", finding.what)),

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use eraft_base::types::Index;
 use eraft_machine::kv::{ETag, USER_PREFIX};
 use eraft_machine::view::Batch;
-use eraft_proto::{kv, shardkv};
-use eraft_raft::{Entry, Payload};
-use prost::Message as _;
+use eraft_proto::kv;
+use eraft_raft::Entry;
 
-use super::Watcher;
+use super::health::command_in;
+use super::{Loss, Watcher};
 use crate::invariants::shards::DataKey;
 use crate::outcome::Violation;
 use crate::scenario::oracles::GATEWAY_IDEMPOTENCY;
@@ -28,6 +28,8 @@ pub(super) struct Writes {
     versions: BTreeMap<Bytes, Vec<Option<ETag>>>,
     /// The index at which the write with each pair of key and idempotency key was executed.
     first: BTreeMap<(Bytes, Bytes), Index>,
+    /// The pair that each stored idempotency record belongs to.
+    records: BTreeMap<Bytes, (Bytes, Bytes)>,
     /// The values that the simulator has corrupted on a disk, beneath all checksums.
     corrupted: Vec<(Bytes, Option<ETag>)>,
     /// The number of later entries with such a pair.
@@ -42,23 +44,39 @@ impl Writes {
             return Ok(());
         }
         *seen = entry.index;
-        let Some(operation) = mutation_in(place, entry) else { return Ok(()) };
-        let stored = |prefix: &[u8]| {
-            batch.writes.iter().find_map(|(key, value)| {
-                let key = if place == Place::Alone { &key[..] } else { DataKey::of(key)?.key };
-                Some((Bytes::copy_from_slice(key.strip_prefix(prefix)?), value.as_deref().map(ETag::of)))
-            })
-        };
-        let written = stored(USER_PREFIX);
-        if let Some((key, state)) = &written {
-            self.versions.entry(key.clone()).or_insert_with(|| vec![None]).push(*state);
-        }
-        let kv::mutation::Operation::Write(write) = operation else { return Ok(()) };
-        let Some(idempotency) = &write.idempotency else { return Ok(()) };
+        let Some((_, command)) = command_in(place, entry) else { return Ok(()) };
         // An entry that was rejected, for example because its shard has moved, stores neither the key nor a result.
-        let is_executed =
-            written.is_some() || stored(RECORD_PREFIX).is_some_and(|(_, record)| record.is_some());
-        self.attempt(write.key.clone(), idempotency.key.clone(), entry.index, is_executed)
+        let (mut is_executed, mut record) = (false, None);
+        for (key, value) in &batch.writes {
+            let key = DataKey::of(key).filter(|_| place != Place::Alone).map_or(&key[..], |data| data.key);
+            if let Some(key) = key.strip_prefix(USER_PREFIX) {
+                self.write(Bytes::copy_from_slice(key), value.as_deref());
+                is_executed = true;
+            }
+            record = record.or(key.strip_prefix(RECORD_PREFIX).filter(|_| value.is_some()));
+        }
+        let Some(kv::command::Operation::Execute(execute)) = command.operation else { return Ok(()) };
+        let Some(kv::mutation::Operation::Write(write)) = execute.mutation.and_then(|it| it.operation) else {
+            return Ok(());
+        };
+        let Some(idempotency) = write.idempotency else { return Ok(()) };
+        self.records.extend(
+            record.map(|name| (Bytes::copy_from_slice(name), (write.key.clone(), idempotency.key.clone()))),
+        );
+        self.attempt(write.key, idempotency.key, entry.index, is_executed || record.is_some())
+    }
+
+    fn write(&mut self, key: Bytes, value: Option<&[u8]>) {
+        self.versions.entry(key).or_insert_with(|| vec![None]).push(value.map(ETag::of));
+    }
+
+    /// A restored value counts as a new version, and a write whose record is lost may be executed again.
+    pub(super) fn rewind(&mut self, loss: &Loss) {
+        self.seen.insert(loss.place, loss.kept);
+        loss.under(USER_PREFIX).for_each(|(_, key, value)| self.write(key, value.as_deref()));
+        for pair in loss.under(RECORD_PREFIX).filter_map(|(_, name, _)| self.records.remove(&name)) {
+            self.first.remove(&pair);
+        }
     }
 
     /// Records an entry with the idempotency key `id`. A write whose condition failed counts as executed, because the caller may
@@ -83,22 +101,6 @@ impl Writes {
     fn versions(&self, key: &[u8]) -> &[Option<ETag>] {
         self.versions.get(key).map_or(&[None], Vec::as_slice)
     }
-}
-
-fn mutation_in(place: Place, entry: &Entry) -> Option<kv::mutation::Operation> {
-    let Payload::Command(command) = &entry.payload else { return None };
-    let command = match place {
-        Place::Ctrlers => return None,
-        Place::Alone => command.clone(),
-        Place::Group(_) => match shardkv::Command::decode(command.clone()).ok()?.operation? {
-            shardkv::command::Operation::Client(client) => client.command,
-            _ => return None,
-        },
-    };
-    let kv::command::Operation::Execute(execute) = kv::Command::decode(command).ok()?.operation? else {
-        return None;
-    };
-    execute.mutation?.operation
 }
 
 /// gateway.watch_order: returns the first version from `oldest` on that has `state`, or describes what a watch has delivered instead.

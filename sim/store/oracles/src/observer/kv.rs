@@ -24,6 +24,10 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
+    pub(super) fn rewind(&mut self, kept: Index) {
+        self.hashes.split_off(&kept.next());
+    }
+
     /// Compares the hash of `node`, which has applied up to `at`, with that of the first replica there.
     pub(super) fn compare(&mut self, node: NodeId, at: Position, hash: u64) -> Result<(), Violation> {
         if at.index == Index(0) {
@@ -69,6 +73,12 @@ pub(super) struct ExactlyOnce {
 }
 
 impl ExactlyOnce {
+    pub(super) fn rewind(&mut self, kept: Index) {
+        self.seen = kept;
+        self.executed.retain(|_, index| *index <= kept);
+        self.effects.retain(|(index, _)| *index <= kept);
+    }
+
     /// Checks an entry that was applied and wrote `batch`.
     pub(super) fn applied(&mut self, entry: &Entry, batch: &Batch) -> Result<(), Violation> {
         if entry.index <= self.seen {

@@ -1,35 +1,188 @@
-//! Adapts the invariants to a shard group that has lost all of its disks.
+//! Adapts the oracles to a group that has lost the end of its log in a forced recovery, or all of it with its disks.
+//!
+//! No oracle stops. Each one learns which keys went back to which state, and continues from there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use eraft_base::types::{GroupId, ShardId};
+use bytes::Bytes;
+use eraft_base::types::{ConfigNum, GroupId, Index, Position, ShardId, Term};
+use eraft_machine::kv::USER_PREFIX;
+use eraft_machine::view::Batch;
+use eraft_proto::shardkv::{Command, command::Operation};
+use eraft_raft::{Entry, Payload};
+use prost::Message as _;
 
-use super::Watcher;
 use super::group::Group;
-use crate::scenario::oracles::{GATEWAY_ERROR_CODE, TXN_SERIALIZABLE, WATCH_EVENTS};
+use super::{State, Watcher};
+use crate::invariants::shards::DataKey;
 use crate::scenario::places::Place;
 
+/// The effects of lost log entries.
+#[derive(Clone)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Loss {
+    pub place: Place,
+    /// The last entry that is left; 0 if the group has lost its disks.
+    pub kept: Index,
+    /// The start of the interval in which calls may have got results that no longer hold.
+    pub since: Duration,
+    pub at: Duration,
+    /// The value that each key of the lost entries has again, by its shard and its name in the state store.
+    pub restored: BTreeMap<(u64, Bytes), Option<Bytes>>,
+    /// The users' keys that the lost entries have written, and those of the transactions that the loss may have split.
+    pub keys: BTreeSet<Bytes>,
+}
+
+impl Loss {
+    /// Returns the shard, the rest of the name and the restored value of each key under `prefix`.
+    pub fn under(&self, prefix: &[u8]) -> impl Iterator<Item = (u64, Bytes, Option<Bytes>)> {
+        let found = self.restored.iter().filter(move |((_, key), _)| key.starts_with(prefix));
+        found.map(move |((shard, key), value)| (*shard, key.slice(prefix.len()..), value.clone()))
+    }
+
+    /// Returns the restored record of a user's `key`.
+    pub fn record_of(&self, shard: u64, key: &[u8]) -> eraft_proto::txn::KeyRecord {
+        let record = self.restored.get(&(shard, [crate::reference::KEY_RECORDS, key].concat().into()));
+        prost::Message::decode(record.cloned().flatten().unwrap_or_default()).unwrap_or_default()
+    }
+
+    pub fn has_shard(&self, shard: u64) -> bool {
+        self.restored.keys().any(|(lost, _)| *lost == shard)
+    }
+
+    pub fn overlaps(&self, begun: Duration, ended: Duration) -> bool {
+        begun <= self.at && self.since <= ended
+    }
+}
+
+/// The first application of an entry.
+struct Applied {
+    term: Term,
+    at: Duration,
+    batch: Batch,
+    replica_hash: u64,
+    is_migration: bool,
+}
+
+/// The applied entries of each group.
+#[derive(Default)]
+pub(super) struct Logs(BTreeMap<Place, BTreeMap<Index, Applied>>);
+
+impl Logs {
+    pub(super) fn record(
+        &mut self,
+        at: Duration,
+        place: Place,
+        entry: &Entry,
+        batch: &Batch,
+        replica_hash: u64,
+    ) {
+        self.0.entry(place).or_default().entry(entry.index).or_insert_with(|| {
+            let operation = match (place, &entry.payload) {
+                (Place::Group(_), Payload::Command(bytes)) => {
+                    Command::decode(bytes.clone()).ok().and_then(|it| it.operation)
+                }
+                _ => None,
+            };
+            let is_migration = !matches!(operation, None | Some(Operation::Client(_) | Operation::Adopt(_)));
+            Applied { term: entry.term, at, batch: batch.clone(), replica_hash, is_migration }
+        });
+    }
+
+    /// Removes the entries after `kept`. Returns the writes that undo them, and the hash of the resulting state.
+    fn truncate(&mut self, place: Place, kept: Index) -> (Batch, u64) {
+        let log = self.0.entry(place).or_default();
+        let lost = log.split_off(&kept.next()).into_values().flat_map(|entry| entry.batch.writes);
+        let mut undone: BTreeMap<_, _> = lost.map(|(key, _)| (key, None)).collect();
+        for (key, value) in log.values().flat_map(|entry| &entry.batch.writes) {
+            if let Some(restored) = undone.get_mut(key) {
+                restored.clone_from(value);
+            }
+        }
+        let mut undo = Batch::new();
+        undo.writes.extend(undone);
+        (undo, log.get(&kept).map_or(0, |entry| entry.replica_hash))
+    }
+}
+
+impl State {
+    /// Takes the group at `place` back to the entry `kept`. The shards that are not lost have their data in another group.
+    fn rewind(
+        &mut self,
+        place: Place,
+        kept: Index,
+        (since, at): (Duration, Duration),
+        is_lost: impl Fn(ShardId) -> bool,
+    ) -> Loss {
+        let (undo, replica_hash) = self.logs.get_or_insert_default().truncate(place, kept);
+        let restored = undo.writes.iter().filter_map(|(key, value)| {
+            let (shard, key) = match place {
+                Place::Group(_) => {
+                    DataKey::of(key).filter(|it| is_lost(it.shard)).map(|it| (it.shard.0, it.key))?
+                }
+                _ => (0, &key[..]),
+            };
+            Some(((shard, Bytes::copy_from_slice(key)), value.clone().map(Bytes::from)))
+        });
+        let mut loss = Loss { place, kept, since, at, restored: restored.collect(), keys: BTreeSet::new() };
+        loss.keys = loss.under(USER_PREFIX).map(|(_, key, _)| key).collect();
+        if let Some(group) = self.groups.get_mut(&place) {
+            group.replicas.rewind(kept);
+            group.exactly_once.rewind(kept);
+        }
+        if let Place::Group(group) = place {
+            self.shards.rewind(group, kept, &undo);
+        }
+        self.reference.iter_mut().for_each(|reference| reference.rewind(&loss, &undo, replica_hash));
+        self.transactions.iter_mut().for_each(|applied| applied.rewind(&mut loss));
+        self.writes.iter_mut().for_each(|writes| writes.rewind(&loss));
+        self.health.iter_mut().for_each(|health| health.rewind(&loss));
+        self.losses.push(loss.clone());
+        loss
+    }
+}
+
 impl Watcher {
+    /// Starts to keep the applied entries, so that they can be lost. Call this before the nodes start.
+    #[doc(hidden)]
+    pub fn track_logs(&self) {
+        self.lock().logs = Some(Logs::default());
+    }
+
+    /// Notes that the group at `place` has lost its entries after `kept`. Returns `None`, and changes nothing, if `kept` is
+    /// not an applied entry, none follows it, or one that follows is a step of a migration.
+    #[doc(hidden)]
+    pub fn entries_are_lost(&self, place: Place, kept: Position) -> Option<Loss> {
+        let state = &mut *self.lock();
+        let log = state.logs.as_ref()?.0.get(&place)?;
+        let since = log.get(&kept.index.next())?.at;
+        let is_possible = log.get(&kept.index)?.term == kept.term
+            && log.range(kept.index.next()..).all(|(_, entry)| !entry.is_migration);
+        is_possible.then(|| state.rewind(place, kept.index, (since, self.time.elapsed()), |_| true))
+    }
+
     /// Like [`Self::shards_are_lost`], for a group without shards.
     #[doc(hidden)]
     pub fn group_is_lost(&self, group: GroupId) {
         self.shards_are_lost(group, &BTreeSet::new());
     }
 
-    /// Notes that `group` starts again without its `shards`. The Raft invariants check it as a new group. The invariants of
-    /// migration, gateways, serializability and events assume that no shard is lost, so they end here.
+    /// Notes that `group` starts again without its `shards`. The Raft invariants check it as a new group.
     #[doc(hidden)]
-    pub fn shards_are_lost(&self, group: GroupId, shards: &BTreeSet<ShardId>) {
-        let state = &mut *self.lock();
-        state.checks.retain(|oracle| {
-            !oracle.starts_with("shard.") && oracle != TXN_SERIALIZABLE && oracle != WATCH_EVENTS
-        });
-        state.checks.retain(|oracle| !oracle.starts_with("gateway.") || oracle == GATEWAY_ERROR_CODE);
+    pub fn shards_are_lost(&self, group: GroupId, shards: &BTreeSet<ShardId>) -> Loss {
+        let (state, now) = (&mut *self.lock(), self.time.elapsed());
+        let loss = state.rewind(Place::Group(group), Index(0), (now, now), |shard| shards.contains(&shard));
         let checks: Vec<&str> = state.checks.iter().map(String::as_str).collect();
         state.groups.insert(Place::Group(group), Group::new(&checks));
-        state.shards.forget(group);
-        if let Some(applied) = &mut state.transactions {
-            applied.forget(Place::Group(group), |shard| shards.contains(&ShardId(shard)));
-        }
+        state.shards.lose(group, state.configs.latest().map_or(ConfigNum(0), |config| config.num));
+        loss
+    }
+
+    /// Returns the losses so far.
+    #[doc(hidden)]
+    pub fn losses(&self) -> Vec<Loss> {
+        self.lock().losses.clone()
     }
 }

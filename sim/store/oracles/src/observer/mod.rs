@@ -47,6 +47,8 @@ use health::Health;
 pub use health::applies_to;
 pub use ledger::Fate;
 use ledger::Ledger;
+#[doc(hidden)]
+pub use lost::Loss;
 pub use seen::Seen;
 pub use view::NodeView;
 #[doc(hidden)]
@@ -92,6 +94,9 @@ struct State {
     calls: Option<calls::Calls>,
     /// The record for `client.transactions`; only in a run that has it.
     transactions: Option<transactions::Applied>,
+    /// The applied entries; only in a run that may lose some.
+    logs: Option<lost::Logs>,
+    losses: Vec<Loss>,
     /// In a run that changes members: those of each group, according to the leader of its latest term.
     members: Option<BTreeMap<Place, (Term, Membership)>>,
     /// The members for which a leader has proposed a new data directory.
@@ -135,6 +140,8 @@ impl Watcher {
             reference: ids.contains(&crate::scenario::oracles::KV_MODEL).then(Default::default),
             calls: None,
             transactions: None,
+            logs: None,
+            losses: Vec::new(),
             members: (cluster.spares > 0).then(Default::default),
             replaced: BTreeSet::new(),
             is_closed: false,
@@ -501,6 +508,9 @@ impl State {
         }
         if let (Event::Applied { entry, batch, .. }, Some(applied)) = (event, &mut self.transactions) {
             applied.record(Duration::from_nanos(at_ns), Place::of(node), entry, batch);
+        }
+        if let (Event::Applied { entry, batch, replica_hash }, Some(logs)) = (event, &mut self.logs) {
+            logs.record(Duration::from_nanos(at_ns), Place::of(node), entry, batch, *replica_hash);
         }
         self.check_reference(node, event)?;
         match &mut self.health {

@@ -43,6 +43,8 @@ pub(super) struct Applied {
     pub sizes: Sizes,
     /// The client command in the entry, if the group has served one.
     pub served: Option<Served>,
+    /// The shard, the position and the client keys of a command that the model lacks, such as a step of a transaction.
+    pub other: Option<(ShardId, u64, Changes)>,
 }
 
 /// A client command, with its outcome according to the model.
@@ -73,11 +75,17 @@ struct GroupState {
     sizes: Sizes,
     applied: Index,
     hash: u64,
-    /// Set once the group has continued from another state, as it does after losing data. It is not checked from then on.
+    /// Set once the group has continued from a state that the simulator has corrupted. It is not checked from then on.
     is_detached: bool,
 }
 
 impl Reference {
+    pub(super) fn rewind(&mut self, loss: &super::Loss, undo: &Batch, hash: u64) {
+        let copy = self.groups.entry(loss.place).or_default();
+        (copy.applied, copy.hash) = (loss.kept, hash);
+        copy.write(loss.place, undo);
+    }
+
     /// Checks `event` if it is the first application of an entry, and returns what the entry did.
     pub(super) fn observe(&mut self, node: NodeId, event: &Event<'_>) -> Result<Option<Applied>, Violation> {
         let (Event::Opened { replica_hash, .. }
@@ -102,9 +110,16 @@ impl Reference {
             violation(KV_MODEL, format!("{name} applied index {index} ({command}) and {difference}"))
         })?;
         self.judged += u64::from(served.is_some());
+        let other = served.is_none().then(|| copy.client_command(place, entry)).flatten();
+        let other = other.map(|(shard, prefix, position, _)| {
+            let written = batch.writes.iter().filter_map(|(key, value)| {
+                Some((client_key(key.strip_prefix(&prefix[..])?)?.to_vec(), value.clone()))
+            });
+            (shard, position, written.collect())
+        });
         (copy.applied, copy.hash) = (entry.index, *replica_hash);
         copy.write(place, batch);
-        Ok(Some(Applied { sizes: copy.sizes, served }))
+        Ok(Some(Applied { sizes: copy.sizes, served, other }))
     }
 }
 
@@ -156,8 +171,8 @@ impl GroupState {
             serving(&tenures.tenures).filter(|it| is_leaving(it) || (is_here(it) && it.next.is_none()))?;
         if let Some(command::Operation::Execute(execute)) = &command.operation {
             let shards = shardkv::Adopted::decode(&self.pairs.get(&b"n"[..])?[..]).ok()?.shards;
-            let key = key_of(execute.mutation.as_ref()?.operation.as_ref()?)?;
-            if shard_of(key, usize::try_from(shards).ok()?) != shard {
+            let key = key_of(execute.mutation.as_ref()?.operation.as_ref()?);
+            if key.is_some_and(|key| shard_of(key, shards as usize) != shard) {
                 return None;
             }
         }

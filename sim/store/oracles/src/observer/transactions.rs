@@ -2,21 +2,22 @@
 //!
 //! This module only records what the first application of each entry has stored. The workload checks its calls against the record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_base::types::Index;
 use eraft_machine::kv::USER_PREFIX;
-use eraft_machine::txn::Recovery;
+use eraft_machine::session::RECORD_PREFIX;
+use eraft_machine::txn::{Recovery, is_read_only};
 use eraft_machine::view::Batch;
 use eraft_proto::kv::{self, command, mutation};
 use eraft_proto::txn::{self as pb, Decision, step::Kind};
 use eraft_raft::{Entry, Payload};
 use prost::Message;
 
-use super::Watcher;
 use super::health::command_in;
+use super::{Loss, Watcher};
 use crate::invariants::shards::DataKey;
 use crate::reference::transaction::KeyState;
 use crate::reference::{KEY_RECORDS, LEASES, PENDING, STATE};
@@ -26,6 +27,8 @@ use crate::scenario::places::Place;
 pub const PREFIX: &str = "t/";
 /// The prefix of the keys that are only appended to. One digit follows.
 pub const LISTS: &str = "t/l";
+/// The prefix of the keys of all other clients' operations. A number follows.
+pub const SHARED: &str = "k";
 
 /// The most by which one step advances a lease clock.
 pub const CLOCK_STEP_MS_MAX: u64 = 2_000;
@@ -113,13 +116,21 @@ pub struct Applied {
     pub leases: BTreeMap<u64, LeaseLife>,
     /// The time at which a group with keys applied its forced recovery.
     pub recovered: Option<Duration>,
-    /// The number of the state that each key had when its shard lost its data.
-    lost_keys: BTreeMap<Bytes, usize>,
+    /// The states that a loss has restored, as their keys and numbers.
+    restored: BTreeSet<(Bytes, usize)>,
+    /// The losses of entries so far.
+    pub losses: Vec<Loss>,
+    /// The first entry that has stored an idempotency record for a transaction without writes.
+    pub recorded_read: Option<Index>,
     lost_leases: Vec<u64>,
     shards: BTreeMap<u64, Shard>,
     commits: BTreeMap<u64, Commit>,
     /// The keys that each attempt has named at each shard. They come from the requests, and not from the stored locks.
     prepared: BTreeMap<(u64, u64), Vec<Bytes>>,
+    /// The time of each attempt's first prepare, and whether any of its parts writes.
+    begun: BTreeMap<u64, (Duration, bool)>,
+    /// The last time at which each attempt has held a claim in each shard.
+    released: BTreeMap<(u64, u64), Duration>,
     /// The key in `commits` of each call.
     attempts: BTreeMap<usize, u64>,
 }
@@ -149,6 +160,17 @@ impl Applied {
             let operations = part.then.iter().chain(&part.otherwise).map(|it| it.key.clone());
             let keys = part.compares.iter().map(|it| it.key.clone()).chain(operations);
             self.prepared.insert((id.low, number), keys.collect());
+            self.begun.entry(id.low).or_insert((now, false)).1 |= !is_read_only(part);
+        }
+        let only_reads = match &step.kind {
+            Some(Kind::Execute(whole)) => is_read_only(whole),
+            Some(Kind::Decide(pb::Decide { id: Some(id), .. })) => {
+                self.begun.get(&id.low).is_some_and(|(_, writes)| !writes)
+            }
+            _ => false,
+        };
+        if only_reads && stored.iter().any(|(key, value)| key.starts_with(RECORD_PREFIX) && value.is_some()) {
+            self.recorded_read.get_or_insert(entry.index);
         }
         let shard = self.shards.entry(number).or_default();
         if let Some(state) = stored.get(STATE) {
@@ -165,7 +187,11 @@ impl Applied {
             }
         }
         if let Some(pending) = stored.get(PENDING) {
-            shard.claims = decoded::<pb::Pending>(*pending).claims;
+            let before = std::mem::replace(&mut shard.claims, decoded::<pb::Pending>(*pending).claims);
+            for (claims, until) in [(&before, now), (&shard.claims, Duration::MAX)] {
+                self.released
+                    .extend(claims.iter().filter_map(|claim| Some(((claim.id?.low, number), until))));
+            }
         }
         for (key, value) in &stored {
             if let Some(id) = key.strip_prefix(LEASES).and_then(|id| id.try_into().ok()) {
@@ -177,7 +203,9 @@ impl Applied {
                 life.ended = life.ended.or((lease.has_ended || value.is_none()).then_some(now));
                 life.removed = value.is_none().then_some(now);
             }
-            let Some(key) = key.strip_prefix(USER_PREFIX).filter(|key| key.starts_with(PREFIX.as_bytes()))
+            let Some(key) = key
+                .strip_prefix(USER_PREFIX)
+                .filter(|key| [PREFIX, SHARED].iter().any(|it| key.starts_with(it.as_bytes())))
             else {
                 continue;
             };
@@ -198,21 +226,60 @@ impl Applied {
         }
     }
 
-    /// Notes that the group at `place` has lost its log, and the keys, leases and locks of its shards.
-    pub(super) fn forget(&mut self, place: Place, is_lost: impl Fn(u64) -> bool) {
-        self.seen.remove(&place);
-        let keys = self.keys.iter().filter(|(_, changes)| changes.last().is_some_and(|it| is_lost(it.shard)));
-        self.lost_keys = keys.map(|(key, changes)| (key.clone(), changes.len() - 1)).collect();
-        let leases = self.leases.iter().filter(|(_, it)| is_lost(it.shard) && it.removed.is_none());
-        self.lost_leases = leases.map(|(id, _)| *id).collect();
-        // A transaction whose decision is lost may have written a key, and then not attach it to its lease.
+    /// Restores the keys, leases and locks of `loss`, and adds the transactions that it may have split.
+    pub(super) fn rewind(&mut self, loss: &mut Loss) {
+        self.seen.insert(loss.place, loss.kept);
+        let split = self
+            .released
+            .iter()
+            .filter(|((_, shard), until)| **until >= loss.since && loss.has_shard(*shard));
+        let split: BTreeSet<u64> = split.map(|((attempt, _), _)| *attempt).collect();
+        // Such a transaction may write a key, and then not attach it to its lease.
         let claims = self.shards.values().flat_map(|shard| &shard.claims);
-        self.lost_leases
-            .extend(claims.filter(|claim| is_lost(claim.primary)).flat_map(|claim| &claim.leases));
-        self.shards
-            .iter_mut()
-            .filter(|(number, _)| is_lost(**number))
-            .for_each(|(_, shard)| shard.claims.clear());
+        self.lost_leases.extend(
+            claims.filter(|it| it.id.is_some_and(|id| split.contains(&id.low))).flat_map(|it| &it.leases),
+        );
+        for (number, _, state) in loss.under(STATE) {
+            let shard = self.shards.entry(number).or_default();
+            shard.is_versioned = decoded::<pb::State>(state.as_deref()).first_version != 0;
+            shard.ticks.retain(|tick| tick.at < loss.since);
+            shard.anchor = None;
+        }
+        for (number, _, pending) in loss.under(PENDING) {
+            self.shards.entry(number).or_default().claims = decoded::<pb::Pending>(pending.as_deref()).claims;
+        }
+        for (_, id, record) in loss.under(LEASES) {
+            let Ok(id) = id[..].try_into().map(u64::from_be_bytes) else { continue };
+            let life = self.leases.entry(id).or_default();
+            if life.removed.is_none_or(|removed| removed >= loss.since) {
+                life.removed = record.is_none().then_some(loss.at);
+                self.lost_leases.push(id);
+            }
+        }
+        // A key that was deleted before its shard reached the group is in none of the lost entries, but its versions are lost too.
+        for (key, last) in self.keys.iter().filter_map(|(key, changes)| Some((key, changes.last()?))) {
+            if loss.kept == Index(0) && loss.has_shard(last.shard) {
+                loss.restored.insert((last.shard, [USER_PREFIX, key].concat().into()), None);
+                loss.keys.insert(key.clone());
+            }
+        }
+        for (shard, key, value) in loss.under(USER_PREFIX) {
+            let Some(changes) = self.keys.get_mut(&key) else { continue };
+            let pb::KeyRecord { version, created, lease, deadline_ms, .. } = loss.record_of(shard, &key);
+            let written = KeyState { value, version, created, lease, has_ttl: deadline_ms != 0 };
+            let inherited = changes.iter().rfind(|it| it.written == written).and_then(|it| it.inherited);
+            let inherited = inherited.filter(|_| self.shards[&shard].is_versioned);
+            let last = changes.partition_point(|change| change.at < loss.since).saturating_sub(1);
+            self.lost_leases
+                .extend(changes[last..].iter().map(|it| it.written.lease).filter(|lease| *lease != 0));
+            self.restored.insert((key, changes.len()));
+            changes.push(Change { written, inherited, shard, at: loss.at, ..Change::default() });
+        }
+        for ((attempt, _), keys) in self.prepared.iter().filter(|((attempt, _), _)| split.contains(attempt)) {
+            loss.since = loss.since.min(self.begun[attempt].0);
+            loss.keys.extend(keys.iter().cloned());
+        }
+        self.losses.push(loss.clone());
     }
 
     fn follow_commit(&mut self, step: &pb::Step) {
@@ -237,9 +304,20 @@ impl Applied {
         self.lost_leases.contains(&id)
     }
 
-    /// Returns the number of the state in which `key` was lost with its shard.
-    pub fn lost_state(&self, key: &[u8]) -> Option<usize> {
-        self.lost_keys.get(key).copied()
+    /// Returns the loss that has put `key` into the state with this `number`, if no write has.
+    pub fn restored_by(&self, key: &Bytes, number: usize) -> Option<&Loss> {
+        let at = self.changes(key).get(number)?.at;
+        self.losses.iter().find(|loss| loss.at == at && self.restored.contains(&(key.clone(), number)))
+    }
+
+    /// Whether a loss has removed the append of `call` to `list`, or may have prevented it.
+    pub fn has_lost_append(&self, list: &[u8], call: usize) -> bool {
+        let latest = self.changes(list).last().and_then(|change| change.written.value.as_deref());
+        self.losses.iter().any(|loss| loss.keys.contains(list))
+            && elements(latest.unwrap_or_default())
+                .into_iter()
+                .filter_map(writer_of)
+                .all(|(writer, _)| writer != call)
     }
 
     pub fn commit_of(&self, call: usize) -> Commit {
@@ -323,6 +401,11 @@ pub fn writer_of(element: &str) -> Option<(usize, usize)> {
 
 /// Checks that `pairs` have either all or none of each transaction's appends to lists.
 pub fn check_whole(pairs: &BTreeMap<Bytes, Bytes>) -> Result<(), String> {
+    check_whole_after_losses(pairs, &Applied::default())
+}
+
+/// Like [`check_whole`], except for the appends that the cluster itself has lost.
+pub fn check_whole_after_losses(pairs: &BTreeMap<Bytes, Bytes>, applied: &Applied) -> Result<(), String> {
     let writers = |value| elements(value).into_iter().filter_map(writer_of).map(|(call, _)| call).collect();
     let lists = pairs.iter().filter(|(key, _)| key.starts_with(LISTS.as_bytes()));
     let calls: BTreeMap<&[u8], Vec<usize>> =
@@ -331,7 +414,10 @@ pub fn check_whole(pairs: &BTreeMap<Bytes, Bytes>) -> Result<(), String> {
         let (Some((call, _)), Some((_, lists))) = (writer_of(element), element.split_once(':')) else {
             continue;
         };
-        let has_call = |list: &String| calls.get(list.as_bytes()).is_some_and(|calls| calls.contains(&call));
+        let has_call = |list: &String| {
+            calls.get(list.as_bytes()).is_some_and(|calls| calls.contains(&call))
+                || applied.has_lost_append(list.as_bytes(), call)
+        };
         if let Some(list) = lists.chars().map(|digit| format!("{LISTS}{digit}")).find(|list| !has_call(list))
         {
             return Err(format!(
@@ -352,7 +438,7 @@ impl Watcher {
     /// Runs `access` on the record for `client.transactions`.
     #[doc(hidden)]
     pub fn applied<T>(&self, access: impl FnOnce(&Applied) -> T) -> T {
-        access(self.lock().transactions.get_or_insert_default())
+        access(self.lock().transactions.as_ref().unwrap_or(&Applied::default()))
     }
 }
 

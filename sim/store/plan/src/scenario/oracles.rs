@@ -470,7 +470,7 @@ pub const ORACLES: &[Oracle] = &[
     },
     Oracle {
         id: RESOURCE_SESSIONS,
-        about: "only idle sessions are evicted, and sessions and their stored replies stay within their limits",
+        about: "only idle sessions are evicted, sessions and their stored replies stay within their limits, and reads store nothing",
         source: "Raft dissertation, 6.3",
     },
     Oracle {

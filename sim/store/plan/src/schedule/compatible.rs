@@ -15,28 +15,32 @@ fn excludes(kind: FaultKind, other: FaultKind) -> bool {
         ClientApplication => {
             matches!(other, ClientApi | ClientGateway | ClientTransactions) || other.id().starts_with("ops.")
         }
-        // The limits for API clients would reject the values of other clients, and their oracles allow no loss of keys.
-        ClientApi => matches!(other, ClientGateway | ClientTransactions | FaultKind::OpsDataLost),
+        // API clients call the gateways themselves, and their oracles allow no loss of keys.
+        ClientApi => matches!(other, ClientGateway | FaultKind::OpsDataLost),
         _ => false,
     }
 }
 
-fn is_random(fault: &FaultEvent) -> bool {
-    !fault.id.starts_with(SCRIPTED)
+impl FaultEvent {
+    /// Whether the seed has chosen this fault, and not the scenario's author.
+    #[doc(hidden)]
+    pub fn is_random(&self) -> bool {
+        !self.id.starts_with(SCRIPTED)
+    }
 }
 
 impl Plan {
     /// `heals_all` is a random choice for a plan with administrative operations.
     pub(super) fn make_compatible(&mut self, heals_all: bool) {
         for kind in [ClientApplication, ClientApi, ClientTransactions] {
-            let Some(first) = self.faults.iter().find(|fault| fault.kind() == kind && is_random(fault))
+            let Some(first) = self.faults.iter().find(|fault| fault.kind() == kind && fault.is_random())
             else {
                 continue;
             };
             // The nodes are configured for these clients from the start, so all clients switch then.
             let target = Target::Clients((1..=self.configuration.workload.clients).collect());
             let first = FaultEvent { at_ms: 0, after: None, delay_after_ms: 0, target, ..first.clone() };
-            self.faults.retain(|fault| fault.kind() != kind || !is_random(fault));
+            self.faults.retain(|fault| fault.kind() != kind || !fault.is_random());
             self.remove_random(|other| excludes(kind, other));
             self.faults.insert(0, first);
             // API clients record no history. The oracles api.* check their calls.
@@ -45,24 +49,44 @@ impl Plan {
                 .checks
                 .retain(|id| has_history || !matches!(&id[..], "kv.linearizable" | "kv.durability"));
         }
+        self.make_room_for_transactions();
         // A damaged log retires its node, and a group of an earlier release needs every member to finish its upgrade.
         if self.configuration.buggify.contains_key(Point::BootstrapWithoutId.id())
             && self.faults.iter().any(|fault| fault.kind() == ClientTransactions)
         {
             self.faults.retain(|fault| {
-                !is_random(fault) || fault.action != Action::DiskBitrot { store: RotStore::Log }
+                !fault.is_random() || fault.action != Action::DiskBitrot { store: RotStore::Log }
             });
         }
         let cluster = self.configuration.cluster.clone();
         self.remove_random(|kind| kind.check_cluster(&cluster).is_err());
         // Administrative operations are repeated after the faults, but only on groups whose members are all healthy.
-        if heals_all && self.faults.iter().any(|fault| is_random(fault) && fault.kind().is_administrative()) {
+        if heals_all && self.faults.iter().any(|fault| fault.is_random() && fault.kind().is_administrative())
+        {
             self.configuration.heal = Heal::All;
         }
     }
 
+    /// The small limits that API clients set for all nodes would reject the lists and the concurrent steps of transactions.
+    fn make_room_for_transactions(&mut self) {
+        let has_transactions = self.faults.iter().any(|fault| fault.kind() == ClientTransactions);
+        for fault in self
+            .faults
+            .iter_mut()
+            .filter(|fault| has_transactions && fault.kind() == ClientApi && fault.is_random())
+        {
+            fault.action = Action::ClientApi {
+                key_bytes_max: 16,
+                value_bytes_max: 4_096,
+                session_window: 64,
+                requests_per_second: 0,
+            };
+            self.configuration.cluster.quota_bytes = 0;
+        }
+    }
+
     fn remove_random(&mut self, is_removed: impl Fn(FaultKind) -> bool) {
-        self.faults.retain(|fault| !is_random(fault) || !is_removed(fault.kind()));
+        self.faults.retain(|fault| !fault.is_random() || !is_removed(fault.kind()));
         for kind in FaultKind::ALL.into_iter().filter(|kind| is_removed(*kind)) {
             if self.faults.iter().all(|fault| fault.kind() != kind) {
                 self.kinds.retain(|id| id != kind.id());

@@ -10,7 +10,7 @@ use eraft_machine::ctrler::Source;
 use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command::Operation;
 
-use super::shards::{DataKey, Step, is_deleting, is_here, is_leaving};
+use super::shards::{DataKey, LostEpochs, Step, is_deleting, is_here, is_leaving};
 
 /// A shard's content in words.
 fn words(content: Option<pb::Content>) -> String {
@@ -26,6 +26,7 @@ fn origin(source: Option<Source>) -> String {
 /// The invariant.
 #[derive(Default)]
 pub struct NoLoss {
+    pub(super) lost: LostEpochs,
     pub(super) judged: u64,
 }
 
@@ -73,7 +74,8 @@ impl NoLoss {
 
     /// Checks an arrival: the data must be the same as at the source, and the source must still have it.
     fn arrives(&mut self, step: &Step<'_>, shard: ShardId, now: &pb::Tenure) -> Result<(), String> {
-        let Some(source) = &now.source else { return Ok(()) };
+        let is_intact = |source: &&pb::TenureId| !self.lost.contains(&[step.group.0, source.group], now.born);
+        let Some(source) = now.source.as_ref().filter(is_intact) else { return Ok(()) };
         self.judged += 1;
         let what = format!("shard {shard} arrives at g{} in epoch {}", step.group, now.epoch);
         let Some(old) = step.tenure(shard, source) else {
@@ -107,6 +109,7 @@ impl NoLoss {
             return Err(format!("{what}, which no group has taken over"));
         };
         match step.tenure(shard, next) {
+            _ if self.lost.contains(&[step.group.0, next.group], next.epoch) => Ok(()),
             Some(taken) if is_here(taken) || is_deleting(taken) => Ok(()),
             _ => Err(format!("{what}, which g{} does not have yet", next.group)),
         }
@@ -122,7 +125,9 @@ impl NoLoss {
             let tenure = step.before.of(key.shard).iter().find(|tenure| tenure.born == key.born);
             let is_spare = |tenure: &pb::Tenure| {
                 let source = tenure.source.and_then(|source| step.tenure(shard, &source));
-                is_deleting(tenure) || (!is_here(tenure) && source.is_some_and(is_here))
+                let is_lost =
+                    tenure.source.is_some_and(|source| self.lost.contains(&[source.group], tenure.born));
+                is_deleting(tenure) || (!is_here(tenure) && (is_lost || source.is_some_and(is_here)))
             };
             if key.shard != shard || key.born != delete.born || !tenure.is_some_and(is_spare) {
                 return Err(format!(

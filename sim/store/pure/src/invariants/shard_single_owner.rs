@@ -10,13 +10,14 @@ use eraft_base::types::{ConfigNum, GroupId, ShardId};
 use eraft_proto::shardkv as pb;
 use eraft_proto::shardkv::command::Operation;
 
-use super::shards::{DataKey, Known, Step, is_here, is_leaving, serving};
+use super::shards::{DataKey, Known, LostEpochs, Step, is_here, is_leaving, serving};
 
 /// The invariant.
 #[derive(Default)]
 pub struct SingleOwner {
     /// For each shard, the latest tenure that has all of the data, so that it could serve.
     latest: BTreeMap<ShardId, (u64, GroupId)>,
+    pub(super) lost: LostEpochs,
     pub(super) judged: u64,
 }
 
@@ -24,11 +25,19 @@ impl SingleOwner {
     pub(super) fn step(&mut self, step: &Step<'_>) -> Result<(), String> {
         for (shard, _, after) in step.changed() {
             // A group serves the shard if it has all of the data and no later owner is named.
-            if let Some(last) = after.last().filter(|last| is_here(last) && last.next.is_none()) {
+            if let Some(last) = after.last().filter(|last| is_here(last) && last.next.is_none())
+                && !self.lost.contains(&[step.group.0], last.epoch)
+            {
                 self.has_all(step, shard, last.epoch)?;
                 let group = step.group;
-                let still = |known: &Known| known.of(shard).iter().any(is_leaving);
-                if let Some((other, _)) = step.all.iter().find(|(id, known)| **id != group && still(known)) {
+                // A group that replays its configs accepts no writes in the tenures that it had already ended.
+                let is_replayed = |id: &GroupId, it: &pb::Tenure| matches!(it.next, Some(pb::tenure::Next::Group(next)) if self.lost.contains(&[id.0], next.epoch));
+                let still = |id, known: &Known| {
+                    known.of(shard).iter().any(|it| is_leaving(it) && !is_replayed(id, it))
+                };
+                if let Some((other, _)) =
+                    step.all.iter().find(|(id, known)| **id != group && still(id, known))
+                {
                     return Err(format!(
                         "g{group} serves shard {shard}, and so does g{other}, which it left"
                     ));

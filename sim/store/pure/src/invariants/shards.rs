@@ -188,6 +188,17 @@ pub fn is_deleting(tenure: &pb::Tenure) -> bool {
     matches!(tenure.stage, Some(pb::tenure::Stage::Deleting(_)))
 }
 
+/// A group that has lost its disks, and the latest config at that time.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LostEpochs(Option<(GroupId, ConfigNum)>);
+
+impl LostEpochs {
+    /// Whether one of `groups` has lost its part in a handover of config `epoch`.
+    pub(super) fn contains(self, groups: &[u64], epoch: u64) -> bool {
+        self.0.is_some_and(|(group, config)| groups.contains(&group.0) && epoch <= config.0)
+    }
+}
+
 /// All groups, and their invariants.
 #[derive(Default)]
 pub struct Shards {
@@ -288,6 +299,23 @@ impl Shards {
     #[doc(hidden)] // shared with the simulator
     pub fn forget(&mut self, group: GroupId) {
         self.groups.remove(&group);
+    }
+
+    /// Notes that `group` has lost its disks during `config`, and will replay the configs up to that one without data.
+    #[doc(hidden)] // shared with the simulator
+    pub fn lose(&mut self, group: GroupId, config: ConfigNum) {
+        self.forget(group);
+        self.no_loss.lost = LostEpochs(Some((group, config)));
+        self.single_owner.lost = self.no_loss.lost;
+    }
+
+    /// Takes `group` back to the entry `kept` with the writes of `undo`.
+    #[doc(hidden)] // shared with the simulator
+    pub fn rewind(&mut self, group: GroupId, kept: Index, undo: &Batch) {
+        let known = self.groups.entry(group).or_default();
+        known.seen = kept;
+        known.write(undo);
+        self.executed.retain(|_, (by, index)| *by != group || *index <= kept);
     }
 
     /// What each group knows.

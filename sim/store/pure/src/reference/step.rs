@@ -53,6 +53,11 @@ pub enum Reply {
     Refused(RefusedReason),
 }
 
+fn record_id(write: &Write) -> Option<Bytes> {
+    let keyed = write.idempotency.as_ref()?;
+    Some(hash(&[sized(keyed.caller.as_bytes()), sized(&write.key), sized(&keyed.key)].concat()))
+}
+
 /// The application of one command to the pairs below `prefix`.
 pub struct Step<'a> {
     pairs: &'a Pairs,
@@ -169,7 +174,7 @@ impl<'a> Step<'a> {
             Reply::Refused(RefusedReason::RefusedAboveWindow)
         } else if let Some(first) = session.replies.iter().find(|reply| reply.sequence == sequence) {
             Reply::Cached(first.result.clone()?)
-        } else if key_of(operation).is_some_and(|key| self.is_locked(key)) {
+        } else if key_of(operation).is_some_and(|key| self.is_locked(key)) && !self.has_record(operation) {
             Reply::Refused(RefusedReason::RefusedLocked)
         } else {
             let result = self.deduplicate(operation)?;
@@ -179,6 +184,12 @@ impl<'a> Step<'a> {
         };
         self.save(&key, session);
         Some(reply)
+    }
+
+    /// A retry gets its first result without touching the key.
+    fn has_record(&self, operation: &Operation) -> bool {
+        let Operation::Write(write) = operation else { return false };
+        record_id(write).is_some_and(|id| self.get(&[RECORDS, &id].concat()).is_some())
     }
 
     fn is_locked(&self, key: &[u8]) -> bool {
@@ -196,7 +207,7 @@ impl<'a> Step<'a> {
         let Some((write, keyed)) = write.and_then(|write| Some((write, write.idempotency.as_ref()?))) else {
             return Some(MutationResult { result: Some(self.mutate(operation)?), index });
         };
-        let id = hash(&[sized(keyed.caller.as_bytes()), sized(&write.key), sized(&keyed.key)].concat());
+        let id = record_id(write)?;
         let (key, fingerprint) = ([RECORDS, &id].concat(), fingerprint(write));
         match self.load::<IdempotencyRecord>(&key) {
             Some(record) if record.fingerprint == fingerprint => record.result,

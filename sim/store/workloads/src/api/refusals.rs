@@ -36,7 +36,7 @@ impl Failed<'_> {
                 || calls.writes.was_refused(operation, begun)
         };
         let is_valid = match code {
-            ErrorCode::WrongCluster if calls.had_foreign_node(begun) => true,
+            ErrorCode::WrongCluster if calls.had_foreign_group(begun) => true,
             ErrorCode::KeyTooLarge => !is_retryable && key.len() as u64 > limits.key_bytes_max,
             ErrorCode::ValueTooLarge => !is_retryable && operation.is_some_and(is_oversized),
             ErrorCode::ReplyTooLarge => {

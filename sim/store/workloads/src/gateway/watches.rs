@@ -24,9 +24,11 @@ use super::Application;
 use super::application::check_code;
 use super::transport::{self, Call, Failure, Reply};
 use crate::observer::Watcher as Observer;
+use crate::observer::transactions::SHARED;
 use crate::scenario::oracles::{GATEWAY_WATCH_LIVENESS, GATEWAY_WATCH_ORDER};
-use crate::scenario::places;
+use crate::scenario::{FaultKind, places};
 use crate::schedule::OperationKind;
+use crate::transactions::REGISTERS;
 use crate::workload::Progress;
 use crate::world::{Phase, World, lock};
 
@@ -85,7 +87,9 @@ pub async fn run(progress: Arc<Progress>) {
         let mut draw = world.draws.draw("watched key", client, number);
         let (burst_ms, turn) = (draw.below(safety_ms), draw.below(1 << 16));
         let key = if number % BUSY_KEY_EVERY == BUSY_KEY_EVERY - 1 {
-            Bytes::from(format!("k{}", draw.below(workload.keys.min(3))))
+            let number = draw.below(workload.keys.min(3));
+            let is_register = world.plans(FaultKind::ClientTransactions) && draw.chance(0.5);
+            Bytes::from(format!("{}{number}", if is_register { REGISTERS } else { SHARED }))
         } else {
             let key = Bytes::from(format!("w{client}.{number}"));
             for ordinal in 0..draw.between(1, BURST_MAX) {
@@ -185,9 +189,14 @@ impl Watcher {
         }
     }
 
+    fn may_be_cut_off(&self, node: NodeId, begun: Duration) -> bool {
+        self.world.watcher.had_fault_since(begun)
+            || !self.world.voters(places::Place::of(node)).contains(&node)
+    }
+
     /// Makes one call, and checks the states that it returns.
     async fn follow(&mut self, node: NodeId, call: Call) -> Result<(), Failure> {
-        let is_stream = matches!(call, Call::Watch { .. });
+        let (is_stream, begun) = (matches!(call, Call::Watch { .. }), self.world.time.elapsed());
         // The first read of a call is linearizable.
         let (mut oldest, _) = self.world.watcher.latest_version(&self.key);
         // So is the read that confirms an unchanged key, once the wait has ended on the node's clock.
@@ -218,7 +227,7 @@ impl Watcher {
             let reply = reply.unwrap_or_else(|| Err(Failure::Lost("the stream ended".to_owned())));
             // A gateway that cannot reach the leader ends its watches as unavailable.
             if let (true, Err(problem @ Failure::Problem { status, .. })) = (has_begun, &reply)
-                && *status != tonic::Code::Unavailable
+                && (*status != tonic::Code::Unavailable || !self.may_be_cut_off(node, begun))
             {
                 self.world
                     .report(GATEWAY_WATCH_LIVENESS, format!("{} ended with {problem}", self.name(node)));

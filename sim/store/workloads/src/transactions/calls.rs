@@ -40,10 +40,11 @@ enum Activity {
     Lock,
     InterruptCoordinator,
     InterruptHolder,
+    SharedKey,
 }
 
 /// The weight of each activity. A run leaves out some of them.
-const ACTIVITIES: [(Activity, usize); 11] = [
+const ACTIVITIES: [(Activity, usize); 12] = [
     (Activity::Transact, 40),
     (Activity::Plain, 20),
     (Activity::GetItem, 10),
@@ -55,6 +56,7 @@ const ACTIVITIES: [(Activity, usize); 11] = [
     (Activity::Lock, 4),
     (Activity::InterruptCoordinator, 4),
     (Activity::InterruptHolder, 2),
+    (Activity::SharedKey, 6),
 ];
 const ACTIVITIES_SHARE: f64 = 0.8;
 
@@ -91,6 +93,7 @@ impl Caller {
                 let transaction = self.record(|record| record.random_transaction(draw));
                 self.transact(transaction, draw.chance(0.4).then(|| draw.chance(0.3))).await;
             }
+            (Activity::SharedKey, _) => self.use_shared_key(draw).await,
             (Activity::Plain, _) => self.use_one_key(draw).await,
             (Activity::GetItem, _) => {
                 let key = inputs::key(draw, 0.5);
@@ -136,7 +139,7 @@ impl Caller {
         let call = self.record(|record| {
             inputs::fill_values(&mut transaction, record.calls.len());
             let (client, transaction) = (self.number, transaction.clone());
-            record.calls.push(Call { client, transaction, is_plain, begun: self.now(), end: None });
+            record.calls.push(Call { client, transaction, is_plain, begun: self.now(), ..Call::default() });
             record.calls.len() - 1
         });
         self.note("client.call", &format!("call {call}: {}", transaction_words(&transaction)));
@@ -193,7 +196,16 @@ impl Caller {
         let writes =
             transaction.then.iter().chain(&transaction.otherwise).any(|it| it.action() != Action::Get);
         if let (Ok(first), Some(true), true) = (result, repeats, writes) {
-            match self.store.transact(built).await {
+            self.record(|record| record.calls[call].repeated_until = Duration::MAX);
+            let second = self.store.transact(built).await;
+            let is_affected = self.record(|record| {
+                if second.is_ok() {
+                    record.calls[call].repeated_until = self.now();
+                }
+                self.world.watcher.applied(|applied| record.calls[call].is_affected_by_loss(applied))
+            });
+            match second {
+                _ if is_affected => {}
                 Ok(second) if second == first => {}
                 Err(error)
                     if ![ErrorCode::LeaseNotFound, ErrorCode::IdempotencyKeyReused]
@@ -317,6 +329,7 @@ impl Caller {
         self.check_holder(call, lease).unwrap_or_else(|failure| self.report(failure));
         if self.transact(guarded.clone(), None).await == Some(false)
             && timeout(Duration::from_millis(1), lock.lost()).await.is_err()
+            && !self.world.watcher.applied(|applied| applied.is_lease_lost(lease))
             && self.clock_gain(begun, self.now()).is_zero()
         {
             self.report((

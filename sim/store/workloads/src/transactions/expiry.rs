@@ -114,7 +114,8 @@ impl Caller {
                     ));
                 }
                 Some((_, Outcome::Executed { succeeded, .. }))
-                    if leases(*succeeded).any(|id| ended_before(id, call.begun)) =>
+                    if leases(*succeeded)
+                        .any(|id| ended_before(id, call.begun) && !applied.is_lease_lost(id)) =>
                 {
                     return Err((
                         LEASE_EXPIRES,
@@ -134,11 +135,11 @@ impl Caller {
             for (number, change) in changes.iter().enumerate() {
                 let writer =
                     change.written.value.as_ref().and_then(|value| writer_of(elements(value).first()?));
-                if writer != put.1 {
+                if writer != put.1 || applied.restored_by(key, number).is_some() {
                     put = (change.at, writer);
                 }
                 // The keys of a lost lease only have to be gone by the end of the run.
-                if applied.lost_state(key) == Some(number) || applied.is_lease_lost(change.written.lease) {
+                if applied.is_lease_lost(change.written.lease) {
                     continue;
                 }
                 let request = writer.and_then(|(call, place)| {

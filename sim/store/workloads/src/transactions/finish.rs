@@ -10,11 +10,13 @@ use eraft_proto::txn::{Action, compare::Expected};
 use madsim::time::{sleep, timeout};
 
 use super::inputs::{TTL_MS_MAX, all_keys, is_list, keys, only, operation};
+use super::watches::QUIET_KEYS;
 use super::{Call, Caller, Failure, Outcome, model};
 use crate::Clients;
-use crate::observer::transactions::{Applied, LISTS, elements};
+use crate::observer::transactions::{Applied, LISTS, elements, writer_of};
 use crate::scenario::oracles::{
-    LEASE_EXPIRES, LEASE_NOT_EARLY, TXN_LOCKS_END, TXN_SERIALIZABLE, VERSION_RISES, WATCH_EVENTS,
+    LEASE_EXPIRES, LEASE_NOT_EARLY, RESOURCE_SESSIONS, TXN_LOCKS_END, TXN_SERIALIZABLE, VERSION_RISES,
+    WATCH_EVENTS,
 };
 use crate::world::{AGAIN, End, lock};
 
@@ -51,7 +53,7 @@ impl Clients {
         });
         let _ = finish.await;
         let record = lock(&self.transactions.record);
-        self.world.watcher.applied(|applied| record.calls.iter().map(|call| call.on_lists(applied)).collect())
+        self.world.watcher.applied(|applied| on_lists(&record.calls, applied))
     }
 }
 
@@ -77,6 +79,8 @@ impl Caller {
         self.expect(LEASE_EXPIRES, limit + ttl, || self.world.watcher.applied(expiring)).await;
 
         let last = keys(LISTS).map(|key| operation(Action::Append, key));
+        let quiet = self.record(|record| record.quiet_watches);
+        let last = last.chain(QUIET_KEYS.into_iter().take(quiet).map(|key| operation(Action::Put, key)));
         let last = only(last.chain(all_keys().map(|key| operation(Action::Get, key))));
         let until = self.now() + limit;
         while self.transact(last.clone(), Some(false)).await.is_none() {
@@ -92,7 +96,7 @@ impl Caller {
         self.check_record();
 
         let positions = self.record(|record| std::mem::take(&mut record.positions));
-        let step = positions.len().div_ceil(WATCHES).max(1);
+        let step = positions.len().div_ceil(WATCHES.max(quiet)).max(1);
         for position in
             positions.into_iter().step_by(step).filter(|_| self.world.watcher.checks(WATCH_EVENTS))
         {
@@ -133,10 +137,18 @@ impl Caller {
     fn check_record(&self) {
         let record = lock(&self.shared.record);
         let had_wrong_clock = self.world.has_hit(|kind| kind.id().starts_with("clock."));
-        let (results, changes): ([Result<(), Failure>; 4], usize) = self.world.watcher.applied(|applied| {
+        let (results, changes): ([Result<(), Failure>; 5], usize) = self.world.watcher.applied(|applied| {
             let results = [
                 model::check_versions(applied, had_wrong_clock),
                 model::check_calls(&record.calls, applied),
+                applied.recorded_read.map_or(Ok(()), |index| {
+                    Err((
+                        RESOURCE_SESSIONS,
+                        format!(
+                            "entry {index} stored an idempotency record for a transaction that only reads"
+                        ),
+                    ))
+                }),
                 self.check_leases(&record, applied),
                 self.check_expiring_keys(&record, applied),
             ];
@@ -151,14 +163,41 @@ impl Caller {
 
 /// Names a lease or a key that has yet to expire.
 fn expiring(applied: &Applied) -> Option<String> {
-    let lease =
-        applied.leases.iter().find(|(id, life)| life.removed.is_none() && !applied.is_lease_lost(**id));
-    let kept =
-        applied.keys.iter().filter(|(key, changes)| applied.lost_state(key) != Some(changes.len() - 1));
-    let mut latest = kept.filter_map(|(key, changes)| Some((key, &changes.last()?.written)));
+    let lease = applied.leases.iter().find(|(_, life)| life.removed.is_none());
+    let mut latest = applied.keys.iter().filter_map(|(key, changes)| Some((key, &changes.last()?.written)));
     let key = latest.find(|(_, state)| state.has_ttl || state.lease != 0);
     let key = key.map(|(key, state)| format!("{} with {state:?} has not expired", key.escape_ascii()));
     lease.map(|(id, _)| format!("lease {id:016x} still exists")).or(key)
+}
+
+/// Returns the history of the lists, without the calls that a loss has affected and the elements that it has removed.
+fn on_lists(calls: &[Call], applied: &Applied) -> Vec<ListCall> {
+    let mut lists: Vec<ListCall> = calls.iter().map(|call| call.on_lists(applied)).collect();
+    let is_affected: Vec<bool> = calls.iter().map(|call| call.is_affected_by_loss(applied)).collect();
+    let mut lost = BTreeSet::new();
+    for list in keys(LISTS) {
+        for (number, pair) in (1..).zip(applied.changes(&list).windows(2)) {
+            if applied.restored_by(&list, number).is_some() {
+                let [before, after] =
+                    [0, 1].map(|it| elements(pair[it].written.value.as_deref().unwrap_or_default()));
+                lost.extend(before.into_iter().skip(after.len()));
+            }
+        }
+    }
+    let is_kept = |element: &String| {
+        !lost.contains(&element[..])
+            && writer_of(element).is_none_or(|(call, _)| is_affected.get(call) != Some(&true))
+    };
+    for (call, is_affected) in lists.iter_mut().zip(&is_affected).filter(|_| !applied.losses.is_empty()) {
+        call.operations.retain_mut(|operation| match operation {
+            ListOp::Append(_, element) => is_kept(element),
+            ListOp::Read(_, elements) => {
+                elements.retain(is_kept);
+                !is_affected
+            }
+        });
+    }
+    lists
 }
 
 impl Call {

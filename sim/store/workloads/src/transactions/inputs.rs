@@ -14,7 +14,7 @@ use super::Record;
 use crate::observer::transactions::{LISTS, element};
 use crate::reference::hash;
 
-pub(super) const REGISTERS: &str = "t/r";
+pub(crate) const REGISTERS: &str = "t/r";
 /// The key of the lock, and the key to which its holders append.
 pub(super) const MUTEX: &str = "t/mutex";
 pub(super) const GUARDED: &str = "t/guarded";

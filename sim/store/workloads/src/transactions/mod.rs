@@ -1,4 +1,4 @@
-//! The workload of `client.transactions`: transactions, leases, locks and prefix watches through `Store`, on keys of their own.
+//! The workload of `client.transactions`: transactions, leases, locks and prefix watches through `Store`. Most use keys of their own.
 //! It runs in the processes of the workload's clients, next to their usual operations.
 //!
 //! | File | Responsibility |
@@ -6,6 +6,7 @@
 //! | `inputs.rs` | keys and random transactions |
 //! | `calls.rs` | makes the calls and records them |
 //! | `coordinators.rs` | processes that are killed or paused during a commit, or while they hold a lock |
+//! | `shared.rs` | transactions on the keys of the other clients |
 //! | `watches.rs` | runs prefix watches and checks their events |
 //! | `model.rs`, `expiry.rs` | check the recorded calls against the applied writes |
 //! | `finish.rs` | the end of a run |
@@ -16,6 +17,7 @@ mod expiry;
 mod finish;
 mod inputs;
 mod model;
+mod shared;
 mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +38,7 @@ use crate::scenario::{Action, FaultKind};
 use crate::schedule::Operation;
 use crate::world::{AGAIN, Phase, World, lock};
 pub use finish::{ListCall, ListOp};
+pub(crate) use inputs::REGISTERS;
 
 /// The number of concurrent calls of each client.
 const WORKERS: usize = 2;
@@ -66,6 +69,8 @@ struct Record {
     held: BTreeMap<u64, u64>,
     coordinators: u64,
     holders: u64,
+    shared_writes: u64,
+    quiet_watches: usize,
 }
 
 /// A transaction with all its retries, or a single-key operation in the form of a transaction.
@@ -78,6 +83,8 @@ struct Call {
     begun: Duration,
     /// `None` while the outcome is unknown.
     end: Option<(Duration, Outcome)>,
+    /// The time until which it may have been repeated with its idempotency key.
+    repeated_until: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq)]

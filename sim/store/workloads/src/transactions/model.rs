@@ -11,9 +11,9 @@ use bytes::Bytes;
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
 
 use super::calls::LEASE_OF_LOCK;
-use super::inputs::GUARDED;
+use super::inputs::{GUARDED, MUTEX};
 use super::{Call, Failure, Outcome};
-use crate::observer::transactions::{Applied, Cause, Change, elements, writer_of};
+use crate::observer::transactions::{Applied, Cause, Change, PREFIX, elements, writer_of};
 use crate::reference::transaction::KeyState;
 use crate::scenario::oracles::{TXN_SERIALIZABLE, VERSION_RISES};
 use crate::scenario::places;
@@ -25,6 +25,17 @@ type Changes = BTreeSet<(Bytes, usize)>;
 impl Call {
     pub(super) fn branch(&self, succeeded: bool) -> &[pb::Operation] {
         if succeeded { &self.transaction.then } else { &self.transaction.otherwise }
+    }
+
+    /// Whether a loss of entries may have split the call, or let it be executed again.
+    pub(super) fn is_affected_by_loss(&self, applied: &Applied) -> bool {
+        let ended = self.end.as_ref().map_or(Duration::MAX, |(ended, _)| self.repeated_until.max(*ended));
+        let operations = self.branch(true).iter().chain(self.branch(false));
+        let keys = operations.map(|it| &it.key).chain(self.transaction.compares.iter().map(|it| &it.key));
+        applied.losses.iter().filter(|loss| loss.overlaps(self.begun, ended)).any(|loss| {
+            // The idempotency record of a call that has written no key can be lost too.
+            !self.repeated_until.is_zero() || keys.clone().any(|key| loss.keys.contains(key))
+        })
     }
 
     /// Returns the states that a key had during the call, with their numbers.
@@ -114,8 +125,23 @@ fn writes_value(branch: &[pb::Operation], key: &Bytes) -> bool {
 /// The part of txn.serializable that needs no order between keys.
 pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failure> {
     let mut explained = Changes::new();
+    let is_affected = |call: usize| calls.get(call).is_some_and(|call| call.is_affected_by_loss(applied));
     for (number, call) in calls.iter().enumerate() {
         match &call.end {
+            // A deletion does not name its call.
+            _ if is_affected(number) => {
+                for it in call
+                    .branch(true)
+                    .iter()
+                    .chain(call.branch(false))
+                    .filter(|it| it.action() == Action::Delete)
+                {
+                    let deletions = applied.changes(&it.key).iter().enumerate();
+                    let deletions = deletions
+                        .filter(|(_, change)| change.at >= call.begun && change.written.value.is_none());
+                    explained.extend(deletions.map(|(number, _)| (it.key.clone(), number)));
+                }
+            }
             Some((_, Outcome::Executed { succeeded, results })) => {
                 explained.extend(call.explain(*succeeded, Some(results), applied).map_err(|why| {
                     let (client, words) = (places::client_name(call.client), transaction_words(&call.transaction));
@@ -136,10 +162,17 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
             );
             return Err((TXN_SERIALIZABLE, message));
         }
+        // kv.linearizable checks the values of the other clients' keys.
+        if !key.starts_with(PREFIX.as_bytes()) {
+            continue;
+        }
         let mut writers = BTreeSet::new();
         for (number, change) in changes.iter().enumerate().skip(1).filter(|(_, it)| it.cause == Cause::Write)
         {
             let what = match last_writer(change) {
+                writer if writer.is_some_and(is_affected) || applied.restored_by(key, number).is_some() => {
+                    continue;
+                }
                 Some(call) if !writers.insert(call) => {
                     format!("for which call {call} was executed a second time")
                 }
@@ -153,18 +186,22 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
             ));
         }
     }
-    let token = |change| match calls.get(last_writer(change)?)?.transaction.compares.first()?.expected {
-        Some(Expected::Created(token)) => Some(token),
-        _ => None,
+    let token = |change| {
+        let call = calls.get(last_writer(change).filter(|call| !is_affected(*call))?)?;
+        let Some(Expected::Created(token)) = call.transaction.compares.first()?.expected else { return None };
+        // A loss can bring back an earlier holder of the lock.
+        let losses =
+            applied.losses.iter().filter(|it| it.at <= call.begun && it.keys.contains(MUTEX.as_bytes()));
+        Some((losses.count(), token))
     };
-    let tokens: Vec<u64> = applied.changes(GUARDED.as_bytes()).iter().filter_map(token).collect();
-    match tokens.is_sorted() {
-        true => Ok(()),
-        false => Err((
-            TXN_SERIALIZABLE,
-            format!("guarded writes were executed with the fencing tokens {tokens:?}"),
-        )),
+    let changes = applied.changes(GUARDED.as_bytes()).iter().enumerate();
+    let written = changes.filter(|(number, _)| applied.restored_by(&GUARDED.into(), *number).is_none());
+    let tokens: Vec<_> = written.filter_map(|(_, change)| token(change)).collect();
+    if tokens.is_sorted() {
+        return Ok(());
     }
+    let tokens: Vec<u64> = tokens.into_iter().map(|(_, token)| token).collect();
+    Err((TXN_SERIALIZABLE, format!("guarded writes were executed with the fencing tokens {tokens:?}")))
 }
 
 fn last_writer(change: &Change) -> Option<usize> {
@@ -173,18 +210,26 @@ fn last_writer(change: &Change) -> Option<usize> {
 
 /// version.rises. The model has compared these versions with those that clients got.
 pub(super) fn check_versions(applied: &Applied, had_wrong_clock: bool) -> Result<(), Failure> {
-    // A shard that has lost its data takes its versions from the wall clock again.
-    let histories = applied.keys.iter().flat_map(|(key, changes)| {
-        let lost = applied.lost_state(key).filter(|_| had_wrong_clock);
-        let (before, after) = changes.split_at(lost.map_or(0, |number| number + 1));
-        [(key, before), (key, after)]
-    });
-    for (key, changes) in histories {
-        let versions: Vec<u64> =
-            changes.iter().map(|it| it.state().version).filter(|version| *version != 0).collect();
-        if let Some(pair) = versions.windows(2).find(|pair| pair[0] >= pair[1]) {
-            let key = key.escape_ascii();
-            return Err((VERSION_RISES, format!("{key} had the version {}, and later {}", pair[0], pair[1])));
+    for (key, changes) in &applied.keys {
+        let mut highest = 0;
+        for (number, version) in changes.iter().map(|it| it.state().version).enumerate() {
+            match applied.restored_by(key, number) {
+                // A shard that has lost its disks takes its versions from the wall clock again.
+                Some(loss)
+                    if loss.kept.0 == 0
+                        && (had_wrong_clock || applied.recovered.is_some_and(|at| at <= loss.at)) =>
+                {
+                    highest = 0
+                }
+                None if (1..=highest).contains(&version) => {
+                    let key = key.escape_ascii();
+                    return Err((
+                        VERSION_RISES,
+                        format!("{key} had the version {highest}, and later {version}"),
+                    ));
+                }
+                _ => highest = highest.max(version),
+            }
         }
     }
     Ok(())

@@ -1,8 +1,7 @@
 //! Prefix watches. watch.events requires that a watch delivers exactly the applied writes of each key, in their order, also after
 //! another client has resumed it from a cursor.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,13 +9,19 @@ use eraft_client::store::{Cursor, Event, Events};
 use eraft_client::{Error, ErrorCode};
 use madsim::time::{sleep, timeout};
 
-use super::inputs::{MUTEX, REGISTERS, all_keys};
+use super::inputs::{MUTEX, REGISTERS};
 use super::{Caller, Failure};
-use crate::observer::transactions::{Applied, Change, LISTS, PREFIX};
+use crate::observer::transactions::{Applied, LISTS, PREFIX, SHARED};
+use crate::scenario::FaultKind;
 use crate::scenario::oracles::WATCH_EVENTS;
 use crate::world::Phase;
 
-const PREFIXES: [&str; 6] = [PREFIX, PREFIX, LISTS, REGISTERS, "t/r1", MUTEX];
+const PREFIXES: [&str; 7] = [PREFIX, PREFIX, LISTS, REGISTERS, "t/r1", MUTEX, SHARED];
+/// Some runs with a forced recovery watch each of these keys once instead, and write them only at the end. A cursor then stays
+/// the same although the start of its watch is lost.
+pub(super) const QUIET_KEYS: [&str; POSITIONS_MAX] =
+    ["t/qa", "t/qb", "t/qc", "t/qd", "t/qe", "t/qf", "t/qg", "t/qh", "t/qi", "t/qj", "t/qk", "t/ql"];
+const QUIET_SHARE: f64 = 0.3;
 /// The number of positions that are kept for resuming.
 const POSITIONS_MAX: usize = 12;
 /// The longest duration of one watch during the faults, and the longest pause between two.
@@ -30,7 +35,7 @@ pub(super) struct Position {
     begun: Duration,
     /// For each key, the numbers of the changes that may come next. There are several until the key's first event, if the key
     /// changed while the watch was starting.
-    next: BTreeMap<Bytes, RangeInclusive<usize>>,
+    next: BTreeMap<Bytes, BTreeSet<usize>>,
 }
 
 impl Position {
@@ -38,13 +43,19 @@ impl Position {
     fn new(prefix: &'static str, cursor: Cursor, begun: Duration, applied: &Applied) -> Self {
         let next = |key: Bytes| {
             let changes = applied.changes(&key);
-            (key, changes.partition_point(|change| change.at < begun).max(1)..=changes.len())
+            (key, (changes.partition_point(|change| change.at < begun).max(1)..=changes.len()).collect())
         };
         Self {
             prefix,
             cursor,
             begun,
-            next: all_keys().filter(|key| key.starts_with(prefix.as_bytes())).map(next).collect(),
+            next: applied
+                .keys
+                .keys()
+                .filter(|key| key.starts_with(prefix.as_bytes()))
+                .cloned()
+                .map(next)
+                .collect(),
         }
     }
 
@@ -52,37 +63,58 @@ impl Position {
         let (prefix, changes) = (self.prefix, applied.changes(&event.key));
         let failure =
             |what: String| (WATCH_EVENTS, format!("a watch of {prefix} delivered {event:?}, {what}"));
-        let next = self
-            .next
-            .get_mut(&event.key)
-            .ok_or_else(|| failure("which is not under its prefix".to_owned()))?;
-        let Some(found) = next.clone().find(|number| describes(event, changes, *number)) else {
-            return Err(failure(match changes.get(*next.end()) {
+        if !event.key.starts_with(prefix.as_bytes()) {
+            return Err(failure("which is not under its prefix".to_owned()));
+        }
+        let mut due = self.due(&event.key, applied);
+        // A lost deletion and a later one can look alike.
+        let next: BTreeSet<_> =
+            due.iter().filter(|number| describes(event, applied, **number)).map(|it| it + 1).collect();
+        if next.is_empty() {
+            return Err(failure(match due.pop_last().and_then(|number| changes.get(number)) {
                 Some(due) => format!("but the key's next state was {:?}", due.written),
                 None => "but the key has no further write".to_owned(),
             }));
-        };
-        *next = found + 1..=found + 1;
+        }
+        self.next.insert(event.key.clone(), next);
         Ok(())
+    }
+
+    /// Returns the numbers of the changes of `key` that may come next. A watch may skip lost changes if it has delivered none of them.
+    fn due(&self, key: &Bytes, applied: &Applied) -> BTreeSet<usize> {
+        let mut due = self.next.get(key).cloned().unwrap_or_else(|| [1].into());
+        let changes = applied.changes(key);
+        for restored in (1..changes.len()).filter(|number| applied.restored_by(key, *number).is_some()) {
+            if due.range(..=restored).any(|next| changes[next - 1].written == changes[restored].written) {
+                due.insert(restored + 1);
+            }
+        }
+        due
     }
 
     /// Returns a key with a write that has not been delivered.
     pub(super) fn behind(&self, applied: &Applied) -> Option<String> {
-        let (key, _) = self.next.iter().find(|(key, next)| *next.end() < applied.changes(key).len())?;
+        let mut watched = applied.keys.iter().filter(|(key, _)| key.starts_with(self.prefix.as_bytes()));
+        let (key, _) = watched.find(|(key, changes)| !self.due(key, applied).contains(&changes.len()))?;
         Some(format!("a watch of {} has not delivered the last write to {}", self.prefix, key.escape_ascii()))
     }
 }
 
 /// Whether `event` describes the change with this `number`. The version of a deletion is not stored, but lies between its neighbors.
-fn describes(event: &Event, changes: &[Change], number: usize) -> bool {
+fn describes(event: &Event, applied: &Applied, number: usize) -> bool {
+    let changes = applied.changes(&event.key);
     let Some(change) = changes.get(number).filter(|change| change.written.value == event.value) else {
         return false;
     };
     match event.value {
+        _ if applied.restored_by(&event.key, number).is_some() => false,
         Some(_) => change.written.version == event.version,
         None => {
             changes[number - 1].state().version < event.version
-                && changes.get(number + 1).is_none_or(|next| event.version < next.written.version)
+                && changes.get(number + 1).is_none_or(|next| {
+                    event.version < next.written.version
+                        || applied.restored_by(&event.key, number + 1).is_some()
+                })
         }
     }
 }
@@ -90,6 +122,8 @@ fn describes(event: &Event, changes: &[Change], number: usize) -> bool {
 impl Caller {
     /// Starts or resumes one watch after another, until the faults end.
     pub(super) async fn keep_watching(&self, start: u64) {
+        let is_quiet = self.world.plans(FaultKind::OpsRecover)
+            && self.world.draws.draw("quiet watches", 0, 0).chance(QUIET_SHARE);
         for round in 0.. {
             let mut draw = self.world.draws.draw(&format!("prefix watch {start}"), self.number, round);
             sleep(Duration::from_millis(draw.below(WATCH_MS_MAX))).await;
@@ -97,10 +131,16 @@ impl Caller {
                 return;
             }
             let mut position = self.record(|record| draw.pick(record.positions.make_contiguous()).cloned());
-            position.take_if(|_| draw.chance(0.3));
-            let prefix = position
-                .as_ref()
-                .map_or(PREFIXES[draw.below(PREFIXES.len() as u64) as usize], |it| it.prefix);
+            position.take_if(|_| is_quiet || draw.chance(0.3));
+            let prefix = match &position {
+                Some(position) => Some(position.prefix),
+                None if is_quiet => self.record(|record| {
+                    record.quiet_watches += 1;
+                    QUIET_KEYS.get(record.quiet_watches - 1).copied()
+                }),
+                None => draw.pick(&PREFIXES).copied(),
+            };
+            let Some(prefix) = prefix else { return };
             let duration = Duration::from_millis(draw.below(WATCH_MS_MAX));
             let ended = timeout(duration, self.watch(prefix, &mut position, false)).await;
             if !matches!(ended, Ok(Err(error)) if error.code() == ErrorCode::EventsGone) {
@@ -156,11 +196,13 @@ impl Caller {
         Ok(())
     }
 
-    /// Events can only be gone if a ring is full, or if the watch has `begun` before a forced recovery.
+    /// Events can only be gone if a ring is full, or if the watch has `begun` before a forced recovery or a loss of disks.
     fn check_error(&self, prefix: &str, begun: Duration, error: &Error) {
         self.note("client.result", &format!("watch {prefix}: {error}"));
         let writes = self.world.watcher.applied(|applied| applied.keys.values().map(Vec::len).sum::<usize>());
-        let is_recovered = self.world.watcher.applied(|applied| applied.recovered >= Some(begun));
+        let is_recovered = self.world.watcher.applied(|applied| {
+            applied.recovered.max(applied.losses.last().map(|loss| loss.at)) >= Some(begun)
+        });
         if error.code() == ErrorCode::EventsGone
             && !is_recovered
             && !(1..=writes as u64).contains(&self.events_max())

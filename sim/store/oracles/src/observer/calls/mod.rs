@@ -6,7 +6,7 @@ mod writes;
 
 use std::collections::BTreeMap;
 
-use eraft_base::types::{Index, NodeId};
+use eraft_base::types::{Index, NodeId, ShardId};
 use eraft_env::observe::Event;
 use eraft_proto::admin::Status;
 use eraft_proto::kv::mutation::Operation;
@@ -17,7 +17,7 @@ use eraft_raft::{Entry, Input, Timer};
 use super::Watcher;
 use super::reference::{Applied, Served, Sizes};
 use crate::outcome::Violation;
-use crate::reference::Reply;
+use crate::reference::{Changes, Reply};
 use crate::scenario::Cluster;
 use crate::scenario::oracles::{API_REFUSAL, API_WRITE};
 use crate::scenario::places::{self, Place};
@@ -59,6 +59,7 @@ pub struct Calls {
     sizes: BTreeMap<(Place, Index), Sizes>,
     /// Until when each machine has served another group or cluster; `Moment::MAX` while it does.
     foreign_until: BTreeMap<NodeId, Moment>,
+    groups: Vec<Vec<NodeId>>,
 }
 
 impl Calls {
@@ -74,6 +75,7 @@ impl Calls {
             refusals: Vec::new(),
             sizes: BTreeMap::new(),
             foreign_until: BTreeMap::new(),
+            groups: places::of(cluster).into_iter().map(|(_, nodes)| nodes).collect(),
         }
     }
 
@@ -81,6 +83,12 @@ impl Calls {
     #[doc(hidden)]
     pub fn had_foreign_node(&self, begun: Moment) -> bool {
         self.foreign_until.values().any(|until| *until >= begun)
+    }
+
+    /// Whether every machine of some group has done so.
+    #[doc(hidden)]
+    pub fn had_foreign_group(&self, begun: Moment) -> bool {
+        self.groups.iter().any(|nodes| nodes.iter().all(|node| self.foreign_until.get(node) >= Some(&begun)))
     }
 
     /// Returns a moment after all earlier ones.
@@ -115,7 +123,10 @@ impl Calls {
                 self.quota.resized(node, self.sizes_at(place, applied.index).user_bytes);
             }
             Event::Applied { entry, .. } => {
-                if let Some(Applied { sizes, served }) = applied {
+                if let Some(Applied { sizes, served, other }) = applied {
+                    other
+                        .into_iter()
+                        .for_each(|(shard, position, written)| self.written((shard, position), written));
                     self.sizes.insert((place, entry.index), sizes);
                     served.map_or(Ok(()), |served| self.served(place, entry, served))?;
                 }
@@ -126,11 +137,15 @@ impl Calls {
         Ok(())
     }
 
+    fn written(&mut self, at: (ShardId, u64), written: Changes) {
+        for (key, value) in written {
+            self.versions.record(at, self.now, key.into(), value.map(Into::into));
+        }
+    }
+
     fn served(&mut self, place: Place, entry: &Entry, served: Served) -> Result<(), Violation> {
         let Served { shard, position, command, reply, written } = served;
-        for (key, value) in written {
-            self.versions.record((shard, position), self.now, key.into(), value.map(Into::into));
-        }
+        self.written((shard, position), written);
         if let Reply::Refused(reason) = reply {
             self.refusals.push((self.now, reason));
         }
@@ -281,6 +296,13 @@ impl Watcher {
     #[doc(hidden)]
     pub fn calls<T>(&self, access: impl FnOnce(&mut Calls) -> T) -> T {
         access(self.lock().calls.as_mut().expect("calls are tracked"))
+    }
+
+    /// Records that the nodes of a group are low on disk space from now on, or that their leader has noticed the end of that.
+    #[doc(hidden)]
+    pub fn set_low_on_space(&self, is_low: bool) {
+        let Some(calls) = &mut self.lock().calls else { return };
+        calls.quota.set_low_on_space(is_low, calls.now);
     }
 
     /// Records whether the machine of `node` serves another group or cluster from now on.

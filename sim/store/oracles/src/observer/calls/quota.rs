@@ -17,6 +17,8 @@ pub struct Quota {
     nodes: BTreeMap<NodeId, Node>,
     /// The last moment at which a node stopped being allowed to reject writes.
     allowed_until: Moment,
+    /// The number of groups that are low on disk space.
+    low_on_space: i64,
 }
 
 #[derive(Default)]
@@ -38,7 +40,17 @@ impl Node {
 impl Quota {
     /// Creates the state for a quota of `bytes`; 0 means no quota.
     pub(super) fn new(bytes: u64) -> Self {
-        Self { bytes: if bytes == 0 { u64::MAX } else { bytes }, nodes: BTreeMap::new(), allowed_until: 0 }
+        Self {
+            bytes: if bytes == 0 { u64::MAX } else { bytes },
+            nodes: BTreeMap::new(),
+            allowed_until: 0,
+            low_on_space: 0,
+        }
+    }
+
+    pub(super) fn set_low_on_space(&mut self, is_low: bool, now: Moment) {
+        self.low_on_space += if is_low { 1 } else { -1 };
+        self.allowed_until = now;
     }
 
     /// Records the size of the state of `node`.
@@ -67,7 +79,7 @@ impl Quota {
     /// Whether some leader was allowed to reject a write since `begun`.
     #[doc(hidden)]
     pub fn may_reject_since(&self, begun: Moment) -> bool {
-        self.allowed_until >= begun || self.nodes.values().any(Node::may_reject)
+        self.allowed_until >= begun || self.low_on_space > 0 || self.nodes.values().any(Node::may_reject)
     }
 
     /// Returns the leader of `term` at `place` if it has had to reject writes ever since `begun`.

@@ -52,6 +52,10 @@ fn encoded(operation: &Operation) -> Vec<u8> {
     {
         keyed.keep_entries = keyed.keep_entries.min(10_000);
     }
+    if let Operation::Step(step) = &mut operation {
+        step.stamp = None;
+        step.idempotency.iter_mut().for_each(|keyed| keyed.keep_entries = 0);
+    }
     operation.encode(&mut bytes);
     bytes
 }

@@ -113,6 +113,11 @@ impl Disturbances {
         self.count == mark && now < self.excused_from
     }
 
+    pub(super) fn had_fault(&self, begun: Duration, now: Duration) -> bool {
+        let mut spans = self.spans.iter().filter(|(subject, _)| **subject != Subject::Clients);
+        now >= self.excused_from || spans.any(|(_, span)| span.is_fault && span.until >= begun)
+    }
+
     pub(super) fn is_fault_phase(&self) -> bool {
         self.is_fault_phase
     }

@@ -137,6 +137,10 @@ impl Health {
         Ok(())
     }
 
+    pub(super) fn rewind(&mut self, loss: &super::Loss) {
+        self.sessions.iter_mut().for_each(|sessions| sessions.rewind(loss));
+    }
+
     /// Records that the process of `node` has exited.
     pub(super) fn down(&mut self, node: NodeId, now: Duration) {
         // A follower may still be backing off from another follower for this long after both have become healthy.
@@ -243,6 +247,12 @@ impl Watcher {
         self.with_health(|health, _| {
             health.disturbances.disturb_permanently(Subject::Party(Party::Node(node)))
         });
+    }
+
+    /// Whether a fault has affected a node or a link since `begun`.
+    #[doc(hidden)]
+    pub fn had_fault_since(&self, begun: Duration) -> bool {
+        self.with_health(|health, now| health.disturbances.had_fault(begun, now)).unwrap_or(true)
     }
 
     /// Returns the resources that the running process of `node` uses.

@@ -18,6 +18,7 @@ use eraft_raft::{Entry, Payload};
 use prost::Message as _;
 
 use crate::invariants::shards::DataKey;
+use crate::observer::Loss;
 use crate::outcome::Violation;
 use crate::scenario::Cluster;
 use crate::scenario::oracles::RESOURCE_SESSIONS;
@@ -56,6 +57,8 @@ type Records<'a> = Vec<(u128, Option<&'a [u8]>)>;
 struct Table {
     time_ms: u64,
     sessions: BTreeMap<u128, Activity>,
+    /// Whether it has lost entries. Only kv.model checks it from then on.
+    is_lost: bool,
 }
 
 /// The session tables of a run.
@@ -79,6 +82,13 @@ impl Sessions {
             idle_entries: cluster.session_idle_entries,
         };
         Self { limits, epoch, seen: BTreeMap::new(), tables: BTreeMap::new(), judged: 0 }
+    }
+
+    pub(super) fn rewind(&mut self, loss: &Loss) {
+        self.seen.insert(loss.place, loss.kept);
+        for (shard, table) in &mut self.tables {
+            table.is_lost |= loss.place == Place::Alone || shard.is_some_and(|shard| loss.has_shard(shard));
+        }
     }
 
     pub(super) fn applied(
@@ -112,6 +122,7 @@ impl Sessions {
         let true_ms = self.epoch.and_then(|epoch| u64::try_from((epoch + now).as_millis()).ok());
         let result = match true_ms.and_then(|true_ms| command.time_ms.checked_sub(true_ms + ROUNDING_MS)) {
             Some(ahead_ms) => Err(format!("has a timestamp that is {ahead_ms} ms ahead of every clock")),
+            None if self.tables.get(&shard).is_some_and(|table| table.is_lost) => Ok(()),
             None => self.tables.entry(shard).or_default().apply(at, &command, &records, self.limits),
         };
         result.map_err(|what| {
