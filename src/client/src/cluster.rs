@@ -62,8 +62,14 @@ impl Cluster {
     /// Returns the identities for a request to a shard `group`, or to the group in the client's options.
     pub fn route(&self, group: Option<GroupId>) -> pb::Route {
         let (sender_group, sender) = group.and(self.host.as_ref()).and_then(|host| host.group()).unzip();
-        let receiver = group.and_then(|group| self.epochs.of(group).current());
-        pb::Route { cluster: self.id(), receiver, sender, sender_group: sender_group.unwrap_or_default().0 }
+        let receiver = group.map(|group| self.epochs.of(group)).unwrap_or_default();
+        pb::Route {
+            cluster: self.id(),
+            receiver: receiver.identity,
+            receiver_has_left: receiver.released,
+            sender,
+            sender_group: sender_group.unwrap_or_default().0,
+        }
     }
 
     /// Pins `id`, which comes from a better source than the first reply.

@@ -12,7 +12,7 @@ use eraft_base::types::GroupId;
 use eraft_client::Epochs;
 use eraft_env::timers::Moment;
 use eraft_machine::ctrler::registry;
-use eraft_proto::ctrler::{Claim, Query};
+use eraft_proto::ctrler::{Claim, Query, Registration};
 use eraft_proto::fencing::{Relation, cluster_mismatch};
 use eraft_proto::kv::{self as pb, RefusedReason, done, request};
 use eraft_proto::raft::{GroupIdentity, Identities};
@@ -59,9 +59,12 @@ fn check_route(route: pb::Route, own: Identities, epochs: &Epochs, mutants: Muta
         return Err(Mismatch::OtherCluster { expected: route.cluster, own: cluster.id });
     }
     mutate!(mutants, (), FencingRouteUnchecked => return Ok(()));
-    if let Some(registered) = route.receiver.filter(|registered| !own.is_exactly(*registered)) {
-        return Err(Mismatch::Receiver { registered, own });
-    }
+    let receiver = Registration {
+        identity: route.receiver,
+        released: route.receiver_has_left,
+        ..Registration::default()
+    };
+    receiver.check(own).map_err(|registered| Mismatch::Receiver { registered, own })?;
     let Some(found) = route.sender else { return Ok(()) };
     let checked = match GroupId(route.sender_group) {
         // The controllers are not in their own registry. A group records the epoch of those that it follows.
@@ -234,10 +237,11 @@ mod tests {
     fn check_route_accepts_only_the_own_cluster_and_registered_epochs() {
         let own = Identities { group: identity(7, 1, 11), cluster: identity(3, 1, 31), log_version: 0 };
         let (epochs, sender) = (Epochs::default(), identity(8, 1, 21));
-        let groups =
-            vec![eraft_proto::ctrler::Registration { group: 2, identity: sender, ..Default::default() }];
+        let groups = vec![Registration { group: 2, identity: sender, ..Default::default() }];
         epochs.learn(eraft_proto::ctrler::Registry { controllers: None, groups });
-        let right = pb::Route { cluster: 3, receiver: own.group, sender, sender_group: 2 };
+        let right =
+            pb::Route { cluster: 3, receiver: own.group, sender, sender_group: 2, receiver_has_left: false };
+        let left = |receiver| pb::Route { receiver, receiver_has_left: true, ..right };
         for (case, route, is_accepted) in [
             ("registered", right, true),
             ("an earlier release", pb::Route::default(), true),
@@ -250,6 +254,8 @@ mod tests {
             ),
             ("another cluster", pb::Route { cluster: 4, ..right }, false),
             ("a replaced member", pb::Route { sender: identity(8, 0, 0), ..right }, false),
+            ("for a group that has left", left(identity(9, 0, 0)), true),
+            ("for a later epoch that has left", left(identity(7, 2, 12)), false),
             ("a rival", pb::Route { sender: identity(8, 1, 22), ..right }, false),
             ("a rehearsal", pb::Route { sender: identity(8, 2, 23), ..right }, false),
             ("for an earlier epoch", pb::Route { receiver: identity(7, 0, 0), ..right }, false),

@@ -38,8 +38,7 @@ use eraft_base::types::GroupId;
 use eraft_client::{Client, Which};
 use eraft_env::timers::Moment;
 use eraft_proto::backup::{Opened, Pair, Range, ReadRequest};
-use eraft_proto::ctrler::Registry;
-use eraft_proto::raft::GroupIdentity;
+use eraft_proto::ctrler::{Registration, Registry};
 
 /// The maximum number of incremental backups per chain. Each costs the next save an open file and a few hundred KiB of
 /// memory.
@@ -126,7 +125,7 @@ struct Owner {
     /// have been shut down since.
     is_previous: bool,
     /// The identity that the controllers record for the group.
-    recorded: Option<GroupIdentity>,
+    recorded: Registration,
 }
 
 /// An open snapshot of some shards of one group.
@@ -440,7 +439,13 @@ impl Save<'_> {
 
     fn one_group(&self) -> Owner {
         let nodes = self.connection.addresses();
-        Owner { group: None, nodes, shards: Vec::new(), is_previous: false, recorded: None }
+        Owner {
+            group: None,
+            nodes,
+            shards: Vec::new(),
+            is_previous: false,
+            recorded: Registration::default(),
+        }
     }
 
     /// Opens a snapshot of the `missing` shards of one group, if there are any. With `waits`, it need not be read soon.
@@ -615,13 +620,7 @@ fn owners(
     }
     let owner = |((is_previous, group), shards)| {
         let nodes = Cluster::from(config.addresses(group)?.clone()).nodes().into_values().collect();
-        Some(Owner {
-            group: Some(group.0),
-            nodes,
-            shards,
-            is_previous,
-            recorded: registry.of(group).current(),
-        })
+        Some(Owner { group: Some(group.0), nodes, shards, is_previous, recorded: registry.of(group) })
     };
     asked.into_iter().filter_map(owner).collect()
 }

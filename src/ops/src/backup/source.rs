@@ -18,7 +18,7 @@ use eraft_node::service::backup_checksum;
 use eraft_proto::backup::backup_client::BackupClient;
 use eraft_proto::backup::piece::Content;
 use eraft_proto::backup::{Chunk, Opened, Piece, ReadRequest};
-use eraft_proto::raft::GroupIdentity;
+use eraft_proto::ctrler::Registration;
 
 /// The time to wait for a node's response before trying the next node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ impl Source {
     /// the `recorded` one, such as members that a forced recovery has replaced.
     pub(super) async fn open(
         nodes: impl IntoIterator<Item = SocketAddr>,
-        recorded: Option<GroupIdentity>,
+        recorded: Registration,
         request: &ReadRequest,
         patience: Duration,
         around: &Surroundings,
@@ -58,7 +58,7 @@ impl Source {
             match around.clock.timeout(answer_max, Self::ask(node, request, around)).await {
                 Some(Ok(Ok(source))) => {
                     let found = source.opened.identities.unwrap_or_default().of_group();
-                    let Some(recorded) = recorded.filter(|recorded| !found.is_exactly(*recorded)) else {
+                    let Err(recorded) = recorded.check(found) else {
                         return Ok(source);
                     };
                     last = format!(
