@@ -278,8 +278,10 @@ Exit code 1 if a comparison does not hold."
 The command gets the fencing token in ERAFT_LOCK_TOKEN, and the ID of the lock's lease in ERAFT_LOCK_LEASE. The token
 is higher than that of every earlier holder. A paused machine can lose the lock without noticing in time, so make
 writes conditional on the token.
-SIGTERM, SIGINT and SIGHUP are forwarded to the command. If the lock is lost, the command gets SIGTERM, and SIGKILL
-after a twentieth of --ttl. Without a terminal, these signals also reach the command's child processes.
+The command does not inherit ERAFT_TTL.
+The lock is held until all processes that the command starts have ended, including daemons (on Linux). SIGTERM, SIGINT
+and SIGHUP are forwarded to all of them. If the lock is lost or `eraft lock` is killed, they get SIGTERM, and SIGKILL
+after a twentieth of --ttl. Once it has found the lock held, `eraft lock` keeps waiting through any outage.
 Exit codes: that of the command, or 128 plus the number of the signal that ended it; 1 the lock was not free in time,
 3 the cluster is unavailable and the command was not run, 4 the lock was lost, 126 or 127 the command cannot be run.")]
     Lock(lock::Lock),
@@ -363,6 +365,9 @@ const THREADS_MIN: usize = 2;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
+    if let Some(code) = lock::guard::run() {
+        return ExitCode::from(code);
+    }
     panics::exit_on_panic();
     allocator::retain_large_buffers();
     outlive_file_limit();

@@ -1,8 +1,10 @@
 //! Tests of the commands for versions, transactions, leases, locks and prefix watches, with one node.
 
+use std::path::Path;
+
 use serde_json::json;
 
-use crate::support::{Server, Single};
+use crate::support::{Server, Single, wait_until};
 
 #[test]
 fn conditional_commands_write_only_if_the_comparison_holds() {
@@ -70,4 +72,33 @@ fn lock_excludes_others_and_ends_together_with_its_command() {
     node.run(&["delete", "l"]);
     assert_eq!(holder.wait().code(), Some(4));
     assert!(holder.rest_of_stderr().contains("the lock was lost"));
+}
+
+#[test]
+fn lock_is_held_until_the_daemons_of_its_command_have_ended() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let script = r#"setsid sh -c 'sleep 1; echo "${ERAFT_TTL-unset}" >done' >/dev/null 2>&1 & exit 7"#;
+    let mut lock = node.eraft(&["lock", "l", "--", "sh", "-c", script]);
+    let status = lock.env("ERAFT_TTL", "1h").current_dir(&directory).status().unwrap();
+    assert_eq!(status.code(), Some(7));
+    assert_eq!(std::fs::read_to_string(directory.path().join("done")).unwrap(), "unset\n");
+}
+
+#[test]
+fn lock_ends_the_daemons_of_its_command_if_it_or_its_guard_is_killed() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let script = r#"setsid sh -c 'trap "" TERM; echo $$ $0; exec sleep 600' $PPID & wait"#;
+    for victim in ["lock", "guard"] {
+        let (holder, ids) =
+            Server::start(&mut node.eraft(&["lock", victim, "--ttl", "20s", "--", "sh", "-c", script]));
+        let (daemon, guard) = ids.split_once(' ').unwrap();
+        match victim {
+            "lock" => holder.signal(libc::SIGKILL),
+            // SAFETY: kill has no preconditions.
+            _ => assert_eq!(unsafe { libc::kill(guard.parse().unwrap(), libc::SIGKILL) }, 0),
+        }
+        wait_until(|| if Path::new("/proc").join(daemon).exists() { Err(victim) } else { Ok(()) });
+    }
 }

@@ -305,7 +305,7 @@ fn terminate(child: &Child) {
 /// Makes the kernel stop the child when this process exits, even if it is killed. The signal is sent when the *thread*
 /// that started the child exits; that is the main thread, which runs the command.
 #[cfg(target_os = "linux")]
-pub(in crate::cli) fn end_with_parent(command: &mut Command) {
+fn end_with_parent(command: &mut Command) {
     // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
     unsafe {
         command.pre_exec(|| {
@@ -319,7 +319,7 @@ pub(in crate::cli) fn end_with_parent(command: &mut Command) {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(in crate::cli) fn end_with_parent(_: &mut Command) {}
+fn end_with_parent(_: &mut Command) {}
 
 /// Returns the last lines of a log.
 fn last_lines(path: &Path) -> std::io::Result<Vec<String>> {

@@ -17,7 +17,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-pub(super) use self::child::end_with_parent;
 use self::child::{Children, Ended};
 use self::layout::{AdminPorts, Planned, RaftGroup};
 use self::ready::Waiting;

@@ -1,5 +1,7 @@
 //! `lock`: runs a command while it holds a lock.
 
+pub(super) mod guard;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
@@ -15,7 +17,6 @@ use super::failure::{Code, Failure};
 use super::items::{failed, ttl};
 use super::output::note;
 use super::target::Fallback;
-use super::up::end_with_parent;
 use super::values::{argument, duration, shown};
 use crate::client::store::Lock as Held;
 use crate::client::{Error, Store};
@@ -78,33 +79,29 @@ impl Terminations {
 
 /// The running command.
 struct Running {
-    child: Child,
-    /// The argument of `kill`: the command's process ID, negated if it has its own process group.
-    target: libc::pid_t,
+    guard: Child,
+    /// The time between SIGTERM and SIGKILL.
+    grace: Duration,
     terminal: Option<File>,
 }
 
 impl Running {
-    fn start(words: &[OsString], lock: &Held) -> io::Result<Self> {
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
-        command
-            .env("ERAFT_LOCK_TOKEN", lock.token().to_string())
-            .env("ERAFT_LOCK_LEASE", lock.lease().to_string());
-        // A process group lets signals reach the command's children, but would cut the command off from a terminal.
+    fn start(words: &[OsString], lock: &Held, grace: Duration) -> io::Result<Self> {
         let terminal = File::open("/dev/tty").ok();
-        if terminal.is_none() {
-            command.process_group(0);
-        }
-        end_with_parent(&mut command);
-        let child = command.spawn()?;
-        let id = child.id().and_then(|id| libc::pid_t::try_from(id).ok()).ok_or(io::ErrorKind::Other)?;
-        Ok(Self { child, target: if terminal.is_none() { -id } else { id }, terminal })
+        let guard = Command::from(guard::command(words, grace, terminal.is_some())?)
+            .env("ERAFT_LOCK_TOKEN", lock.token().to_string())
+            .env("ERAFT_LOCK_LEASE", lock.lease().to_string())
+            // `eraft put` would take the lock's time to live for its own.
+            .env_remove("ERAFT_TTL")
+            .spawn()?;
+        Ok(Self { guard, grace, terminal })
     }
 
     fn signal(&self, signal: i32) {
-        // SAFETY: kill has no preconditions. The ID is not reused before the child has been waited for.
-        unsafe { libc::kill(self.target, signal) };
+        if let Some(id) = self.guard.id() {
+            // SAFETY: kill has no preconditions. The ID is not reused before the guard has been waited for.
+            unsafe { libc::kill(id as libc::pid_t, signal) };
+        }
     }
 
     fn forward(&self, signal: i32) {
@@ -117,12 +114,14 @@ impl Running {
         }
     }
 
-    /// Sends SIGTERM, and SIGKILL to whatever is left after `grace`.
-    async fn stop(&mut self, store: &Store, grace: Duration) {
-        self.signal(libc::SIGTERM);
-        store.clock().sleep(grace).await;
-        self.signal(libc::SIGKILL);
-        let _ = self.child.wait().await;
+    /// Waits until all processes of the command have ended, and returns its exit code. Cancel safe.
+    async fn wait(&mut self) -> i32 {
+        let status = self.guard.wait().await.ok();
+        if status.is_some_and(|status| status.signal().is_some()) {
+            // This blocks only the main thread, so the lock is still renewed.
+            guard::Job::default().stop(self.grace);
+        }
+        guard::exit_code(status)
     }
 }
 
@@ -148,7 +147,8 @@ impl Lock {
             signal = terminations.next() => return Ok(128 + signal),
             lock = self.acquire(store, key, what) => lock?,
         };
-        let code = match Running::start(&self.command, &lock) {
+        // Failed renewals are reported a tenth of the time to live before the lease can end.
+        let code = match Running::start(&self.command, &lock, self.ttl / 20) {
             Ok(running) => self.supervise(running, store, key, &lock, terminations).await.map_err(|cause| {
                 Failure::new(
                     Code::Unknown,
@@ -157,11 +157,9 @@ impl Lock {
             }),
             Err(error) => {
                 note(&format!(
-                    "eraft: {what}: cannot run {}: {error}",
-                    shown(self.command[0].as_encoded_bytes())
+                    "eraft: {what}: cannot start the process that supervises the command: {error}"
                 ));
-                // These are the exit codes of a shell.
-                Ok(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })
+                Ok(126)
             }
         };
         // After the time to live, the lock expires anyway.
@@ -180,12 +178,15 @@ impl Lock {
             failure => failure,
         };
         let holder = self.holder.clone().unwrap_or_else(|| format!("{}:{}", host_name(), std::process::id()));
+        // This attempt fails if the cluster is unavailable, which is more likely a wrong address than an outage.
         if let Some(lock) = store.try_lock(key.clone(), holder.clone(), self.ttl).await.map_err(failed)? {
             return Ok(lock);
         }
         if !self.no_wait {
-            if io::stderr().is_terminal() {
-                note(&format!("{what}: waiting, because {}", obstacle(store, key).await));
+            if io::stderr().is_terminal()
+                && let Ok(obstacle) = obstacle(store, key).await
+            {
+                note(&format!("{what}: waiting, because {obstacle}"));
             }
             let lock = store.lock(key.clone(), holder, self.ttl);
             let lock = match self.wait_max {
@@ -198,7 +199,10 @@ impl Lock {
         }
         Err(Failure::new(
             Code::Refused,
-            format!("{what}: the command was not run, because {}", obstacle(store, key).await),
+            format!(
+                "{what}: the command was not run, because {}",
+                obstacle(store, key).await.map_err(failed)?
+            ),
         ))
     }
 
@@ -225,29 +229,26 @@ impl Lock {
             tokio::select! {
                 biased;
                 error = lock.lost() => break error.message().to_owned(),
-                status = running.child.wait() => {
-                    let code = status.ok().and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal)));
-                    return Ok(code.unwrap_or(Code::Internal as i32));
-                }
+                code = running.wait() => return Ok(code),
                 signal = terminations.next() => running.forward(signal),
                 () = &mut taken => break "its key has expired, or was deleted or overwritten".to_owned(),
             }
         };
-        // Failed renewals are reported a tenth of the time to live before the lease can end.
-        running.stop(store, self.ttl / 20).await;
+        running.signal(guard::STOP);
+        running.wait().await;
         Err(cause)
     }
 }
 
 /// Explains why the lock `key` is not available.
-async fn obstacle(store: &Store, key: &Bytes) -> String {
-    match store.get_item(key.clone()).await {
-        Ok(Some(item)) if item.lease.is_none() && item.ttl.is_none() => {
+async fn obstacle(store: &Store, key: &Bytes) -> Result<String, Error> {
+    Ok(match store.get_item(key.clone()).await? {
+        Some(item) if item.lease.is_none() && item.ttl.is_none() => {
             "an ordinary key with this name exists; delete it or choose another name".to_owned()
         }
-        Ok(Some(item)) => format!("the lock is held by {}", shown(&item.value)),
-        _ => "the lock was held".to_owned(),
-    }
+        Some(item) => format!("the lock is held by {}", shown(&item.value)),
+        None => "the lock was held".to_owned(),
+    })
 }
 
 fn host_name() -> String {
