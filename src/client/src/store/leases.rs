@@ -103,9 +103,26 @@ impl Store {
 #[doc(hidden)]
 impl Store {
     pub async fn grant_with(&self, ttl: Duration, options: CallOptions) -> Result<LeaseId, Error> {
+        self.grant_beside(None, ttl, options).await
+    }
+
+    /// Grants a lease in the shard of `key`, or in a random one.
+    pub(super) async fn grant_beside(
+        &self,
+        key: Option<&[u8]>,
+        ttl: Duration,
+        options: CallOptions,
+    ) -> Result<LeaseId, Error> {
         let (ttl_ms, deadline) = (ttl_ms(ttl), self.deadline(options));
         check_ttl(ttl_ms).map_err(Error::invalid)?;
-        let id = LeaseId(NonZeroU64::new(self.0.client.context.draw_id().bits()).unwrap_or(NonZeroU64::MAX));
+        let mut draw = self.0.client.context.draw_id();
+        let id = loop {
+            let id = LeaseId(NonZeroU64::new(draw.bits()).unwrap_or(NonZeroU64::MAX));
+            match key {
+                Some(key) if self.home_of(id, deadline).await? != self.shard_of(key, deadline).await? => {}
+                _ => break id,
+            }
+        };
         let step =
             pb::Step { kind: Some(Kind::Grant(pb::Grant { lease: id.get(), ttl_ms })), ..Default::default() };
         let result = self.step_once(self.home_of(id, deadline).await?, step, options, deadline).await?;
@@ -174,10 +191,13 @@ impl Store {
         deadline: Moment,
     ) -> Result<(), Error> {
         let (kind, mut pause) = (Kind::Release(pb::Leases { leases }), Duration::ZERO);
-        while self.step(shard, kind.clone(), deadline).await?.has_more {
-            self.0.client.context.wait_for_lock(&mut pause, deadline).await;
+        loop {
+            match self.step(shard, kind.clone(), deadline).await? {
+                pb::StepResult { has_more: false, .. } => return Ok(()),
+                pb::StepResult { has_released: true, .. } => pause = Duration::ZERO,
+                _ => _ = self.0.client.context.wait_for_lock(&mut pause, deadline).await,
+            }
         }
-        Ok(())
     }
 
     /// Tells the homes of `leases` again that `shard` has keys of them. Returns the leases that have ended or do not exist, and

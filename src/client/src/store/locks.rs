@@ -10,6 +10,9 @@ use tokio::task::AbortHandle;
 use super::{CallOptions, Compare, Error, IntoBytes, LeaseId, Op, Store, Transaction};
 use crate::ErrorCode;
 
+/// The pause of a waiter after an error.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
 /// A lock that this client holds. A background task renews its lease.
 ///
 /// A holder can lose the lock without noticing in time, for example while its process is paused. Therefore add [`Lock::guard`]
@@ -67,6 +70,7 @@ impl Lock {
 
 impl Store {
     /// Waits until `key` does not exist, and creates it with `value` under a new lease of `ttl`. Waiters are not served in order.
+    /// The wait outlasts any outage, so limit it with a timeout if necessary. The lock needs only the group that serves `key`.
     ///
     /// To elect a leader, let every candidate lock the same key with its address as the value. Other clients find the leader with
     /// [`Self::get`] or [`Self::watch`].
@@ -87,9 +91,34 @@ impl Store {
         ttl: Duration,
     ) -> Result<Lock, Error> {
         let (key, value) = (key.into_bytes(), value.into_bytes());
+        let mut abandoned = None;
+        loop {
+            match self.lock_unless_unavailable(&key, &value, ttl, &mut abandoned).await {
+                Err(error)
+                    if error.is_retryable()
+                        || matches!(error.code(), ErrorCode::OutcomeUnknown | ErrorCode::LeaseNotFound) =>
+                {
+                    self.clock().sleep(RETRY_PAUSE).await;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    async fn lock_unless_unavailable(
+        &self,
+        key: &Bytes,
+        value: &Bytes,
+        ttl: Duration,
+        abandoned: &mut Option<LeaseId>,
+    ) -> Result<Lock, Error> {
+        // A failed attempt may have created the key, which would block everybody for its time to live.
+        if let Some(lease) = *abandoned {
+            self.revoke(lease).await?;
+        }
         let mut watcher = self.watcher(key.clone());
         loop {
-            if let Some(lock) = self.try_lock(key.clone(), value.clone(), ttl).await? {
+            if let Some(lock) = self.attempt_lock(key.clone(), value.clone(), ttl, abandoned).await? {
                 return Ok(lock);
             }
             loop {
@@ -102,15 +131,26 @@ impl Store {
         }
     }
 
-    /// Like [`Self::lock`], but returns `None` if `key` exists.
+    /// Like [`Self::lock`], but returns `None` if `key` exists, and fails during an outage.
     pub async fn try_lock(
         &self,
         key: impl IntoBytes,
         value: impl IntoBytes,
         ttl: Duration,
     ) -> Result<Option<Lock>, Error> {
-        let (key, sent) = (key.into_bytes(), self.clock().now());
-        let (store, lease) = (self.clone(), self.grant(ttl).await?);
+        self.attempt_lock(key.into_bytes(), value.into_bytes(), ttl, &mut None).await
+    }
+
+    /// Leaves its lease in `granted`, also after an error.
+    async fn attempt_lock(
+        &self,
+        key: Bytes,
+        value: Bytes,
+        ttl: Duration,
+        granted: &mut Option<LeaseId>,
+    ) -> Result<Option<Lock>, Error> {
+        let (store, sent) = (self.clone(), self.clock().now());
+        let lease = *granted.insert(self.grant_beside(Some(&key), ttl, CallOptions::default()).await?);
         let renewals = eraft_env::spawn(async move { store.keep_alive_from(lease, ttl, sent).await });
         let stopped = |_| Error::permanent(ErrorCode::Unavailable, "the renewals of the lease have stopped");
         let mut lock = Lock {

@@ -291,7 +291,11 @@ impl Edit<'_> {
             }
             Kind::Revoke(id) if self.is_attaching(id) => return Ok(Err(locked())),
             Kind::Revoke(id) => result.leases.extend(self.revoke(id)?),
-            Kind::Release(ended) => result.has_more = self.release(&ended.leases)?,
+            Kind::Release(ended) => {
+                let before = self.state.leased_keys;
+                result.has_more = self.release(&ended.leases)?;
+                result.has_released = self.state.leased_keys < before;
+            }
             Kind::Remove(ended) => self.remove(&ended.leases)?,
             Kind::Track(track) => self.track(track),
             Kind::Hold(hold) => result.activity = Some(self.hold(hold)),

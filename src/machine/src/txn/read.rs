@@ -12,13 +12,17 @@ use eraft_proto::txn::{self as pb, Form};
 
 /// Returns the part of `answer` that no prepared transaction may change, or `None` if the reader has to wait. A scan ends before
 /// the first such key, so that it advances even if some key of its range is always locked.
+///
+/// Reads do not wait at the primary, because the entry that commits a transaction also writes the primary's keys.
 pub fn unlocked(
     view: &dyn View,
     query: &KvQuery,
     mut answer: KvAnswer,
 ) -> Result<Option<KvAnswer>, ViewError> {
     let claims = || {
-        load_pending(view).map(|pending| pending.claims.into_iter().filter(|claim| !claim.written.is_empty()))
+        load_pending(view).map(|pending| {
+            pending.claims.into_iter().filter(|claim| !claim.written.is_empty() && claim.others.is_empty())
+        })
     };
     match (query, &mut answer) {
         (KvQuery::Get { key }, _) if claims()?.any(|claim| claim.written.contains(&change_hash(key))) => {

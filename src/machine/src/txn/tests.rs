@@ -177,6 +177,15 @@ fn transaction_writes_nothing_if_its_branch_fails() {
 }
 
 #[test]
+fn undecided_transaction_blocks_no_reader_at_its_primary() {
+    let mut shard = Shard::default();
+    assert!(shard.prepare(1, true, &[put("a")]).is_some());
+    let read = unlocked(&shard.map, &KvQuery::Get { key: "a".into() }, KvAnswer::Value { value: None });
+    assert!(read.unwrap().is_some());
+    assert_eq!(shard.mutate(plain_put("a")), locked());
+}
+
+#[test]
 fn prepared_transaction_blocks_writers_and_readers_until_it_is_resolved() {
     let mut shard = Shard::default();
     shard.execute(&[put("a"), put("c")]);

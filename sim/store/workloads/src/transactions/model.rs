@@ -173,7 +173,8 @@ pub(super) fn check_calls(calls: &[Call], applied: &Applied) -> Result<(), Failu
                 writer if writer.is_some_and(is_affected) || applied.restored_by(key, number).is_some() => {
                     continue;
                 }
-                Some(call) if !writers.insert(call) => {
+                // A waiter tries again with a new lease after an unknown outcome.
+                Some(call) if !writers.insert((call, (key == MUTEX).then_some(change.written.lease))) => {
                     format!("for which call {call} was executed a second time")
                 }
                 _ if explained.contains(&(key.clone(), number)) => continue,

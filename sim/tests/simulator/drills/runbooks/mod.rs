@@ -14,6 +14,7 @@ mod forged;
 mod group;
 mod host;
 mod leadership;
+mod leases;
 mod load;
 mod lost_group;
 mod members;
@@ -62,4 +63,7 @@ drills! {
     new_group_reuses_the_id_of_one_that_left: lost_group::reused_id,
     cluster_is_discovered_from_any_endpoint: endpoints::run,
     bulk_load_resumes_and_shards_are_rebalanced: load_and_rebalance,
+    lock_needs_only_its_own_group_and_its_waiter_outlasts_an_outage: leases::locks,
+    expiry_does_not_wait_for_a_group_that_is_down: leases::expiry,
+    revocation_does_not_pause_while_it_makes_progress: leases::large_lease,
 }

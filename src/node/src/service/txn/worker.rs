@@ -29,7 +29,7 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 /// The time that a backup has to open its snapshots.
 const HOLD_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The timeout of a tick, and of the cleanup after it, which delays the shard's next tick.
+/// The timeout of a tick, and of the cleanup after it.
 const TICK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A piece of work in a shard.
@@ -200,7 +200,11 @@ impl<M: Served> Worker<M> {
     /// Ticks until nothing is due. Whatever fails here comes up again in a later tick.
     async fn expire(&self, shard: Option<ShardId>, data_epoch: u64) {
         while let Some(result) = self.tick(shard, data_epoch).await {
-            let _ = self.store.release(shard, result.leases, self.clock.now().after(TICK_TIMEOUT)).await;
+            if !result.leases.is_empty() {
+                // The keys may be in a group that is down, which must not delay the next tick.
+                let (store, deadline) = (self.store.clone(), self.clock.now().after(TICK_TIMEOUT));
+                eraft_env::spawn(async move { drop(store.release(shard, result.leases, deadline).await) });
+            }
             if !result.has_more {
                 break;
             }

@@ -1,0 +1,91 @@
+//! Locks and leases while one of two shard groups is down, and the revocation of a large lease.
+
+use eraft::client::Store;
+use eraft::client::store::{Op, Transaction};
+use eraft::proto::txn::{Track, step::Kind};
+use eraft::types::ShardId;
+use futures_util::future::{join, join_all};
+use madsim::time::{Instant, timeout};
+
+use super::expect::Succeeds as _;
+use super::group::Group;
+use super::sandbox::{Sandbox, key};
+use super::sharded::{Sharded, owned};
+use crate::drills::{Checked, between, ms, same, sleep_ms};
+
+/// Starts the groups 1 and 2. Returns a client, and eight keys of each group.
+async fn start(sandbox: &Sandbox) -> Checked<(Sharded<'_>, Store, [Vec<bytes::Bytes>; 2])> {
+    let mut cluster = Sharded::new(sandbox, 100).await?;
+    cluster.add_groups(&[1, 2]).await?;
+    let config = cluster.config().await?;
+    let keys = [1, 2].map(|gid| {
+        (0..).map(key).filter(|key| owned(&config, gid).contains(&config.shard_of(key).0)).take(8).collect()
+    });
+    let store = cluster.connection.client(None).into();
+    Ok((cluster, store, keys))
+}
+
+pub(super) async fn locks(sandbox: &Sandbox) -> Checked {
+    let (cluster, store, [healthy, down]) = start(sandbox).await?;
+    drop(store.lock(down[0].clone(), "holder", ms(3_000)).await.succeeds("a lock")?);
+    let outage = async {
+        sleep_ms(1_000).await;
+        cluster.groups[&2].stop(1).await;
+        for key in healthy {
+            let lock = store.try_lock(key, "", ms(3_000)).await.succeeds("a lock in the healthy group")?;
+            lock.ok_or("a free lock was not taken")?.unlock().await.succeeds("its release")?;
+        }
+        sleep_ms(30_000).await;
+        cluster.groups[&2].start(1);
+        Checked::Ok(())
+    };
+    let (outage, standby) =
+        join(outage, timeout(ms(60_000), store.lock(down[0].clone(), "standby", ms(3_000)))).await;
+    outage?;
+    standby.succeeds("the wait")?.succeeds("the standby's lock").map(drop)
+}
+
+pub(super) async fn expiry(sandbox: &Sandbox) -> Checked {
+    let (cluster, store, [healthy, down]) = start(sandbox).await?;
+    for shard in store.shards().await.succeeds("the shards")? {
+        limit_entries(&store, shard).await?;
+    }
+    let register = async |key: &bytes::Bytes| {
+        let lease = store.grant(ms(5_000)).await?;
+        store.transact(Transaction::new().then(Op::put_with_lease(key.clone(), "", lease))).await
+    };
+    for _ in 0..8 {
+        join_all(down.iter().map(register))
+            .await
+            .into_iter()
+            .try_for_each(|it| it.succeeds("a leased put").map(drop))?;
+    }
+    cluster.groups[&2].stop(1).await;
+    sleep_ms(6_000).await;
+    let put = Op::put_with_ttl(healthy[0].clone(), "", ms(1_000));
+    store.transact(Transaction::new().then(put)).await.succeeds("a put")?;
+    sleep_ms(1_300).await;
+    same("the expired key", store.get(healthy[0].clone()).await.succeeds("a get")?, None)
+}
+
+pub(super) async fn large_lease(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 0);
+    let store = Store::from(group.start_all().await?.client(None));
+    limit_entries(&store, None).await?;
+    let lease = store.grant(ms(60_000)).await.succeeds("a grant")?;
+    let puts = (0..60).map(|number| Op::put_with_lease(key(number), "", lease));
+    store.transact(puts.fold(Transaction::new(), Transaction::then)).await.succeeds("the puts")?;
+    let begun = Instant::now();
+    for _ in 0..60 {
+        limit_entries(&store, None).await?;
+    }
+    let (steps, begun) = (begun.elapsed(), Instant::now());
+    store.revoke(lease).await.succeeds("the revocation")?;
+    between("the simulated time of the revocation", begun.elapsed(), ms(0), steps * 3 / 2)
+}
+
+/// Lets each entry of `shard` delete only one key or lease, so that a few of them stand for thousands.
+async fn limit_entries(store: &Store, shard: Option<ShardId>) -> Checked {
+    let track = Kind::Track(Track { expired_max: 1, ..Track::default() });
+    store.step(shard, track, store.deadline(Default::default())).await.succeeds("a lower limit").map(drop)
+}
