@@ -115,7 +115,7 @@ fn adopt_orphans() {
 pub(super) struct Job {
     /// The ID of the command's process; 0 if it is unknown.
     command: pid_t,
-    /// Set once that process has ended.
+    /// The command's exit status, once it has exited.
     status: Option<ExitStatus>,
 }
 

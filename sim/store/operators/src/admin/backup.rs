@@ -163,7 +163,7 @@ impl Admin {
             Err(error) => return Err(format!("a save failed with {:?}: {error}", error.kind)),
         };
         let expected = self.expected_contents(&saved, written)?;
-        // A restore does not pick the latest backup of a directory by itself if that one is much smaller and from another history.
+        // Restoring a directory can be refused if its latest backup is from another cluster or epoch, so name the file.
         let path = if self.world.had_other_history(Duration::ZERO) { &saved.path } else { path };
         let restored = self.restored(path, draw).await?;
         check_contents(&expected, &restored)?;

@@ -85,7 +85,7 @@ impl Calls {
         self.foreign_until.values().any(|until| *until >= begun)
     }
 
-    /// Whether every machine of some group has done so.
+    /// Whether every machine of some group has served another group or cluster since `begun`.
     #[doc(hidden)]
     pub fn had_foreign_group(&self, begun: Moment) -> bool {
         self.groups.iter().any(|nodes| nodes.iter().all(|node| self.foreign_until.get(node) >= Some(&begun)))
