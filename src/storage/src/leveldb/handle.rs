@@ -5,6 +5,8 @@
 //! messages, which `super::error` converts to typed errors. An error is never reported as a missing key.
 //! Paranoid checks, checksum verification and an fsync on every write are always enabled.
 
+mod bounded;
+
 use std::any::Any;
 use std::ffi::{CStr, CString, c_char};
 use std::ops::ControlFlow;

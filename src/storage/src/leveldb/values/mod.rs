@@ -89,16 +89,25 @@ impl Values {
         snapshot: Option<&Snapshot>,
     ) -> Result<Vec<Pair>, StorageError> {
         let (mut page, mut bytes, mut open, mut result) = (Vec::new(), 0, None, Ok(()));
-        self.scan(&range.start, snapshot, |key, stored| {
+        let mut visit = |key: &[u8], stored: Option<&[u8]>| {
             if range.end.as_ref().is_some_and(|end| key >= &end[..]) || !limit.has_room(page.len(), bytes) {
                 return ControlFlow::Break(());
             }
+            let Some(stored) = stored else { return ControlFlow::Continue(()) };
             result = self.decode(stored, &mut open).map(|value| {
                 bytes += key.len() + value.len();
                 page.push((key.to_vec(), value));
             });
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
+        };
+        match snapshot {
+            None => self
+                .database
+                .scan_with_tombstones(&range.start, visit)
+                .map_err(|message| self.read_error(&message))?,
+            // The C API does not reveal a snapshot's sequence number. Snapshots are read outside the replica's loop.
+            Some(_) => self.scan(&range.start, snapshot, |key, stored| visit(key, Some(stored)))?,
+        }
         result.map(|()| page)
     }
 
