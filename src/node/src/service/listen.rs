@@ -21,6 +21,8 @@ mod http1;
 #[cfg(not(madsim))]
 mod limit;
 #[cfg(not(madsim))]
+mod paced;
+#[cfg(not(madsim))]
 mod rewind;
 #[cfg(not(madsim))]
 mod routes;

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use super::direct::{self, Streams};
 use super::executor::Executor;
 use super::limit::{Connection, ConnectionState};
+use super::paced::{Paced, RESETS_MAX};
 use super::rewind::Rewind;
 use super::routes::{HEAD_BYTES_MAX, Server};
 use super::shutdown::Signal;
@@ -82,15 +83,11 @@ fn is_http1(first: &[u8; HTTP2.len()]) -> bool {
         && (first[0].is_ascii_alphabetic() || b"\r\n".contains(&first[0]))
 }
 
-async fn http2(
-    mut stream: Rewind,
-    connection: Arc<ConnectionState>,
-    server: Arc<Server>,
-    mut shutdown: Signal,
-) {
+async fn http2(stream: Rewind, connection: Arc<ConnectionState>, server: Arc<Server>, mut shutdown: Signal) {
     let (interval, timeout) = server.routes.keepalive;
-    // With vectored I/O, h2 makes a separate system call for every message of 256 bytes or more.
-    stream.offers_vectored_writes = false;
+    // `Paced` also hides vectored I/O, with which h2 makes a separate system call for every message of 256 bytes or more.
+    let stream = Paced::new(stream);
+    let burst = stream.burst.clone();
     let executor = Executor::default();
     let service = service_fn(|request| {
         executor.classify_next(grpc::is_cheap_call(&request));
@@ -102,9 +99,8 @@ async fn http2(
             .keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .max_concurrent_streams(None)
-            // Cancelled and expired calls reset their streams, and h2 answers late frames of such a stream with another
-            // reset. Either limit would close the connection under its other calls, and open streams cost more anyway.
-            .max_pending_accept_reset_streams(usize::MAX)
+            .max_pending_accept_reset_streams(RESETS_MAX)
+            // This limit counts over the connection's whole life, and late frames of cancelled calls add to it.
             .max_local_error_reset_streams(None)
             .max_header_list_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
@@ -115,7 +111,12 @@ async fn http2(
             let _ = http.await;
         }
     };
-    executor.drive(serving).await;
+    let mut serving = pin!(executor.drive(serving));
+    std::future::poll_fn(|context| {
+        burst.store(0, std::sync::atomic::Ordering::Relaxed);
+        serving.as_mut().poll(context)
+    })
+    .await;
 }
 
 #[cfg(test)]

@@ -15,20 +15,13 @@ use eraft_env::wire::BoxWire;
 pub(super) struct Rewind {
     stream: BoxWire,
     unread: Bytes,
-    /// If false, the stream asks its user to write single buffers.
-    pub offers_vectored_writes: bool,
     /// Whether a flush has completed since the last attempt to write.
     pub is_flushed: Arc<AtomicBool>,
 }
 
 impl Rewind {
     pub fn new(stream: BoxWire) -> Self {
-        Self {
-            stream,
-            unread: Bytes::new(),
-            offers_vectored_writes: true,
-            is_flushed: Arc::new(AtomicBool::new(true)),
-        }
+        Self { stream, unread: Bytes::new(), is_flushed: Arc::new(AtomicBool::new(true)) }
     }
 
     /// Makes `bytes` the next bytes to be read.
@@ -72,7 +65,7 @@ impl AsyncWrite for Rewind {
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.offers_vectored_writes && self.stream.is_write_vectored()
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
