@@ -1,7 +1,7 @@
 //! A small cache of point reads from the state store.
 //!
 //! Each request to a shard reads records that rarely change, such as the adopted config, and applying a write reads the old
-//! value several times. The cache is only large enough to save those repeated lookups.
+//! value several times. The cache keeps all that one entry reads, and otherwise only a few small pairs.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -16,22 +16,44 @@ const PAIR_BYTES_MAX: usize = 4 << 10;
 
 /// The results of recent reads, including those of missing keys.
 #[derive(Default)]
-pub(super) struct ReadCache(Mutex<BTreeMap<LayerKey, Option<Vec<u8>>>>);
+pub(super) struct ReadCache {
+    cached: Mutex<Cached>,
+    is_applying: bool,
+}
+
+#[derive(Default)]
+struct Cached {
+    pairs: BTreeMap<LayerKey, Option<Vec<u8>>>,
+    exceeds_limits: bool,
+}
 
 impl ReadCache {
+    /// Lifts the limits while an entry is applied, or restores them.
+    pub fn set_applying(&mut self, is_applying: bool) {
+        self.is_applying = is_applying;
+        if self.cached.get_mut().is_ok_and(|cached| cached.exceeds_limits) {
+            self.cached = Mutex::default();
+        }
+    }
+
     /// Returns the value that `key` had in `store` when it was first read through this cache.
     pub fn get(&self, store: &dyn View, key: &[u8]) -> Result<Option<Vec<u8>>, ViewError> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(value) = cached.get(key) {
+        let Cached { pairs, exceeds_limits } =
+            &mut *self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(value) = pairs.get(key) {
             return Ok(value.clone());
         }
         let value = store.get(key)?;
-        if key.len() + value.as_ref().map_or(0, Vec::len) <= PAIR_BYTES_MAX {
-            if cached.len() == KEYS_MAX {
-                cached.clear();
-            }
-            cached.insert(LayerKey::from_slice(key), value.clone());
+        let (is_large, is_full) =
+            (key.len() + value.as_ref().map_or(0, Vec::len) > PAIR_BYTES_MAX, pairs.len() >= KEYS_MAX);
+        if self.is_applying {
+            *exceeds_limits |= is_large || is_full;
+        } else if is_large {
+            return Ok(value);
+        } else if is_full {
+            pairs.clear();
         }
+        pairs.insert(LayerKey::from_slice(key), value.clone());
         Ok(value)
     }
 }
@@ -46,12 +68,17 @@ mod tests {
     use eraft_storage::memory::MemoryStore;
 
     #[test]
-    fn read_cache_keeps_only_a_few_small_pairs() {
-        let (cache, full, empty) = (ReadCache::default(), MemoryStore::new(), MemoryStore::new());
+    fn read_cache_keeps_large_or_many_pairs_only_during_an_entry() {
+        let (mut cache, full, empty) = (ReadCache::default(), MemoryStore::new(), MemoryStore::new());
         let mut batch = Batch::new();
         batch.put(*b"small", *b"value");
         batch.put(*b"large", vec![0; PAIR_BYTES_MAX]);
         assert_eq!(full.write(batch).now_or_never(), Some(Ok(())));
+        cache.set_applying(true);
+        let large = cache.get(&full, b"large");
+        assert!((0..KEYS_MAX).all(|key| cache.get(&full, &key.to_le_bytes()) == Ok(None)));
+        assert_eq!(cache.get(&empty, b"large"), large);
+        cache.set_applying(false);
         let is_found = |store: &MemoryStore, key: &[u8]| cache.get(store, key).unwrap().is_some();
 
         assert!(is_found(&full, b"small") && is_found(&full, b"large"));

@@ -207,6 +207,11 @@ impl State {
         self.flushing.is_empty() && self.now.base.position > self.durable.base.position
     }
 
+    /// Reads each key at most once from the store, until the next [`State::write`].
+    pub(crate) fn begin_entry(&mut self) {
+        self.cache.set_applying(true);
+    }
+
     /// Advances to `position`, whose entry writes `batch`. `named` is the membership in effect at that position, with
     /// the index of the entry that set it. The caller must then pass the batch to [`State::write`].
     pub fn advance(
@@ -227,6 +232,7 @@ impl State {
 
     /// Adds `batch` to the overlay.
     pub fn write(&mut self, batch: Batch) {
+        self.cache.set_applying(false);
         for (key, value) in batch.writes {
             self.recent_bytes += key.len() + value.as_ref().map_or(0, Vec::len);
             self.recent.insert(LayerKey::from_slice(&key), value);
@@ -332,21 +338,29 @@ fn merged_page(
             Some(last) => KeyRange { start: range.start.clone(), end: Some([last, &[0u8][..]].concat()) },
             None => range.clone(),
         };
-        let mut merged: BTreeMap<Vec<u8>, Option<Vec<u8>>> =
-            below.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        for layer in layers {
-            if let Some(bounds) = span.bounds() {
-                let over = layer.range::<[u8], _>(bounds);
-                merged.extend(over.map(|(key, value)| (key.to_vec(), value.clone())));
-            }
-        }
-        for (key, value) in merged {
-            let Some(value) = value else { continue };
+        let mut below = below.into_iter().peekable();
+        let mut above = layers.map(|layer| {
+            span.bounds().into_iter().flat_map(|bounds| layer.range::<[u8], _>(bounds)).peekable()
+        });
+        loop {
             if !limit.has_room(page.len(), bytes) {
                 return Ok(page);
             }
-            bytes += key.len() + value.len();
-            page.push((key, value));
+            let changed = above.iter_mut().filter_map(|layer| layer.peek().map(|&(key, _)| &key[..])).min();
+            let pair =
+                match (below.next_if(|(key, _)| changed.is_none_or(|changed| &key[..] < changed)), changed) {
+                    (Some(unchanged), _) => unchanged,
+                    (None, None) => break,
+                    (None, Some(changed)) => {
+                        below.next_if(|(key, _)| key == changed);
+                        let [older, newer] =
+                            above.each_mut().map(|layer| layer.next_if(|(key, _)| &key[..] == changed));
+                        let Some((_, Some(value))) = newer.or(older) else { continue };
+                        (changed.to_vec(), value.clone())
+                    }
+                };
+            bytes += pair.0.len() + pair.1.len();
+            page.push(pair);
         }
         let Some(last) = complete_to else { return Ok(page) };
         range = range.after(&last);

@@ -146,6 +146,7 @@ impl<M: StateMachine> Applier<M> {
         context: &Context,
     ) -> Result<Option<M::Reply>, ViewError> {
         let position = entry.position();
+        self.state.begin_entry();
         let (batch, reply) = match &entry.payload {
             Payload::Command(command) => {
                 let (batch, reply) = self.machine.apply(&self.state, position, command)?;
