@@ -51,7 +51,7 @@ class Lease:
 
     def is_alive(self) -> bool:
         """False once the lease may have ended. A pause of this process can outdate the answer at any moment."""
-        return time.monotonic() < self.valid_until
+        return _now() < self.valid_until
 
 
 @dataclass(frozen=True)
@@ -105,8 +105,8 @@ class Client:
         Raises `NotExecuted` with the code "events_gone" if events were lost.
         """
         while True:
-            query = urlencode({"prefix": prefix, "cursor": cursor, "wait": POLL_SECONDS})
-            batch = json.loads(self._request("GET", f"/v1/watch?{query}", wait=POLL_SECONDS).body)
+            query = urlencode({"prefix": prefix, "wait": POLL_SECONDS})
+            batch = json.loads(self._request("POST", f"/v1/watch?{query}", cursor.encode(), wait=POLL_SECONDS).body)
             cursor = batch["cursor"]
             yield [Event(it["key"], it["version"], it.get("value")) for it in map(_decode, batch["events"])], cursor
 
@@ -133,9 +133,10 @@ class Client:
         reply = json.loads(self._write("POST", "/v1/txn", json.dumps(request).encode()).body)
         return Result(reply["succeeded"], [item and Item(**_decode(item)) for item in reply["results"]])
 
-    def grant(self, ttl: float) -> str:
-        """Returns a new lease, which ends once it has not been renewed for `ttl` seconds."""
-        return str(json.loads(self._request("POST", f"/v1/leases?ttl={ttl}").body)["lease"])
+    def grant(self, ttl: float, key: Key | None = None) -> str:
+        """Returns a new lease, which ends once it has not been renewed for `ttl` seconds. It is stored in the shard of `key`."""
+        query = urlencode({"ttl": ttl} if key is None else {"ttl": ttl, "key": key})
+        return str(json.loads(self._request("POST", f"/v1/leases?{query}").body)["lease"])
 
     def renew(self, lease: str) -> None:
         """Raises `NotExecuted` with the code "lease_not_found" if the lease has ended."""
@@ -146,16 +147,16 @@ class Client:
         self._request("DELETE", _path("leases", lease))
 
     @contextmanager
-    def lease(self, ttl: float) -> Iterator[Lease]:
+    def lease(self, ttl: float, key: Key | None = None) -> Iterator[Lease]:
         """Grants a lease, keeps it alive during the `with` block, and revokes it afterwards."""
         # A tenth of the time is a margin for clock drift.
-        trusted, sent = 0.9 * ttl, time.monotonic()
-        lease, stop = Lease(self.grant(ttl), sent + trusted), threading.Event()
+        trusted, sent = 0.9 * ttl, _now()
+        lease, stop = Lease(self.grant(ttl, key), sent + trusted), threading.Event()
 
         def keep_alive() -> None:
             client = Client(self.address, ttl)
             while not stop.wait(ttl / 3):
-                sent = time.monotonic()
+                sent = _now()
                 with suppress(NotExecuted, Unknown):
                     client.renew(lease.id)
                     lease.valid_until = sent + trusted
@@ -169,17 +170,27 @@ class Client:
 
     @contextmanager
     def lock(self, key: Key, value: bytes = b"", ttl: float = 10) -> Iterator[Lock]:
-        """Waits until `key` does not exist, and holds it with `value` during the `with` block."""
-        with self.lease(ttl) as lease:
-            while True:
-                create = Op("put", key, value, lease=lease.id)
-                result = self.transact([Compare(key, exists=False)], [create], [Op("get", key)])
-                [item] = result.results
-                assert item, "either branch returns the key"
-                if result.succeeded:
-                    break
-                self.wait(key, item.value, POLL_SECONDS)
-            yield Lock(item.created, Compare(key, created=item.created), lease)
+        """Waits in the queue of `key`, through any outage, and holds the key with `value` during the `with` block."""
+        while True:
+            token = None
+            try:
+                with self.lease(ttl, key) as lease:
+                    token = self._acquire(key, value, lease)
+                    yield Lock(token, Compare(key, created=token), lease)
+                    return
+            except (NotExecuted, Unknown) as error:
+                is_final = isinstance(error, NotExecuted) and not error.temporary and error.code != "lease_not_found"
+                if token or is_final:
+                    raise
+
+    def _acquire(self, key: Key, value: bytes, lease: Lease) -> int:
+        path = f"{_path('locks', key)}?lease={lease.id}&wait={POLL_SECONDS}"
+        while True:
+            token: int | None = json.loads(self._request("POST", path, value, wait=POLL_SECONDS).body)["token"]
+            if token and lease.is_alive():
+                return token
+            # After an outage, the lease can be trusted again only from its next renewal on.
+            time.sleep(0.1 if token else 0)
 
     def _write(self, method: str, path: str, body: bytes | None, condition: Headers | None = None) -> Reply:
         return self._request(method, path, body, {"Idempotency-Key": str(uuid.uuid4()), **(condition or {})})
@@ -209,6 +220,12 @@ class Client:
         if code in ("key_not_found", "condition_failed"):
             return reply
         raise NotExecuted(code, problem["detail"], temporary=reply.status in (429, 503))
+
+
+def _now() -> float:
+    """Reads a clock that keeps running while the machine is suspended, which `time.monotonic` does not on Linux and macOS."""
+    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+    return time.monotonic() if clock is None else time.clock_gettime(clock)
 
 
 def _path(route: str, key: Key) -> str:

@@ -282,6 +282,7 @@ The command does not inherit ERAFT_TTL.
 The lock is held until all processes that the command starts have ended, including daemons (on Linux). SIGTERM, SIGINT
 and SIGHUP are forwarded to all of them. If the lock is lost or `eraft lock` is killed, they get SIGTERM, and SIGKILL
 after a twentieth of --ttl. Once it has found the lock held, `eraft lock` keeps waiting through any outage.
+Waiters are served in the order of their arrival. One that gets SIGKILL can delay the others by up to its --ttl.
 Exit codes: that of the command, or 128 plus the number of the signal that ended it; 1 the lock was not free in time,
 3 the cluster is unavailable and the command was not run, 4 the lock was lost, 126 or 127 the command cannot be run.")]
     Lock(lock::Lock),
@@ -293,7 +294,7 @@ Exit codes: that of the command, or 128 plus the number of the signal that ended
 
 Each line is put or delete, the key, the version and, for a put, the value. Tabs separate the columns, and control
 characters are escaped. Writes to one key are in order. The watch continues across failovers and outages.
-After the first watch of a prefix, the cluster permanently keeps the latest events of that prefix.
+The cluster keeps the latest events of a prefix until nobody has watched it for a week.
 Exit codes: 0 stopped by a signal, 1 the events after the cursor are gone, 3 the watch could not start.")]
     Watch(watch::Watch),
     /// List keys and values.

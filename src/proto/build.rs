@@ -3,7 +3,8 @@
 use prost::Message as _;
 
 /// Messages that are `Eq` and `Hash`, although prost derives neither for what holds a list of messages, as `Membership` does.
-const HASHED: [&str; 13] = [
+const HASHED: [&str; 14] = [
+    ".eraft.txn.v1.State",
     ".eraft.raft.v1.Membership",
     ".eraft.raft.v1.Entry",
     ".eraft.raft.v1.HardState",

@@ -1,4 +1,4 @@
-//! Uses the HTTP and typed gRPC APIs with third-party software: Python behind HAProxy, Schemathesis and grpcurl.
+//! Uses the HTTP and typed gRPC APIs with third-party software: Python behind HAProxy and nginx, Schemathesis and grpcurl.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -441,4 +441,54 @@ fn grpcurl_lists_describes_and_calls_every_method_without_proto_files() {
 
     let listed = output(&mut grpcurl(&[], &["list", SERVICE]));
     assert_eq!(listed.lines().map(str::to_owned).collect::<BTreeSet<_>>(), called);
+}
+
+#[test]
+fn python_watch_of_1024_shards_passes_through_a_default_nginx() {
+    const WATCH: &str = r#"
+import sys
+from eraft_http import Client
+db, keys = Client(sys.argv[1]), {key.encode() for key in sys.argv[2:]}
+batches = db.watch_prefix("k")
+next(batches)
+for written in (keys, {b"k"}):
+    for key in written:
+        db.put(key, b"")
+    while written:
+        events, cursor = next(batches)
+        for event in events:
+            written.remove(event.key)
+print(len(cursor) > 8192)
+"#;
+    if !installed(&["nginx", "python3:http"]) {
+        return;
+    }
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+    let (home, [ctrler, node, proxy]) = (directory.path(), [0, 1, 2].map(|nth| addresses(port + nth, 1)));
+    let _ctrler = Server::start(&mut serve_as("ctrler", 1, &ctrler, home));
+    let _node = Server::start(serve_as("shard", 1, &node, home).args(["--gid", "1", "--ctrlers", &ctrler]));
+    for command in [&["create", "--shards", "1024"][..], &["join", &format!("1={node}")]] {
+        assert_eq!(run(eraft().args(command).args(["--ctrlers", &ctrler])).code, Some(0));
+    }
+    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|it| format!("{it}_temp_path {it};"))
+        .concat();
+    let config = format!(
+        "daemon off; master_process off; pid pid; events {{}} \
+         http {{ access_log off; {paths} server {{ listen {proxy}; location / {{ proxy_pass http://{node}; }} }} }}"
+    );
+    fs::write(home.join("nginx.conf"), config).unwrap();
+    let _nginx =
+        Process(tool("nginx").args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(home).spawn().unwrap());
+    wait_until(|| std::net::TcpStream::connect(&proxy));
+    let keys: BTreeMap<_, _> = (0..20_000)
+        .map(|it| format!("k{it}"))
+        .map(|key| (eraft::machine::ctrler::shard_of(key.as_bytes(), 1_024), key))
+        .collect();
+    assert_eq!(keys.len(), 1_024);
+    run(python()
+        .env("PYTHONPATH", format!("{ROOT}/examples/python"))
+        .args(["-c", WATCH, &proxy])
+        .args(keys.values()))
+    .printed("True\n");
 }

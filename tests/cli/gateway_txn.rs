@@ -87,6 +87,30 @@ fn http_transaction_executes_one_branch_once() {
 }
 
 #[test]
+fn http_lock_queues_leases_and_excludes_clients_without_a_queue() {
+    let db = tempfile::tempdir().unwrap();
+    let node = Single::start(db.path());
+    let call = |request: &str, body: &str| call(node.port, request, &[], body);
+    let [old, first, second] = [(); 3]
+        .map(|()| call("POST /v1/leases?ttl=1h&key=job", "").json()["lease"].as_str().unwrap().to_owned());
+    let (create, lock) =
+        ("PUT /v1/kv/job?if_version=0", |lease: &str| format!("POST /v1/locks/job?lease={lease}"));
+    call(&format!("{create}&lease={old}"), "old").is(204, "");
+    for lease in [&first, &second] {
+        assert_eq!(call(&(lock(lease) + "&wait=0"), lease).json(), json!({"token": null}));
+    }
+    let mut waiting = connect(node.port);
+    waiting.send(&lock(&first), &[], &first);
+    call(&format!("DELETE /v1/leases/{old}"), "").is(204, "");
+    call(create, "old").is_problem(412, "condition_failed");
+    let token = waiting.reply().json()["token"].to_string();
+    assert_eq!(call("GET /v1/kv/job?versions", "").is(200, &first).header("eraft-created"), token);
+    call(&lock(&old), "").is_problem(404, "lease_not_found");
+    call(&lock(&second).replace("job", "other"), "").is_problem(400, "invalid_request");
+    call("POST /v1/locks/job", "").is_problem(400, "invalid_request");
+}
+
+#[test]
 fn prefix_watches_resume_at_another_server_and_end_at_shutdown() {
     let (db, port) = (tempfile::tempdir().unwrap(), free_ports(1));
     let node = Single::start(db.path());

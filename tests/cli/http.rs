@@ -350,6 +350,7 @@ fn openapi_document_lists_exactly_the_methods_of_each_route() {
         "/v1/leases",
         "/v1/leases/{id}",
         "/v1/leases/{id}/renew",
+        "/v1/locks/{key}",
         "/v1/openapi.json",
         "/v1/ready",
         "/v1/txn",

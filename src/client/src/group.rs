@@ -131,6 +131,10 @@ impl Request<'_> {
             request::Operation::Changes(poll) => poll.wait_ms,
             request::Operation::Members(poll) => poll.wait_ms,
             request::Operation::Poll(poll) => poll.wait_ms,
+            request::Operation::Step(step) => match &step.kind {
+                Some(eraft_proto::txn::step::Kind::Acquire(acquire)) => acquire.wait_ms,
+                _ => 0,
+            },
             _ => 0,
         })
     }

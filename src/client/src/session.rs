@@ -136,6 +136,12 @@ impl Session {
         }
     }
 
+    /// The number of completed operations that have started after the oldest one in flight. They still occupy the window.
+    pub(super) fn overtaken(&self) -> u64 {
+        let state = self.lock();
+        state.in_use.first().map_or(0, |oldest| state.next - oldest - state.in_use.len() as u64)
+    }
+
     /// Closes the session, if it is open and no operation uses it.
     pub(super) async fn close(&self, router: &impl Router, deadline: Moment) {
         if let Some(client) = self.leave() {

@@ -49,6 +49,20 @@ impl Client {
         pairs_max: u64,
         live: Option<pb::LivePull>,
     ) -> Outcome<(pb::pulled::What, u64)> {
+        self.pull_up_to(if supports_versions { 7 } else { 0 }, shard, handover, after, pairs_max, live).await
+    }
+
+    /// Like [`Self::pull`], for a new owner that can apply the steps of `log_version`, or none if that is 0.
+    #[doc(hidden)]
+    pub async fn pull_up_to(
+        &self,
+        log_version: u32,
+        shard: ShardId,
+        handover: Handover,
+        after: &[u8],
+        pairs_max: u64,
+        live: Option<pb::LivePull>,
+    ) -> Outcome<(pb::pulled::What, u64)> {
         let Handover { source, by, sender, expected } = handover;
         let pull = pb::Pull {
             shard: shard.0,
@@ -59,7 +73,8 @@ impl Client {
             sender: Some(sender),
             expected,
             live,
-            supports_versions,
+            supports_versions: log_version != 0,
+            log_version,
         };
         self.ask_source(request::Operation::Pull(pull)).await.and_then(|done| match done.result {
             Some(done::Result::Pulled(pb::Pulled { what: Some(what), client_requests })) => {

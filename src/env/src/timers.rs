@@ -57,6 +57,31 @@ impl Clock {
         Moment(self.own(self.start.elapsed()))
     }
 
+    /// Like [`Self::now`] with another origin, but also counts the time for which the machine was suspended. Timers do not.
+    #[doc(hidden)]
+    pub fn now_with_suspensions(&self) -> Moment {
+        #[cfg(madsim)]
+        return self.now().after(self.drift.suspend(Duration::ZERO));
+        #[cfg(not(madsim))]
+        {
+            #[cfg(target_os = "linux")]
+            let clock = libc::CLOCK_BOOTTIME;
+            #[cfg(not(target_os = "linux"))]
+            let clock = libc::CLOCK_MONOTONIC;
+            let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+            // SAFETY: `time` is writable.
+            unsafe { libc::clock_gettime(clock, &raw mut time) };
+            Moment(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+        }
+    }
+
+    /// Acts as if the machine had just been suspended for `duration`.
+    #[cfg(madsim)]
+    #[doc(hidden)]
+    pub fn suspend(&self, duration: Duration) {
+        self.drift.suspend(duration);
+    }
+
     /// Nanoseconds since the Unix epoch; never trusted to be right or monotonic.
     pub fn wall_ns(&self) -> u64 {
         let elapsed = self.start.elapsed();

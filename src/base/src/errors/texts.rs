@@ -63,6 +63,7 @@ pub(super) const CURRENT: &[(&str, ErrorCode)] = &[
     ("the node is overloaded: *", Overloaded),
     ("conditional writes, idempotency keys and watches need a later version on *", UpgradeRequired),
     ("this request needs a later version on *", UpgradeRequired),
+    ("the request is incomplete, or needs a later version", UpgradeRequired),
     ("a transaction has locked the key*", KeyLocked),
     ("the session was closed", SessionExpired),
     ("the session is not open", SessionExpired),

@@ -570,6 +570,18 @@ catalogue! {
     TxnReadIsRecorded = "txn"."read_is_recorded", caught by "resource.sessions" at [Simulation],
         "A transaction that only reads keeps its idempotency key, so its values are stored for ten minutes.",
         seen in "this project: reads filled a disk past its reserve";
+    TxnRetrySharesLocks = "txn"."retry_shares_locks", caught by "txn.serializable" at [Unit],
+        "Two attempts with one idempotency key share the read locks at their primary, so both can commit.",
+        seen in "this project: a hazard of shared locks";
+    LeaseGuardsPostponeExpiry = "lease"."guards_postpone_expiry", caught by "lease.expires" at [Unit],
+        "Transactions keep locking a key that is due, so it never expires.",
+        seen in "this project: a key of 4 s lasted 23 s under guarded writes";
+    LeaseLastWaiterFirst = "lease"."last_waiter_first", caught by "txn.locks_end" at [Simulation],
+        "A lock goes to the waiter that has arrived last.",
+        seen in "this project: waiters raced for a lock, and most starved";
+    TxnWaitsForDeadGroup = "txn"."waits_for_dead_group", caught by "availability.clients" at [Simulation],
+        "A coordinator keeps its locks in healthy groups while it waits for a group that is down.",
+        seen in "this project: a dead group blocked a healthy group's key for 40 s";
 
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",

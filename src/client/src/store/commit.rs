@@ -1,6 +1,7 @@
 //! The coordinator of a transaction. `docs/internals/DESIGN_TRANSACTIONS.md` describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -54,8 +55,8 @@ type Reply = oneshot::Sender<Result<pb::Outcome, Error>>;
 
 /// The end of an attempt.
 enum Attempted {
-    /// Another transaction or a backup was in the way, and the attempt has no effect.
-    Conflict,
+    /// Another transaction, a backup or an outage was in the way, and the attempt has no effect.
+    Blocked(Error),
     Ended(Result<pb::Outcome, Error>),
 }
 
@@ -129,7 +130,7 @@ impl Store {
             }
         }
         let mut parts: Vec<Part> = parts.into_iter().map(|(shard, part)| Part { shard, ..part }).collect();
-        // The primary needs a key: its lock is what keeps two attempts with one idempotency key apart.
+        // The primary needs a key: before log version 8, only that lock keeps two attempts with one idempotency key apart.
         parts.sort_by_key(|part| keys_of(&part.transaction).next().is_none());
         Ok(parts)
     }
@@ -187,11 +188,11 @@ impl Coordinator {
     async fn run(&self, reply: Reply) -> pb::TransactionId {
         let (store, primary) = (&self.store, self.parts[0].shard);
         let others = || self.parts[1..].iter().map(|part| part.shard);
-        let mut is_ordered = false;
+        let mut draw = store.0.client.context.draw_id();
+        let (high, mut contended) = (draw.bits(), BTreeSet::from([0]));
         loop {
-            let mut draw = store.0.client.context.draw_id();
-            let id = pb::TransactionId { high: draw.bits(), low: draw.bits() };
-            let (attempted, decision) = self.attempt(id, is_ordered, &reply).await;
+            let id = pb::TransactionId { high, low: draw.bits() };
+            let (attempted, decision) = self.attempt(id, &mut contended, &reply).await;
             let finish = async {
                 // Only the primary knows whether a decision whose reply was lost has taken effect.
                 let decision = match decision {
@@ -211,52 +212,107 @@ impl Coordinator {
                 Ok::<(), Error>(())
             };
             // If finishing fails, the leaders of the shards do it.
-            match attempted {
-                Attempted::Conflict => {
-                    let left = self.deadline.since(store.clock().now());
-                    if left.is_zero() {
-                        drop(reply.send(Err(locked())));
-                        drop(finish.await);
-                        return id;
+            let mut finish = std::pin::pin!(finish);
+            let outcome = match attempted {
+                Attempted::Ended(outcome) => outcome,
+                Attempted::Blocked(error) => {
+                    let left = || self.deadline.since(store.clock().now());
+                    match store.clock().within(left(), &mut finish).await {
+                        None => Err(error),
+                        Some(_) if left().is_zero() || reply.is_closed() => {
+                            drop(reply.send(Err(error)));
+                            return id;
+                        }
+                        Some(_) => continue,
                     }
-                    store.clock().timeout(left, finish).await;
-                    is_ordered = true;
                 }
-                Attempted::Ended(outcome) => {
-                    drop(reply.send(outcome));
-                    drop(finish.await);
-                    return id;
-                }
-            }
+            };
+            drop(reply.send(outcome));
+            drop(finish.await);
+            return id;
         }
     }
 
-    /// Makes one attempt. Also returns the primary's decision, if it is known.
-    ///
-    /// An attempt that holds locks waits for further ones only if it takes them in the order of the shards, which rules out deadlocks.
+    /// The shards apart from the primary that may be down.
+    fn unconfirmed(&self) -> Vec<Option<ShardId>> {
+        let reachable = self.store.0.reachable.lock();
+        self.parts[1..].iter().map(|part| part.shard).filter(|shard| !reachable.contains(shard)).collect()
+    }
+
+    /// Prepares the parts until one has no vote, and counts the `votes`. Only the `contended` parts wait for their locks. Such a
+    /// part is prepared before any later one, which rules out deadlocks. The parts between two of them are prepared concurrently.
+    async fn prepare_all(
+        &self,
+        id: pb::TransactionId,
+        contended: &BTreeSet<usize>,
+        votes: &AtomicUsize,
+    ) -> Vec<Result<pb::StepResult, Error>> {
+        let mut results: Vec<Result<pb::StepResult, Error>> = Vec::new();
+        while results.len() < self.parts.len()
+            && results.iter().all(|result| result.as_ref().is_ok_and(|it| it.vote.is_some()))
+            // An outage may have been noticed during the wait at the primary.
+            && (results.len() != 1 || self.unconfirmed().is_empty())
+        {
+            let first = results.len();
+            votes.store(first, Ordering::Relaxed);
+            let end = contended.range(first..).next().map_or(self.parts.len(), |next| (first + 1).max(*next));
+            let waits = contended.contains(&first);
+            results.extend(
+                join_all(
+                    (first..end).map(|nth| {
+                        self.prepare(nth, pb::Prepare { id: Some(id), waits, ..Default::default() })
+                    }),
+                )
+                .await,
+            );
+        }
+        results
+    }
+
+    /// Makes one attempt, and adds to the parts that are `contended`. Also returns the primary's decision, if it is known.
     async fn attempt(
         &self,
         id: pb::TransactionId,
-        is_ordered: bool,
+        contended: &mut BTreeSet<usize>,
         reply: &Reply,
     ) -> (Attempted, Option<Decision>) {
-        let mut results = vec![self.prepare(id, 0, Some(reply)).await];
-        let has_vote =
-            |result: &Result<pb::StepResult, Error>| result.as_ref().is_ok_and(|it| it.vote.is_some());
-        if !is_ordered && has_vote(&results[0]) {
-            results.extend(join_all((1..self.parts.len()).map(|nth| self.prepare(id, nth, None))).await);
+        if let Err(error) = self.store.heartbeat(id, &self.unconfirmed(), self.deadline).await {
+            // The primary alone can answer the retry of a transaction that was executed.
+            if self.idempotency.is_some()
+                && let Ok(pb::StepResult { outcome: Some(recorded), .. }) =
+                    self.prepare(0, pb::Prepare { id: Some(id), yields: true, ..Default::default() }).await
+            {
+                return (Attempted::Ended(Ok(recorded)), None);
+            }
+            return (Attempted::Blocked(error), None);
         }
-        while results.len() < self.parts.len() && results.iter().all(has_vote) {
-            results.push(self.prepare(id, results.len(), Some(reply)).await);
-        }
+        let (shards, count) =
+            (self.parts.iter().map(|part| part.shard).collect::<Vec<_>>(), AtomicUsize::new(0));
+        let progress = || (!reply.is_closed()).then(|| count.load(Ordering::Relaxed));
+        let results = tokio::select! {
+            biased;
+            results = self.prepare_all(id, contended, &count) => results,
+            error = self.store.supervise(id, &shards, progress, self.deadline) => return (Attempted::Blocked(error), None),
+        };
+        // All conflicts of the first attempt may be with one transaction, so the second attempt waits only once.
+        let conflicts =
+            (0..results.len()).filter(|nth| results[*nth].as_ref().is_ok_and(|it| it.vote.is_none()));
+        contended.extend(conflicts.take(if contended.len() == 1 { 1 } else { usize::MAX }));
         let mut votes = Vec::new();
         for result in results {
+            if !votes.is_empty()
+                && result
+                    .as_ref()
+                    .is_err_and(|it| matches!(it.code(), ErrorCode::Unavailable | ErrorCode::OutcomeUnknown))
+            {
+                self.store.0.reachable.lock().clear();
+            }
             match result {
                 Ok(pb::StepResult { vote: Some(vote), .. }) => votes.push(vote),
                 Ok(pb::StepResult { outcome: Some(recorded), .. }) => {
                     return (Attempted::Ended(Ok(recorded)), None);
                 }
-                Ok(_) => return (Attempted::Conflict, None),
+                Ok(_) => break,
                 // Whatever has happened to the prepare, this attempt never commits.
                 Err(Error::Unknown { message }) => {
                     let message =
@@ -267,6 +323,9 @@ impl Coordinator {
                 }
                 Err(error) => return (Attempted::Ended(Err(error)), None),
             }
+        }
+        if votes.len() < self.parts.len() {
+            return (Attempted::Blocked(locked()), None);
         }
         let outcome = self.combine(votes);
         let decision = match outcome.succeeded {
@@ -280,22 +339,16 @@ impl Coordinator {
         match self.store.step_once(self.parts[0].shard, step, self.options, self.deadline).await {
             Ok(result) if result.decision() == decision => (Attempted::Ended(Ok(outcome)), Some(decision)),
             // A leader has lost its patience, and has aborted the attempt.
-            Ok(result) => (Attempted::Conflict, Some(result.decision())),
+            Ok(result) => (Attempted::Blocked(locked()), Some(result.decision())),
             Err(error) => (Attempted::Ended(Err(error)), None),
         }
     }
 
-    /// Prepares one part. With a `waiter`, repeats that while its keys are locked, until the deadline or until the waiter has gone
-    /// away. Each repetition is a log entry, so the coordinators of a caller that times out and retries must not accumulate.
-    async fn prepare(
-        &self,
-        id: pb::TransactionId,
-        nth: usize,
-        waiter: Option<&Reply>,
-    ) -> Result<pb::StepResult, Error> {
-        let (part, is_primary) = (&self.parts[nth], nth == 0);
+    /// Completes `prepare` with one part, and sends it. The leader queues a prepare that waits. It still has to be repeated during
+    /// a backup's hold, at the limit of prepared transactions, and at a leader of an earlier release.
+    async fn prepare(&self, nth: usize, prepare: pb::Prepare) -> Result<pb::StepResult, Error> {
+        let (part, is_primary, waits) = (&self.parts[nth], nth == 0, prepare.waits);
         let prepare = pb::Prepare {
-            id: Some(id),
             part: Some(part.transaction.clone()),
             primary: self.parts[0].number(),
             others: self.parts[1..].iter().filter(|_| is_primary).map(Part::number).collect(),
@@ -303,17 +356,17 @@ impl Coordinator {
                 .take(PREPARED_MAX)
                 .map(|(_, id)| id)
                 .collect(),
+            ..prepare
         };
         let idempotency = self.idempotency.clone().filter(|_| is_primary);
         let step = pb::Step { stamp: None, idempotency, kind: Some(Kind::Prepare(prepare)) };
         let mut pause = Duration::ZERO;
         loop {
             let result = self.store.step_once(part.shard, step.clone(), self.options, self.deadline).await?;
-            if waiter.is_none() || result.vote.is_some() || result.outcome.is_some() {
+            if !waits || result.vote.is_some() || result.outcome.is_some() {
                 return Ok(result);
             }
-            let has_time = self.store.0.client.context.wait_for_lock(&mut pause, self.deadline).await;
-            if !has_time || waiter.is_some_and(Reply::is_closed) {
+            if !self.store.0.client.context.wait_for_lock(&mut pause, self.deadline).await {
                 return Err(locked());
             }
         }
@@ -352,7 +405,7 @@ fn idempotency(key: Bytes, caller: &str, whole: &pb::Transaction) -> Result<pb::
     Ok(pb::Idempotency { key, caller: caller.to_owned(), scope, fingerprint, ..Default::default() })
 }
 
-fn locked() -> Error {
+pub(super) fn locked() -> Error {
     let message = "a transaction has locked the key until the deadline; retry later".to_owned();
     Error::NotExecuted { code: ErrorCode::KeyLocked, is_retryable: true, message }
 }
@@ -376,6 +429,10 @@ pub(crate) fn check_failure(failure: Failure) -> Result<(), Error> {
         Failure::LeaseNotFound => {
             (ErrorCode::LeaseNotFound, "the lease has ended or never existed; grant a new one".to_owned())
         }
+        Failure::LeaseIsWaiting => (
+            ErrorCode::InvalidRequest,
+            "the lease is waiting for another lock; grant one lease for each lock".to_owned(),
+        ),
         Failure::TooManyLeases => (
             ErrorCode::TooManyLeases,
             format!("the shard has reached its limit of {EXPIRING_MAX} leases and keys with a time to live"),

@@ -1,31 +1,25 @@
 //! Prefix watches.
 //!
 //! Each shard keeps its latest events, and a watch is only a cursor into each of these queues. The watches of one client that
-//! have the same cursor in a shard share one long poll, whatever their prefixes. A slow watch falls behind and polls on its own,
+//! have the same cursor in a shard share a long poll. A slow watch falls behind and polls on its own,
 //! so it costs no memory and delays no other.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Join, Ready, Shared, join, ready};
+use futures_util::future::{Join, Ready, join, ready};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, Stream};
-use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 
-use super::feeds::{POLL, SILENCE_MAX};
-use super::lanes::Lanes;
+use super::polls::{SharedPoll, send};
 use super::{CallOptions, Error, IntoBytes, Store};
-use crate::group::{Request, Router as _};
-use crate::{Client, ErrorCode, Outcome, unexpected};
+use crate::ErrorCode;
 use eraft_base::types::ShardId;
-use eraft_env::timers::Moment;
 use eraft_machine::kv::change_hash;
-use eraft_proto::kv::{done, request};
 use eraft_proto::txn as pb;
 
 /// The number of shards on which a watch starts concurrently.
@@ -111,54 +105,6 @@ impl fmt::Debug for PrefixWatch {
     }
 }
 
-type SharedPoll = Shared<BoxFuture<'static, Result<Arc<pb::Events>, Error>>>;
-
-/// The long polls of one client.
-#[derive(Clone, Default)]
-pub(super) struct Polls(Arc<Mutex<PollsInFlight>>);
-
-#[derive(Default)]
-struct PollsInFlight {
-    polls: BTreeMap<(Option<ShardId>, (u64, u32)), SharedPoll>,
-    lanes: Lanes,
-}
-
-impl Polls {
-    /// Returns the next events of `shard` after the cursor `at`.
-    fn after(&self, client: &Client, shard: Option<ShardId>, at: (u64, u32)) -> SharedPoll {
-        let PollsInFlight { polls, lanes } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let start = || {
-            let (client, all) = (lanes.of(client, shard), self.clone());
-            // The poll is a task, so that its deadline does not depend on how fast a watch is consumed.
-            let task = eraft_env::spawn(async move {
-                let after = Some(pb::Cursor { number: at.0, checksum: at.1 });
-                let poll = pb::Poll { after, prefix: Bytes::new(), wait_ms: POLL.as_millis() as u64 };
-                let events =
-                    send(&client, shard, poll, client.context.clock().now().after(SILENCE_MAX)).await;
-                all.0.lock().unwrap_or_else(PoisonError::into_inner).polls.remove(&(shard, at));
-                events.map(Arc::new)
-            });
-            let stopped = |_| Err(Error::permanent(ErrorCode::Unavailable, "the runtime is shutting down"));
-            task.map(move |events| events.unwrap_or_else(stopped)).boxed().shared()
-        };
-        polls.entry((shard, at)).or_insert_with(start).clone()
-    }
-}
-
-async fn send(
-    client: &Client,
-    shard: Option<ShardId>,
-    poll: pb::Poll,
-    deadline: Moment,
-) -> Result<pb::Events, Error> {
-    let outcome =
-        client.send(&Request { shard, ..Request::new(request::Operation::Poll(poll)) }, deadline).await;
-    Error::of_read(outcome.and_then(|done| match done.result {
-        Some(done::Result::Events(events)) => Outcome::Ok(events),
-        other => unexpected(&other),
-    }))
-}
-
 fn position(events: &pb::Events) -> Result<(u64, u32), Error> {
     events.next.map(|next| (next.number, next.checksum)).ok_or_else(gone)
 }
@@ -189,7 +135,12 @@ impl Watching {
     }
 
     fn poll(&self, nth: usize) {
-        let poll = self.store.0.polls.after(&self.store.0.client, self.shards[nth], self.cursor.shards[nth]);
+        let poll = self.store.0.polls.after(
+            &self.store.0.client,
+            self.shards[nth],
+            self.cursor.shards[nth],
+            &self.prefix,
+        );
         self.polls.push(join(ready(nth), poll));
     }
 
@@ -304,8 +255,7 @@ impl Store {
     }
 }
 
-/// The shortest duration of [`Store::poll_prefix`]. If it returned with the first reply, a busy shard nearby would always win,
-/// and the cursor of a distant one would fall behind until its events are gone.
+/// The shortest duration of [`Store::poll_prefix`], in which it collects the replies of several shards.
 const GATHER: Duration = Duration::from_millis(25);
 
 /// [`Store::poll_prefix`] accepts no further reply once its events have this size.

@@ -86,7 +86,7 @@ impl Feeds {
     pub(super) fn subscribe(&self, client: &Client, shard: Option<ShardId>, key: Bytes) -> Subscription {
         let State { feeds, lanes } = &mut *self.0.lock();
         let feed = feeds.entry(shard).or_insert_with(|| {
-            let client = lanes.of(client, shard);
+            let client = lanes.take(client);
             let reads = Arc::new(Semaphore::new(READS_MAX));
             Feed { keys: BTreeMap::new(), reads, task: eraft_env::spawn(run(self.0.clone(), client, shard)) }
         });

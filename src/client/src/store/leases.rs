@@ -17,6 +17,9 @@ use eraft_env::timers::Moment;
 use eraft_machine::txn::check_ttl;
 use eraft_proto::txn::{self as pb, step::Kind};
 
+/// The longest time in which a holder notices that its machine was suspended.
+const SUSPENSION_CHECK: Duration = Duration::from_millis(100);
+
 /// Identifies a lease. It is displayed and parsed as hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(NonZeroU64);
@@ -68,33 +71,45 @@ impl Store {
     /// Renews the lease three times per time to live, for as long as this future is polled. Completes once the lease has ended, or
     /// shortly before it could end because no renewal has been acknowledged.
     pub async fn keep_alive(&self, lease: LeaseId) -> Error {
-        let sent = self.clock().now();
+        let sent = self.clock().now_with_suspensions();
         match self.renew(lease).await {
             Ok(ttl) => self.keep_alive_from(lease, ttl, sent).await,
             Err(error) => error,
         }
     }
 
-    /// Like [`Self::keep_alive`], after a grant or renewal that was `sent` at the given time.
+    /// Like [`Self::keep_alive`], after a grant or renewal that was `sent` at the given time, which includes suspensions.
     pub(super) async fn keep_alive_from(&self, lease: LeaseId, ttl: Duration, mut sent: Moment) -> Error {
         let clock = self.clock();
+        let sleep_until = |moment: Moment| async move {
+            while let Some(left) =
+                Some(moment.since(clock.now_with_suspensions())).filter(|left| !left.is_zero())
+            {
+                clock.sleep(left.min(SUSPENSION_CHECK)).await;
+            }
+        };
         // A tenth of the time is a margin for clock drift, and for the caller to stop its work.
         let trusted = ttl - ttl / 10;
         loop {
-            clock.sleep_until(sent.after(ttl / 3)).await;
-            let (now, until) = (clock.now(), sent.after(trusted));
+            sleep_until(sent.after(ttl / 3)).await;
+            let (now, until) = (clock.now_with_suspensions(), sent.after(trusted));
             let options = CallOptions { timeout: Some(until.since(now)), parent: None };
-            match self.renew_with(lease, options).await {
-                Ok(_) => sent = now,
-                Err(error) if error.code() == ErrorCode::LeaseNotFound => return error,
-                Err(_) if clock.now() < until => clock.sleep((ttl / 30).min(until.since(clock.now()))).await,
-                Err(error) => {
-                    let message = format!(
-                        "lease {lease} may end, because it was not renewed in time ({})",
-                        error.message()
-                    );
-                    return Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message };
-                }
+            let cause = tokio::select! {
+                biased;
+                renewed = self.renew_with(lease, options), if now < until => match renewed {
+                    Ok(_) => {
+                        sent = now;
+                        continue;
+                    }
+                    Err(error) if error.code() == ErrorCode::LeaseNotFound => return error,
+                    Err(error) => error.message().to_owned(),
+                },
+                () = sleep_until(until) => "no answer has arrived, or this process was suspended".to_owned(),
+            };
+            sleep_until(until.min(clock.now_with_suspensions().after(ttl / 30))).await;
+            if clock.now_with_suspensions() >= until {
+                let message = format!("lease {lease} may end, because it was not renewed in time ({cause})");
+                return Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message };
             }
         }
     }
@@ -107,7 +122,7 @@ impl Store {
     }
 
     /// Grants a lease in the shard of `key`, or in a random one.
-    pub(super) async fn grant_beside(
+    pub async fn grant_beside(
         &self,
         key: Option<&[u8]>,
         ttl: Duration,
@@ -116,11 +131,17 @@ impl Store {
         let (ttl_ms, deadline) = (ttl_ms(ttl), self.deadline(options));
         check_ttl(ttl_ms).map_err(Error::invalid)?;
         let mut draw = self.0.client.context.draw_id();
+        let wanted = match key {
+            Some(key) => self.shard_of(key, deadline).await?,
+            None => None,
+        };
         let id = loop {
             let id = LeaseId(NonZeroU64::new(draw.bits()).unwrap_or(NonZeroU64::MAX));
-            match key {
-                Some(key) if self.home_of(id, deadline).await? != self.shard_of(key, deadline).await? => {}
-                _ => break id,
+            if wanted.is_none()
+                || self.home_of(id, deadline).await? == wanted
+                || self.clock().now() >= deadline
+            {
+                break id;
             }
         };
         let step =
@@ -192,7 +213,14 @@ impl Store {
     ) -> Result<(), Error> {
         let (kind, mut pause) = (Kind::Release(pb::Leases { leases }), Duration::ZERO);
         loop {
-            match self.step(shard, kind.clone(), deadline).await? {
+            let unfinished = |error: Error| {
+                let message = format!(
+                    "the lease has ended, and its remaining keys are deleted in the background ({})",
+                    error.message()
+                );
+                Error::NotExecuted { code: error.code(), is_retryable: error.is_retryable(), message }
+            };
+            match self.step(shard, kind.clone(), deadline).await.map_err(unfinished)? {
                 pb::StepResult { has_more: false, .. } => return Ok(()),
                 pb::StepResult { has_released: true, .. } => pause = Duration::ZERO,
                 _ => _ = self.0.client.context.wait_for_lock(&mut pause, deadline).await,
@@ -240,7 +268,7 @@ impl Store {
         (missing, is_complete)
     }
 
-    async fn home_of(&self, lease: LeaseId, deadline: Moment) -> Result<Option<ShardId>, Error> {
+    pub(super) async fn home_of(&self, lease: LeaseId, deadline: Moment) -> Result<Option<ShardId>, Error> {
         self.shard_of(&lease.get().to_be_bytes(), deadline).await
     }
 }

@@ -5,10 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
-use super::{CallOptions, Compare, Error, IntoBytes, LeaseId, Op, Store, Transaction};
+use super::commit::check_failure;
+use super::feeds::POLL;
+use super::{CallOptions, Compare, Error, IntoBytes, LeaseId, Op, Store, Transaction, steps};
 use crate::ErrorCode;
+use eraft_env::timers::Moment;
+use eraft_proto::txn::{self as pb, step::Kind};
 
 /// The pause of a waiter after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -69,8 +74,10 @@ impl Lock {
 }
 
 impl Store {
-    /// Waits until `key` does not exist, and creates it with `value` under a new lease of `ttl`. Waiters are not served in order.
-    /// The wait outlasts any outage, so limit it with a timeout if necessary. The lock needs only the group that serves `key`.
+    /// Waits until `key` is free, and creates it with `value` under a new lease of `ttl`. Waiters are served in the order of their
+    /// arrival. The wait outlasts any outage, so limit it with a timeout if necessary. The lock needs only the group that serves `key`.
+    ///
+    /// Dropping the future leaves the queue. A waiter whose process dies can delay the later ones for up to `ttl`.
     ///
     /// To elect a leader, let every candidate lock the same key with its address as the value. Other clients find the leader with
     /// [`Self::get`] or [`Self::watch`].
@@ -91,44 +98,45 @@ impl Store {
         ttl: Duration,
     ) -> Result<Lock, Error> {
         let (key, value) = (key.into_bytes(), value.into_bytes());
-        let mut abandoned = None;
+        let mut candidate = None;
         loop {
-            match self.lock_unless_unavailable(&key, &value, ttl, &mut abandoned).await {
-                Err(error)
-                    if error.is_retryable()
-                        || matches!(error.code(), ErrorCode::OutcomeUnknown | ErrorCode::LeaseNotFound) =>
-                {
-                    self.clock().sleep(RETRY_PAUSE).await;
+            match self.lock_unless_unavailable(&key, &value, ttl, &mut candidate).await {
+                Err(error) if error.code() == ErrorCode::LeaseNotFound => candidate = None,
+                Err(error) if error.is_retryable() || error.code() == ErrorCode::OutcomeUnknown => {}
+                Err(error) => return Err(error),
+                Ok(lock) => {
+                    candidate.into_iter().for_each(Candidate::keep);
+                    return Ok(lock);
                 }
-                ended => return ended,
             }
+            self.clock().sleep(RETRY_PAUSE).await;
         }
     }
 
+    /// Leaves its lease in `candidate`, so that the next call keeps the place in the queue.
     async fn lock_unless_unavailable(
         &self,
         key: &Bytes,
         value: &Bytes,
         ttl: Duration,
-        abandoned: &mut Option<LeaseId>,
+        candidate: &mut Option<Candidate>,
     ) -> Result<Lock, Error> {
-        // A failed attempt may have created the key, which would block everybody for its time to live.
-        if let Some(lease) = *abandoned {
-            self.revoke(lease).await?;
+        let sent = self.clock().now_with_suspensions();
+        let lease = match candidate {
+            Some(Candidate { lease, .. }) => self.renew(*lease).await.map(|_| *lease)?,
+            None => candidate.insert(self.candidate(key, ttl).await?).lease,
+        };
+        let mut lock = self.start_renewals(key.clone(), lease, ttl, sent);
+        while lock.token == 0 {
+            lock.token = tokio::select! {
+                biased;
+                error = lock.lost() => return Err(error),
+                token = self.acquire(key, value, lease, POLL) => token?.unwrap_or_default(),
+            };
         }
-        let mut watcher = self.watcher(key.clone());
-        loop {
-            if let Some(lock) = self.attempt_lock(key.clone(), value.clone(), ttl, abandoned).await? {
-                return Ok(lock);
-            }
-            loop {
-                match watcher.read(CallOptions::default()).await {
-                    Ok(None) => break,
-                    Err(error) if !watcher.may_retry(&error) => return Err(error),
-                    Ok(Some(_)) | Err(_) => watcher.changed().await,
-                }
-            }
-        }
+        // After a suspension, the token can arrive before the renewals notice that the lease is in doubt.
+        let is_recent = self.clock().now_with_suspensions().since(sent) < ttl / 2;
+        if is_recent { Ok(lock) } else { self.renew(lease).await.map(|_| lock) }
     }
 
     /// Like [`Self::lock`], but returns `None` if `key` exists, and fails during an outage.
@@ -138,38 +146,112 @@ impl Store {
         value: impl IntoBytes,
         ttl: Duration,
     ) -> Result<Option<Lock>, Error> {
-        self.attempt_lock(key.into_bytes(), value.into_bytes(), ttl, &mut None).await
+        let (key, value, sent) = (key.into_bytes(), value.into_bytes(), self.clock().now_with_suspensions());
+        let candidate = self.candidate(&key, ttl).await?;
+        let mut lock = self.start_renewals(key.clone(), candidate.lease, ttl, sent);
+        let Some(token) = self.create_if_missing(&key, &value, candidate.lease).await? else {
+            return Ok(None);
+        };
+        lock.token = token;
+        lock.lost.clone().now_or_never().map_or(Ok(()), Err)?;
+        candidate.keep();
+        Ok(Some(lock))
     }
 
-    /// Leaves its lease in `granted`, also after an error.
-    async fn attempt_lock(
+    /// Adds `lease` to the queue of `key`, and waits up to `wait` for the fencing token. Safe to repeat.
+    #[doc(hidden)]
+    pub async fn acquire(
         &self,
-        key: Bytes,
-        value: Bytes,
-        ttl: Duration,
-        granted: &mut Option<LeaseId>,
-    ) -> Result<Option<Lock>, Error> {
-        let (store, sent) = (self.clone(), self.clock().now());
-        let lease = *granted.insert(self.grant_beside(Some(&key), ttl, CallOptions::default()).await?);
+        key: &Bytes,
+        value: &Bytes,
+        lease: LeaseId,
+        wait: Duration,
+    ) -> Result<Option<u64>, Error> {
+        let (clock, deadline) = (self.clock(), || self.deadline(CallOptions::default()));
+        let (until, shard) = (clock.now().after(wait), self.shard_of(key, deadline()).await?);
+        if shard != self.home_of(lease, deadline()).await? {
+            let message = format!(
+                "lease {lease} is not in the shard of the key; grant one with POST /v1/leases?ttl=10s&key=KEY"
+            );
+            return Err(Error::permanent(ErrorCode::LeaseNotFound, message));
+        }
+        let lane = self.0.polls.lane(&self.0.client);
+        loop {
+            let wait = until.since(clock.now()).min(POLL);
+            let wait_ms = wait.as_micros().div_ceil(1_000) as u64;
+            let acquire = pb::Acquire { key: key.clone(), value: value.clone(), lease: lease.get(), wait_ms };
+            let token = match steps::send(&lane, shard, Kind::Acquire(acquire), deadline().after(wait)).await
+            {
+                // A group has no queues until all its members are upgraded.
+                Err(error) if error.code() == ErrorCode::UpgradeRequired => {
+                    match self.get_item(key.clone()).await? {
+                        None => self.create_if_missing(key, value, lease).await?,
+                        Some(item) if item.lease == Some(lease) => Some(item.created),
+                        Some(_) => clock.sleep(RETRY_PAUSE.min(wait)).map(|()| None).await,
+                    }
+                }
+                result => {
+                    let pb::StepResult { outcome, token, .. } = result?;
+                    check_failure(outcome.unwrap_or_default().failure())?;
+                    (token != 0).then_some(token)
+                }
+            };
+            if token.is_some() || clock.now() >= until {
+                return Ok(token);
+            }
+        }
+    }
+
+    async fn create_if_missing(
+        &self,
+        key: &Bytes,
+        value: &Bytes,
+        lease: LeaseId,
+    ) -> Result<Option<u64>, Error> {
+        let put = Op::put_with_lease(key.clone(), value.clone(), lease);
+        let mut committed =
+            self.transact(Transaction::new().when(Compare::missing(key.clone())).then(put)).await?;
+        Ok(committed.results.pop().flatten().map(|item| item.created))
+    }
+
+    async fn candidate(&self, key: &[u8], ttl: Duration) -> Result<Candidate, Error> {
+        let lease = self.grant_beside(Some(key), ttl, CallOptions::default()).await?;
+        let (store, running, (kept, is_kept)) =
+            (self.clone(), self.0.coordinators.clone().try_read_owned(), oneshot::channel());
+        eraft_env::spawn(async move {
+            if is_kept.await.is_err() {
+                // If this fails, the lease expires.
+                let _ = store.revoke(lease).await;
+            }
+            drop(running);
+        });
+        Ok(Candidate { lease, kept })
+    }
+
+    /// Returns a lock that has no token yet.
+    fn start_renewals(&self, key: Bytes, lease: LeaseId, ttl: Duration, sent: Moment) -> Lock {
+        let store = self.clone();
         let renewals = eraft_env::spawn(async move { store.keep_alive_from(lease, ttl, sent).await });
         let stopped = |_| Error::permanent(ErrorCode::Unavailable, "the renewals of the lease have stopped");
-        let mut lock = Lock {
+        Lock {
             store: self.clone(),
-            key: key.clone(),
+            key,
             lease,
             token: 0,
             renewals: renewals.abort_handle(),
             lost: renewals.map(move |lost| lost.unwrap_or_else(stopped)).boxed().shared(),
-        };
-        let create = Transaction::new()
-            .when(Compare::missing(key.clone()))
-            .then(Op::put_with_lease(key, value, lease));
-        let Some(created) = self.transact(create).await?.results.pop().flatten() else {
-            // A lease without keys does no harm if it stays until it expires.
-            let _ = lock.unlock().await;
-            return Ok(None);
-        };
-        lock.token = created.created;
-        lock.lost.clone().now_or_never().map_or(Ok(Some(lock)), Err)
+        }
+    }
+}
+
+/// The lease of a caller that wants a lock. Dropping it revokes the lease, which could otherwise hold the lock for nobody.
+struct Candidate {
+    lease: LeaseId,
+    kept: oneshot::Sender<()>,
+}
+
+impl Candidate {
+    fn keep(self) {
+        let _ = self.kept.send(());
     }
 }

@@ -6,12 +6,14 @@ mod commit;
 mod error;
 mod events;
 mod feeds;
+mod heartbeats;
 mod into_bytes;
 mod items;
 mod lanes;
 mod leases;
 mod locks;
 mod operations;
+mod polls;
 mod renewals;
 mod routing;
 mod sessions;
@@ -40,12 +42,12 @@ pub use eraft_machine::kv::ETag;
 use eraft_proto::kv::{self as pb, done, mutation, mutation_result};
 use eraft_proto::txn::Form;
 pub use error::Error;
-use events::Polls;
 pub use events::{Cursor, Event, Events, PrefixWatch};
 use feeds::Feeds;
 pub use into_bytes::IntoBytes;
 pub use leases::LeaseId;
 pub use locks::Lock;
+use polls::Polls;
 use renewals::Renewals;
 use sessions::SessionPool;
 pub use streams::{Scan, Watch};
@@ -71,7 +73,8 @@ struct Inner {
     polls: Polls,
     renewals: Renewals,
     resolved: Resolved,
-    /// Each running coordinator of a transaction holds a read lock.
+    reachable: heartbeats::Reachable,
+    /// Each running coordinator of a transaction holds a read lock, and so does each waiter for a lock.
     coordinators: Arc<tokio::sync::RwLock<()>>,
 }
 
@@ -102,9 +105,9 @@ pub enum Written {
 impl From<Client> for Store {
     /// Wraps `client`. Operations through the store are not added to the client's recorded history.
     fn from(client: Client) -> Self {
-        let (client, (sessions, feeds, polls, renewals, resolved, coordinators)) =
+        let (client, (sessions, feeds, polls, renewals, resolved, reachable, coordinators)) =
             (Arc::new(client), Default::default());
-        Self(Arc::new(Inner { client, sessions, feeds, polls, renewals, resolved, coordinators }))
+        Self(Arc::new(Inner { client, sessions, feeds, polls, renewals, resolved, reachable, coordinators }))
     }
 }
 
@@ -137,8 +140,8 @@ async fn close_sessions(client: &Client, sessions: &[Arc<Session>]) {
 }
 
 impl Store {
-    /// Lets committed transactions release their locks, and closes the idle sessions. Waits at most one second for each. The
-    /// handle remains usable.
+    /// Lets committed transactions and cancelled waiters release their locks, and closes the idle sessions. Waits at most one
+    /// second for each. The handle remains usable.
     ///
     /// The first write to a shard opens a session, which the cluster uses to deduplicate retries. Reads need none. Dropping the
     /// last handle closes the sessions in the background, but a program that exits does not wait for that. **Call `close` before

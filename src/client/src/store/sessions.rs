@@ -13,8 +13,12 @@ use eraft_base::types::ShardId;
 /// Another session is opened when all sessions of the shard have this many writes in flight.
 const WRITES_PER_SESSION: usize = 8;
 
-/// The maximum number of sessions per shard.
+/// The maximum number of sessions per shard, apart from stalled ones.
 const SESSIONS_MAX: usize = 64;
+
+/// A session is stalled once this many writes have overtaken one that waits for a lock. Further writes would fill its window and
+/// wait too, even the one that ends the lock.
+const OVERTAKEN_MAX: u64 = 32;
 
 type Sessions = BTreeMap<Option<ShardId>, Vec<Arc<Session>>>;
 
@@ -27,8 +31,10 @@ impl SessionPool {
         let mut all = self.lock();
         let sessions = all.entry(shard).or_default();
         let writes = |session: &&Arc<Session>| Arc::strong_count(session) - 1;
-        let free = sessions.iter().find(|session| writes(session) < WRITES_PER_SESSION);
-        let least_used = || sessions.iter().min_by_key(writes).filter(|_| sessions.len() == SESSIONS_MAX);
+        let is_usable = |session: &&Arc<Session>| session.overtaken() < OVERTAKEN_MAX;
+        let free = sessions.iter().find(|session| writes(session) < WRITES_PER_SESSION && is_usable(session));
+        let usable = || sessions.iter().filter(is_usable);
+        let least_used = || usable().min_by_key(writes).filter(|_| usable().count() >= SESSIONS_MAX);
         free.or_else(least_used).cloned().unwrap_or_else(|| {
             let session = Arc::new(Session::new(context.clone(), shard));
             sessions.push(session.clone());

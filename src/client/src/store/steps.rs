@@ -2,7 +2,7 @@
 
 use super::{CallOptions, Error, Store};
 use crate::group::{Request, Router as _};
-use crate::{ErrorCode, Outcome, Refused, unexpected};
+use crate::{Client, ErrorCode, Outcome, Refused, unexpected};
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
 use eraft_proto::kv::{self, done, mutation, mutation_result::Result as Did, request};
@@ -27,8 +27,7 @@ impl Store {
         kind: Kind,
         deadline: Moment,
     ) -> Result<StepResult, Error> {
-        let operation = request::Operation::Step(Box::new(Step { kind: Some(kind), ..Step::default() }));
-        result_of(self.0.client.send(&Request { shard, ..Request::new(operation) }, deadline).await)
+        send(&self.0.client, shard, kind, deadline).await
     }
 
     /// Executes a step at most once.
@@ -43,6 +42,17 @@ impl Store {
         let session = self.0.sessions.take(&client.context, shard);
         result_of(session.execute_in(options.parent, client, step, deadline).await)
     }
+}
+
+/// Like [`Store::step`], on the connections of `client`.
+pub(super) async fn send(
+    client: &Client,
+    shard: Option<ShardId>,
+    kind: Kind,
+    deadline: Moment,
+) -> Result<StepResult, Error> {
+    let operation = request::Operation::Step(Box::new(Step { kind: Some(kind), ..Step::default() }));
+    result_of(client.send(&Request { shard, ..Request::new(operation) }, deadline).await)
 }
 
 fn result_of(outcome: Outcome<kv::Done>) -> Result<StepResult, Error> {

@@ -35,6 +35,7 @@ struct Line {
     set_back: Duration,
     /// The number of readings of the wall time while it was set back.
     misdated: u64,
+    suspended: Duration,
 }
 
 impl Default for Drift {
@@ -45,6 +46,7 @@ impl Default for Drift {
             misread: 0,
             set_back: Duration::ZERO,
             misdated: 0,
+            suspended: Duration::ZERO,
         };
         Self { line: Mutex::new(line), changed: Notify::new() }
     }
@@ -53,6 +55,13 @@ impl Default for Drift {
 impl Drift {
     fn line(&self) -> MutexGuard<'_, Line> {
         self.line.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds to the time for which the machine was suspended, and returns the total.
+    pub(super) fn suspend(&self, duration: Duration) -> Duration {
+        let mut line = self.line();
+        line.suspended += duration;
+        line.suspended
     }
 
     /// Returns the clock's own time at `elapsed` true time, and counts the reading.

@@ -90,12 +90,12 @@ impl KvMachine {
         &self.limits
     }
 
-    /// As `apply`, for a command that is already parsed. `data_epoch` is that of the shard, or 0 in an unsharded group.
+    /// As `apply`, for a command that is already parsed. The shard and its data epoch are 0 in an unsharded group.
     pub(crate) fn apply_parsed(
         &self,
         view: &dyn View,
         at: Position,
-        data_epoch: u64,
+        (shard, data_epoch): (u64, u64),
         command: SessionCommand,
     ) -> Result<(Batch, Reply), ViewError> {
         let limits = match command.limits_or(self.limits) {
@@ -105,7 +105,7 @@ impl KvMachine {
         let mutants = self.mutants;
         session::apply_with(view, &limits.sessions, mutants, at, command, |operation, sessions, batch| {
             let context =
-                Context { limits, mutants, term: at.term.0, data_epoch, time_ms: sessions.time_ms() };
+                Context { limits, mutants, term: at.term.0, shard, data_epoch, time_ms: sessions.time_ms() };
             execute_unless_recorded(view, context, operation, sessions, batch)
         })
     }
@@ -165,7 +165,7 @@ impl StateMachine for KvMachine {
 
     fn apply(&self, view: &dyn View, at: Position, command: &[u8]) -> Result<(Batch, Reply), ViewError> {
         match SessionCommand::parse(command) {
-            Ok(command) => self.apply_parsed(view, at, 0, command),
+            Ok(command) => self.apply_parsed(view, at, (0, 0), command),
             Err(detail) => {
                 let recovered =
                     txn::Recovery::decode(command).map(|recovery| recovery.apply(view, self.mutants));

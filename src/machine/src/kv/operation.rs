@@ -14,6 +14,7 @@ use crate::view::{Batch, View, ViewError};
 use eraft_proto::kv::mutation::Operation;
 use eraft_proto::kv::mutation_result::Result as Did;
 use eraft_proto::kv::{Append, Cas, Delete, Put, Tags, Write, WriteKind};
+use eraft_proto::txn::step::Kind;
 
 /// User keys live under this prefix.
 #[doc(hidden)]
@@ -142,7 +143,14 @@ pub fn keys_of(operation: &Operation) -> impl Iterator<Item = &[u8]> {
     let puts = if let Operation::PutBatch(batch) = operation { &batch.puts[..] } else { &[] };
     let transaction = if let Operation::Step(step) = operation { txn::transaction_of(step) } else { None };
     let several = puts.iter().map(|put| &put.key[..]).chain(transaction.into_iter().flat_map(txn::keys_of));
-    key_of(operation).into_iter().chain(several)
+    let lock = match operation {
+        Operation::Step(step) => match &step.kind {
+            Some(Kind::Acquire(acquire)) => Some(&acquire.key[..]),
+            _ => None,
+        },
+        _ => None,
+    };
+    key_of(operation).or(lock).into_iter().chain(several)
 }
 
 /// The key that an operation changes; `None` if it is a batch or a step, or belongs to another service.

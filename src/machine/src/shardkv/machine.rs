@@ -101,7 +101,7 @@ impl ShardMachine {
             return Ok(ShardReply::Refused(OTHER_SHARD.to_owned()));
         }
         self.write_served(view, at, (shard, &adopted), batch, |within, place, born| {
-            let (writes, reply) = self.kv.apply_parsed(within, place, born.0, command)?;
+            let (writes, reply) = self.kv.apply_parsed(within, place, (shard.0, born.0), command)?;
             Ok((writes, ShardReply::Kv(reply, place.index.0)))
         })
     }
@@ -145,10 +145,10 @@ impl ShardMachine {
         let within = Within::new(view, &prefix);
         let place = Position { index: Index(position), term: at.term };
         let (writes, reply) = write(&within, place, born)?;
-        let (delta, users) = (hash_delta(&within, &writes)?, users_delta(&within, &writes)?);
+        let (delta, users) = crate::split_deltas(&within, &writes, |key| key.starts_with(USER_PREFIX))?;
         if let Some(tenure) = tenures.0.get_mut(&born) {
             tenure.content = tenure.content.after(delta);
-            tenure.user_keys = tenure.user_keys.saturating_add_signed(users);
+            tenure.user_keys = tenure.user_keys.saturating_add_signed(users.keys);
             if tenure.stage == Stage::Leaving
                 && let Some(journal) = Journal::load(view, shard, born)?
             {
@@ -338,15 +338,6 @@ impl StateMachine for ShardMachine {
     fn own_prefixes_in(view: &dyn View) -> Result<Vec<Vec<u8>>, ViewError> {
         own_prefixes(view)
     }
-}
-
-/// Returns the change of the number of users' keys by a client's command, which writes each key at most once.
-fn users_delta(view: &dyn View, batch: &Batch) -> Result<i64, ViewError> {
-    let mut delta = 0;
-    for (key, new) in batch.writes.iter().filter(|(key, _)| key.starts_with(USER_PREFIX)) {
-        delta += i64::from(new.is_some()) - i64::from(view.peek(key)?.is_some());
-    }
-    Ok(delta)
 }
 
 /// Returns the number of users' keys in a batch.

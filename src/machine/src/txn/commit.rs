@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use super::edit::Edit;
 use super::evaluate::outcome;
-use super::{PREPARED_MAX, keys_of, operations_of, read, written_keys};
+use super::{PREPARED_MAX, claims, operations_of, read};
 use crate::kv::change_hash;
 use crate::view::ViewError;
 use eraft_base::mutants::mutate;
@@ -23,14 +23,31 @@ pub(super) fn prepared_key(slot: u32) -> Vec<u8> {
 
 impl Edit<'_> {
     /// Locks the keys of a part and returns the shard's vote, or returns `None` if the transaction has to wait.
-    pub(super) fn prepare(&mut self, prepare: pb::Prepare) -> Result<Option<pb::Vote>, ViewError> {
-        let pb::Prepare { id, part, primary, others, forget } = prepare;
+    pub(super) fn prepare(
+        &mut self,
+        prepare: pb::Prepare,
+        mut claim: pb::Claim,
+        idempotency: Option<&pb::Idempotency>,
+    ) -> Result<Option<pb::Vote>, ViewError> {
+        let pb::Prepare { part, forget, yields, .. } = prepare;
         forget.into_iter().for_each(|earlier| self.forget(earlier));
         let (part, claims) = (part.unwrap_or_default(), &self.pending.claims);
         // A hold lets the transactions finish that their primary has already admitted.
-        let is_held = self.state.hold != 0 && !others.is_empty();
-        if is_held || claims.len() >= PREPARED_MAX || self.is_locked(keys_of(&part)) {
+        let is_held = self.state.hold != 0 && !claim.others.is_empty();
+        if is_held || claims.len() >= PREPARED_MAX || self.must_wait(&claim) {
             return Ok(None);
+        }
+        if self.has_queues() {
+            // Shared locks do not keep two attempts with one idempotency key apart, so that key is locked too.
+            let keyed = idempotency.map(|it| change_hash(&[&it.scope[..], &it.key].concat()));
+            let keyed = mutate!(self.context.mutants, keyed, TxnRetrySharesLocks => None);
+            if yields
+                || claims.iter().any(|held| held.id == claim.id)
+                || keyed.is_some_and(|hash| claims::has_hash(claims, hash))
+            {
+                return Ok(None);
+            }
+            claim.written.extend(keyed);
         }
         // The claims are sorted by slot.
         let place = claims.iter().zip(0..).take_while(|(claim, slot)| claim.slot == *slot).count();
@@ -40,15 +57,9 @@ impl Edit<'_> {
             then: Some(outcome(true, &mut self.evaluate(&part.then, version, true)?)),
             otherwise: Some(outcome(false, &mut self.evaluate(&part.otherwise, version, true)?)),
         };
-        let written: BTreeSet<u64> = written_keys(&part).map(change_hash).collect();
-        let read: BTreeSet<u64> =
-            keys_of(&part).map(change_hash).filter(|hash| !written.contains(hash)).collect();
         let leases: BTreeSet<u64> =
             operations_of(&part).map(|it| it.lease).filter(|lease| *lease != 0).collect();
-        let [written, read, leases] = [written, read, leases].map(Vec::from_iter);
-        self.pending
-            .claims
-            .insert(place, pb::Claim { id, slot, primary, others, decision: 0, written, read, leases });
+        self.pending.claims.insert(place, pb::Claim { slot, leases: Vec::from_iter(leases), ..claim });
         self.put(prepared_key(slot), pb::Prepared { part: Some(part), version }.encode_to_vec());
         self.state.prepares += 1;
         self.is_pending_changed = true;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::kv::{KvLimits, USER_PREFIX, change_hash};
+use crate::kv::{KvLimits, USER_PREFIX};
 use crate::session::{decode_record, load};
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
@@ -13,12 +13,17 @@ use eraft_proto::txn::{self as pb, KeyRecord};
 
 /// The key of a shard's [`pb::State`].
 pub const STATE_KEY: &[u8] = b"tz";
-const PENDING_KEY: &[u8] = b"tx";
+/// The key of a shard's [`pb::Pending`].
+pub const PENDING_KEY: &[u8] = b"tx";
 const RECORD_PREFIX: &[u8] = b"tm";
 pub(super) const MEMBER_PREFIX: &[u8] = b"to";
 
 /// The highest version that a clock can ask for. Only a restore or a forced recovery jumps further.
 pub const CLOCK_VERSION_MAX: u64 = 1 << 52;
+
+/// The first log version with shared locks, lock queues, separate histories and rare ticks. A shard follows the earlier rules
+/// until a leader has stamped a step with it.
+pub const LOG_VERSION_QUEUES: u32 = 8;
 
 /// What an entry depends on, besides the state and its command.
 #[derive(Clone, Copy)]
@@ -26,6 +31,8 @@ pub(crate) struct Context {
     pub limits: KvLimits,
     pub mutants: Mutants,
     pub term: u64,
+    /// 0 in an unsharded group.
+    pub shard: u64,
     /// The config that brought the shard to this group; 0 in an unsharded group.
     pub data_epoch: u64,
     /// The log time.
@@ -39,6 +46,10 @@ pub(crate) struct Edit<'a> {
     pub(super) state: pb::State,
     pub(super) pending: pb::Pending,
     pub(super) is_pending_changed: bool,
+    /// The number and the size of the keys that the entry has released.
+    pub(super) released: (usize, usize),
+    /// The deleted keys that may have a queue.
+    pub(super) freed: Vec<Vec<u8>>,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
@@ -92,7 +103,8 @@ impl<'a> Edit<'a> {
         } else {
             load_pending(view)?
         };
-        Ok(Self { view, context, state, pending, is_pending_changed: false, writes: BTreeMap::new() })
+        let (released, freed, writes) = Default::default();
+        Ok(Self { view, context, state, pending, is_pending_changed: false, released, freed, writes })
     }
 
     /// Adds all changes to `batch`, with each key once. Returns whether the shard keeps versions.
@@ -125,12 +137,9 @@ impl<'a> Edit<'a> {
         self.writes.insert(key, None);
     }
 
-    /// Whether a prepared transaction has locked one of `keys`.
-    pub fn is_locked<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
-        let claims = &self.pending.claims;
-        let is_claimed =
-            |hash| claims.iter().any(|claim| claim.written.contains(&hash) || claim.read.contains(&hash));
-        !claims.is_empty() && keys.any(|key| is_claimed(change_hash(key)))
+    /// Whether the shard follows the rules of [`LOG_VERSION_QUEUES`].
+    pub(super) fn has_queues(&self) -> bool {
+        self.state.log_version >= LOG_VERSION_QUEUES
     }
 
     pub(super) fn start_versions(&mut self) {
@@ -170,6 +179,9 @@ impl<'a> Edit<'a> {
         if old.is_none() && new.is_none() {
             return Ok(());
         }
+        if new.is_none() && self.state.waiters > 0 {
+            self.freed.push(key.to_vec());
+        }
         let (value, record) = new.unzip();
         let (old, mut record) = (old.unwrap_or_default(), record.unwrap_or_default());
         if old.lease != record.lease {
@@ -201,7 +213,7 @@ impl<'a> Edit<'a> {
             let record = KeyRecord { version, created: old.map_or(version, |old| old.created), ..kept };
             self.write(key, old, value.map(|value| (value, record)), version)?;
         }
-        Ok(())
+        self.hand_over()
     }
 }
 

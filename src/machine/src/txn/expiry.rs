@@ -1,21 +1,18 @@
 //! Leases, and the queue through which leases and keys expire.
 //!
 //! Invariants:
-//! - Every lease and every key with a deadline has exactly one entry in the queue. Unless the entry waits for a lock, it is not
-//!   later than the deadline.
+//! - Every lease and every key with a deadline is overdue or has exactly one entry in the queue. Unless the entry waits for a lock,
+//!   it is not later than the deadline.
 //! - Something expires only once the lease clock is past its deadline. Stamps are rounded down, so reaching it is not enough.
 //! - A lease does not end while a prepared transaction may attach a key to it, and is removed only after all its keys.
 
 use prost::Message as _;
 
-use super::edit::{Edit, member_key, record_key};
+use super::clock::{LOOKAHEAD_MS, TICK_MS, tick_interval_ms};
+use super::edit::{Edit, record_key};
 use super::{EXPIRED_MAX, EXPIRING_MAX};
 use crate::view::{KeyRange, PageLimit, ViewError, collect};
-use eraft_base::mutants::mutate;
 use eraft_proto::txn::{self as pb, Failure, KeyRecord};
-
-/// The longest time between two ticks. A failover forgets the time since the last one.
-const TICK_MS: u64 = 500;
 
 /// The delay for a key or lease that is due but locked.
 const LOCKED_MS: u64 = 20;
@@ -44,13 +41,13 @@ fn queued(key: &[u8]) -> Option<(u64, u8, &[u8])> {
     Some((u64::from_be_bytes(*time_ms), *kind, name))
 }
 
-fn lease_key(id: u64) -> Vec<u8> {
+pub(super) fn lease_key(id: u64) -> Vec<u8> {
     [b"tl", &id.to_be_bytes()[..]].concat()
 }
 
 impl Edit<'_> {
     /// The work of one entry.
-    fn budget(&self) -> PageLimit {
+    pub(super) fn budget(&self) -> PageLimit {
         let lower =
             usize::try_from(self.state.expired_max).ok().filter(|pairs| (1..EXPIRED_MAX).contains(pairs));
         PageLimit { pairs_max: lower.unwrap_or(EXPIRED_MAX), bytes_max: EXPIRED_BYTES_MAX }
@@ -64,6 +61,11 @@ impl Edit<'_> {
         if to_ms != 0 {
             self.put(queue_key(to_ms, kind, name), Vec::new());
             self.state.due_ms = self.state.due_ms.min(to_ms);
+            if self.has_queues() {
+                let now_ms = self.state.clock_ms;
+                self.state.due_ms =
+                    self.state.due_ms.min(now_ms + tick_interval_ms(to_ms.saturating_sub(now_ms)));
+            }
         }
     }
 
@@ -144,38 +146,15 @@ impl Edit<'_> {
     /// Ends a lease. Returns it if its keys still have to be released.
     pub(super) fn revoke(&mut self, id: u64) -> Result<Option<pb::Lease>, ViewError> {
         let Some(mut lease) = self.lease(id)? else { return Ok(None) };
+        self.leave_queue(id)?;
+        let own = self.context.shard;
+        if self.has_queues() && lease.shards.contains(&own) && !self.release(&[id])? {
+            lease.shards.retain(|shard| *shard != own);
+        }
         let has_keys = !lease.shards.is_empty();
         lease.has_ended = true;
         self.save_lease(&mut lease, if has_keys { self.state.clock_ms + CLEANUP_MS } else { 0 });
         Ok(has_keys.then_some(lease))
-    }
-
-    /// Deletes keys of the ended `leases`. Returns whether any are left, or may still be attached.
-    pub(super) fn release(&mut self, leases: &[u64]) -> Result<bool, ViewError> {
-        let (mut pairs, mut bytes, mut has_more, version) = (0, 0, false, self.next_version());
-        for lease in leases {
-            has_more |=
-                mutate!(self.context.mutants, self.is_attaching(*lease), LeaseCleanupMissesKey => false);
-            let prefix = member_key(*lease, b"");
-            let (members, is_all) = collect(self.view, KeyRange::prefix(&prefix), self.budget())?;
-            has_more |= !is_all;
-            for (member, _) in members {
-                let key = &member[prefix.len()..];
-                if !self.budget().has_room(pairs, bytes) {
-                    return Ok(true);
-                } else if self.is_locked([key].into_iter()) {
-                    has_more = true;
-                    continue;
-                }
-                let (size, old) = self.read(key)?.map(|stored| (stored.value.len(), stored.record)).unzip();
-                (pairs, bytes) = (pairs + 1, bytes + size.unwrap_or_default());
-                let is_member = |old: &KeyRecord| mutate!(self.context.mutants, old.lease == *lease, LeaseDeletesNewOwner => true);
-                let old = old.filter(is_member);
-                self.write(key, old, None, version)?;
-                self.delete(member);
-            }
-        }
-        Ok(has_more)
     }
 
     pub(super) fn remove(&mut self, leases: &[u64]) -> Result<(), ViewError> {
@@ -190,12 +169,25 @@ impl Edit<'_> {
     /// Handles the entries of the queue that are due.
     pub(super) fn expire(&mut self) -> Result<pb::StepResult, ViewError> {
         let (now_ms, version) = (self.state.clock_ms, self.next_version());
+        self.delete_overdue(version)?;
         // The start skips the tombstones of earlier entries, and the end those of later ones.
         let range =
             KeyRange { start: queue_start(self.state.due_ms), end: Some(queue_start(now_ms + TICK_MS)) };
         let (entries, is_all) = collect(self.view, range, self.budget())?;
         let last = entries.last().filter(|_| !is_all).and_then(|(key, _)| queued(key));
         self.state.due_ms = last.map_or(now_ms + TICK_MS, |(time_ms, ..)| time_ms);
+        if entries.is_empty() && self.has_queues() {
+            let later = KeyRange {
+                start: queue_start(now_ms + TICK_MS),
+                end: Some(queue_start(now_ms + LOOKAHEAD_MS)),
+            };
+            let next = self.view.page(&later, PageLimit { pairs_max: 1, bytes_max: usize::MAX })?;
+            let left_ms = next
+                .first()
+                .and_then(|(key, _)| queued(key))
+                .map_or(LOOKAHEAD_MS, |(at_ms, ..)| at_ms - now_ms);
+            self.state.due_ms = now_ms + tick_interval_ms(left_ms);
+        }
         let (mut result, mut bytes) = (pb::StepResult::default(), 0);
         for (time_ms, kind, name) in entries.iter().filter_map(|(key, _)| queued(key)) {
             if time_ms >= now_ms || bytes >= EXPIRED_BYTES_MAX {
@@ -219,7 +211,9 @@ impl Edit<'_> {
             return Ok(0);
         };
         match self.postponed(record.deadline_ms, self.is_locked([key].into_iter())) {
-            Some(queued_ms) => {
+            Some(later_ms) => {
+                let is_overdue = record.deadline_ms < self.state.clock_ms && self.mark_overdue(key, 0);
+                let queued_ms = if is_overdue { 0 } else { later_ms };
                 self.requeue(KEY, key, 0, queued_ms);
                 self.put(record_key(key), KeyRecord { queued_ms, ..record }.encode_to_vec());
             }

@@ -4,25 +4,31 @@
 //! | Key | Value |
 //! |---|---|
 //! | `td` time, then `k` user key or `l` lease | empty: an entry of the expiry queue |
-//! | `te` slot | [`pb::Event`] |
+//! | `te` history unless it is the shared one, slot | [`pb::Event`] |
 //! | `tl` lease | [`pb::Lease`] |
 //! | `tm` user key | [`pb::KeyRecord`] |
 //! | `to` lease, user key | empty: the key belongs to the lease |
 //! | `tp` slot | [`pb::Prepared`] |
+//! | `tr` lease | the last `to` key that an unfinished release has handled |
+//! | `tv` lease | [`pb::Acquire`]: the lock for which the lease waits |
+//! | `tw` user key | [`pb::Leases`]: the queue of a lock |
 //! | `tx` | [`pb::Pending`] |
 //! | `tz` | [`pb::State`] |
 //!
 //! Numbers are big endian. A shard whose source lost its data during a migration keeps only some of these records, so a missing
 //! record is never an error. The state sorts last, and is then missing too, which invalidates the key records.
 
+mod claims;
 mod clock;
 mod commit;
 mod edit;
 mod evaluate;
 mod events;
 mod expiry;
+mod handover;
 mod read;
 mod recovery;
+mod release;
 #[cfg(test)]
 mod tests;
 
@@ -37,10 +43,20 @@ use eraft_base::errors::ErrorCode;
 use eraft_proto::kv::RefusedReason;
 use eraft_proto::txn::{self as pb, Action, step::Kind};
 
+#[doc(hidden)]
+pub use claims::{claim_of_keys, claim_of_step, conflicts, is_locked, must_wait};
 pub use clock::needs_tick;
+#[doc(hidden)]
+pub use clock::{clock_at, ms_until_tick};
 pub use edit::{CLOCK_VERSION_MAX, STATE_KEY, load_pending, load_state, ttl_left_ms};
 pub(crate) use edit::{Context, Edit};
+#[doc(hidden)]
+pub use edit::{LOG_VERSION_QUEUES, PENDING_KEY};
 pub use events::{covers, events_after};
+#[doc(hidden)]
+pub use events::{event_key, events_in, histories, history_at, history_for};
+#[doc(hidden)]
+pub use handover::{token_of, waiter_key};
 pub use read::{Expiring, activity, activity_at, describe, leases_after, unlocked};
 pub use recovery::{Recovery, version_after_loss};
 
@@ -62,10 +78,10 @@ pub const TTL_MS_MAX: u64 = 3_650 * 24 * 3_600_000;
 /// The maximum number of leases and keys with a time to live in a shard.
 pub const EXPIRING_MAX: u64 = 1_000_000;
 
-/// The number of events that a shard keeps.
+/// The number of events that a shard keeps for a watched prefix.
 pub const EVENTS_MAX: u64 = 8 << 10;
 
-/// The total size of the events that a shard keeps.
+/// The total size of the events that a shard keeps for a watched prefix.
 pub const EVENT_BYTES_MAX: u64 = 16 << 20;
 
 /// The maximum number of transactions that are prepared at a shard. Further ones wait.
@@ -206,6 +222,9 @@ pub fn words_of(step: &pb::Step) -> &'static str {
         Some(Kind::Track(_)) => "keep versions or events",
         Some(Kind::Hold(_)) => "start or end a backup's hold",
         Some(Kind::Tick(_)) => "advance the lease clock",
+        Some(Kind::Acquire(_)) => "take a lock or join its queue",
+        Some(Kind::Untrack(_)) => "delete the events of an abandoned prefix",
+        Some(Kind::Heartbeat(_)) => "keep a transaction alive",
         None => "an unknown step",
     }
 }
@@ -254,12 +273,14 @@ impl Edit<'_> {
         if check_step(&step).is_err() {
             return Ok(Err(Reply::malformed("the step is invalid")));
         }
+        let wanted = claim_of_step(&step);
         let (Some(stamp), Some(kind)) =
             (step.stamp.filter(|stamp| stamp.term == self.context.term), step.kind)
         else {
             return Ok(Err(Reply::refused(RefusedReason::RefusedNotLeader, "this node is not the leader")));
         };
         if !matches!(kind, Kind::Hold(_)) {
+            self.state.log_version = self.state.log_version.max(stamp.log_version);
             self.start_versions();
             self.advance_clock(
                 stamp,
@@ -269,12 +290,14 @@ impl Edit<'_> {
         let (mut result, mut is_final) = (pb::StepResult::default(), false);
         match kind {
             Kind::Execute(transaction) => {
-                if self.is_locked(keys_of(&transaction)) {
+                if self.must_wait(&wanted) {
                     return Ok(Err(locked()));
                 }
                 (result.outcome, is_final) = (Some(self.execute(&transaction)?), true);
             }
-            Kind::Prepare(prepare) => result.vote = self.prepare(prepare)?,
+            Kind::Prepare(prepare) => {
+                result.vote = self.prepare(prepare, wanted, step.idempotency.as_ref())?
+            }
             Kind::Decide(decide) => {
                 let (decision, is_first) = self.decide(&decide)?;
                 result.set_decision(decision);
@@ -294,13 +317,20 @@ impl Edit<'_> {
             Kind::Release(ended) => {
                 let before = self.state.leased_keys;
                 result.has_more = self.release(&ended.leases)?;
-                result.has_released = self.state.leased_keys < before;
+                result.has_released = self.has_queues() && self.state.leased_keys < before;
             }
             Kind::Remove(ended) => self.remove(&ended.leases)?,
             Kind::Track(track) => self.track(track),
             Kind::Hold(hold) => result.activity = Some(self.hold(hold)),
             Kind::Tick(_) => result = self.expire()?,
+            Kind::Acquire(acquire) => match self.acquire(acquire)? {
+                Some(acquired) => result = acquired,
+                None => return Ok(Err(locked())),
+            },
+            Kind::Untrack(slot) => result.has_more = self.untrack(slot)?,
+            Kind::Heartbeat(_) => {}
         }
+        self.hand_over()?;
         Ok(Ok(Applied { result, is_final }))
     }
 }

@@ -1,9 +1,9 @@
 //! Keeps versions rising, and invalidates watch cursors, when a forced recovery or a restore discards the end of a history.
 
 use prost::Message as _;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::edit::{CLOCK_VERSION_MAX, STATE_KEY, load_state};
+use super::events::{change_checksum, put_histories, take_histories};
 use crate::session::load_table;
 use crate::view::{Batch, View, ViewError};
 use eraft_base::mutants::{Mutants, mutate};
@@ -71,10 +71,11 @@ impl Recovery {
         state.version = mutate!(mutants, reached.max(version_after_loss(reached, self.time_ms)),
                 VersionRepeatsAfterRecovery => state.version);
         // A watch that has started in the lost history may have this cursor, although the shard does not keep its prefix.
-        if let Some(next) = &mut state.next_event {
-            next.checksum = mutate!(mutants, xxh3_64_with_seed(&next.checksum.to_be_bytes(), self.nonce) as u32,
-                    WatchCursorSurvivesRecovery => next.checksum);
+        let mut histories = take_histories(&mut state);
+        for history in &mut histories {
+            mutate!(mutants, change_checksum(history, self.nonce), WatchCursorSurvivesRecovery => ());
         }
+        put_histories(&mut state, histories);
         batch.put(STATE_KEY, state.encode_to_vec());
         Ok(batch)
     }

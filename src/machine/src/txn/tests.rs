@@ -1,5 +1,7 @@
 //! Tests of one shard, entry by entry.
 
+mod contention;
+
 use std::collections::BTreeMap;
 
 use prost::Message as _;
@@ -22,6 +24,10 @@ struct Shard {
     term: u64,
     wall_ms: u64,
     monotonic_ms: u64,
+    /// 0 selects the rules of log version 7.
+    log_version: u32,
+    mutants: Mutants,
+    idempotency: Option<pb::Idempotency>,
 }
 
 impl Shard {
@@ -29,7 +35,10 @@ impl Shard {
         self.index += 1;
         let command = kv::Command { time_ms: self.wall_ms, limits: None, operation: Some(operation) };
         let at = Position { index: Index(self.index), term: Term(self.term) };
-        let (batch, reply) = KvMachine::default().apply(&self.map, at, &command.encode_to_vec()).unwrap();
+        let (batch, reply) = KvMachine::new(Default::default(), self.mutants)
+            .unwrap()
+            .apply(&self.map, at, &command.encode_to_vec())
+            .unwrap();
         for (key, value) in batch.writes {
             match value {
                 Some(value) => self.map.insert(key, value),
@@ -48,10 +57,14 @@ impl Shard {
     }
 
     fn try_step(&mut self, kind: Kind) -> Reply {
-        let stamp = Some(pb::Stamp { term: self.term, monotonic_ms: self.monotonic_ms });
+        let stamp = Some(pb::Stamp {
+            term: self.term,
+            monotonic_ms: self.monotonic_ms,
+            log_version: self.log_version,
+        });
         self.apply(command::Operation::Step(Box::new(pb::Step {
             stamp,
-            idempotency: None,
+            idempotency: self.idempotency.clone(),
             kind: Some(kind),
         })))
     }
@@ -87,9 +100,8 @@ impl Shard {
         self.step(Kind::Prepare(pb::Prepare {
             id,
             part: Some(branch(operations)),
-            primary: 0,
             others,
-            forget: Vec::new(),
+            ..Default::default()
         }))
         .vote
     }

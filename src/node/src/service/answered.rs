@@ -8,13 +8,15 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use prost::Message as _;
 
 use super::replies::{denied, stopping};
 use super::requests::Begun;
+use super::streams::REQUESTS_PER_STREAM_MAX;
+use super::txn::Turn;
 use crate::replica::{Decision, Denial, Recipient};
 use eraft_env::trace::{Stages, TraceParent};
 use eraft_proto::kv::Reply;
@@ -38,6 +40,8 @@ pub(super) struct Answered {
     all_bytes: Arc<AtomicUsize>,
     /// Whether the queue is for a single call instead of a stream.
     is_call: bool,
+    /// Each request that waits for a transaction holds a clone.
+    waiting: OnceLock<Arc<()>>,
 }
 
 #[derive(Default)]
@@ -55,12 +59,12 @@ impl Answered {
     /// Creates the reply queue of one stream. `all_bytes` counts the queued bytes of all the node's streams. The queue
     /// must be [closed](Self::close) after use.
     pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
-        Self { replies: Mutex::default(), all_bytes, is_call: false }
+        Self { replies: Mutex::default(), all_bytes, is_call: false, waiting: OnceLock::new() }
     }
 
     /// Creates the queue of one call. `all_bytes` counts the queued bytes of all the node's calls.
     pub(super) fn of_call(all_bytes: Arc<AtomicUsize>) -> Self {
-        Self { replies: Mutex::default(), all_bytes, is_call: true }
+        Self { replies: Mutex::default(), all_bytes, is_call: true, waiting: OnceLock::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Replies> {
@@ -144,11 +148,19 @@ pub(super) struct Responder {
     to: Arc<Answered>,
     /// Whether the request is a read: without an answer it is refused, because it has changed nothing.
     is_read: bool,
+    /// The request's place in a wait queue, which ends with the reply.
+    pub turn: Option<Box<Turn>>,
 }
 
 impl Responder {
     pub(super) fn new(begun: Begun, to: Arc<Answered>) -> Self {
-        Self { begun: Some(begun), to, is_read: false }
+        Self { begun: Some(begun), to, is_read: false, turn: None }
+    }
+
+    /// Returns a permit to wait for a transaction. Half of a stream stays free for the steps that end the transaction.
+    pub(super) fn may_wait(&self) -> Option<Arc<()>> {
+        let waiting = self.to.waiting.get_or_init(Arc::default);
+        (Arc::strong_count(waiting) <= REQUESTS_PER_STREAM_MAX / 2).then(|| waiting.clone())
     }
 
     /// The id of the request.

@@ -154,8 +154,15 @@ impl<M: Served> Copy<M> {
         for shard in wanted {
             let prefix = self.service.machine.user_prefix(state, shard);
             if let Some(prefix) = self.readable(prefix).await? {
-                let activity =
-                    txn::activity_at(&shard_view(state, &prefix), self.service.surroundings.clock.wall_ms());
+                let ClientService { machine, handle, surroundings, .. } = &self.service;
+                let activity = machine.locate(state, shard).and_then(|located| {
+                    let (view, clock) = (shard_view(state, &prefix), &surroundings.clock);
+                    let (stamp, data_epoch) =
+                        (super::txn::stamp(handle, clock).ok(), located.map_or(0, |it| it.1));
+                    let mut activity = txn::activity_at(&view, clock.wall_ms())?;
+                    activity.clock_ms = super::txn::state_at(&view, stamp, data_epoch)?.clock_ms;
+                    Ok(activity)
+                });
                 activities.push(self.readable(activity).await?);
                 served.push((shard.map_or(0, |shard| shard.0), prefix));
             }

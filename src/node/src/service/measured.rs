@@ -65,12 +65,14 @@ pub(super) fn operation(asked: Option<&request::Operation>) -> &'static str {
 
 fn step(step: &Step) -> &'static str {
     match step.kind {
-        Some(Kind::Execute(_) | Kind::Prepare(_)) => "transaction",
-        Some(Kind::Decide(_) | Kind::Resolve(_) | Kind::Forget(_) | Kind::Hold(_)) => "commit",
+        Some(Kind::Execute(_) | Kind::Prepare(_) | Kind::Acquire(_)) => "transaction",
+        Some(Kind::Decide(_) | Kind::Resolve(_) | Kind::Forget(_) | Kind::Hold(_) | Kind::Heartbeat(_)) => {
+            "commit"
+        }
         Some(Kind::Grant(_) | Kind::Renew(_) | Kind::Revoke(_) | Kind::Release(_) | Kind::Remove(_)) => {
             "lease"
         }
-        Some(Kind::Track(_) | Kind::Tick(_)) | None => "track",
+        Some(Kind::Track(_) | Kind::Untrack(_) | Kind::Tick(_)) | None => "track",
     }
 }
 

@@ -35,6 +35,7 @@ use eraft_env::trace::{CommandId, SlowRequest, Stages, TraceContext, TraceId, Tr
 use eraft_env::{Surroundings, spawn};
 use eraft_proto::ctrler::Claim;
 use eraft_proto::kv::{self as pb, RefusedReason, command, reply, request};
+use eraft_proto::txn::step::Kind;
 
 /// The longest deadline that a request may ask for.
 pub const DEADLINE_MS_MAX: u64 = 60_000;
@@ -62,8 +63,8 @@ pub(super) struct Begun {
     pub span: Option<Box<ActiveSpan>>,
     /// The context of `span` or, without one, the caller's span if that is sampled. It is passed on in the log entry.
     pub parent: Option<TraceParent>,
-    /// Whether the request is a pull by a group that may not support versions.
-    pub is_old_pull: bool,
+    /// The log version of the new owner, if the request is a pull.
+    pub pulled_by: Option<u32>,
 }
 
 /// The remaining work for a request that the replica's loop does not answer directly.
@@ -245,7 +246,10 @@ impl<M: Served> ClientService<M> {
             watched: slow_after.map(watched),
             span,
             parent: trace.and_then(TraceContext::parent).filter(|parent| parent.is_sampled),
-            is_old_pull: matches!(&request.operation, Some(request::Operation::Pull(pull)) if !pull.supports_versions),
+            pulled_by: match &request.operation {
+                Some(request::Operation::Pull(pull)) => Some(txn::log_version_of(pull)),
+                _ => None,
+            },
         };
         let responder = Responder::new(begun, answered.clone());
         if let Some(operation) = &mut request.operation {
@@ -285,9 +289,9 @@ impl<M: Served> ClientService<M> {
 
     /// Reports the `reply` to the audit log and the observer, and adds the addresses that the client may need.
     pub(super) fn end(&self, begun: Begun, reply: &mut pb::Reply) {
-        let Begun { id: _, operation, shard, placement, at, watched, span, parent: _, is_old_pull } = begun;
-        if is_old_pull {
-            txn::withhold_state(reply);
+        let Begun { id: _, operation, shard, placement, at, watched, span, parent: _, pulled_by } = begun;
+        if let Some(log_version) = pulled_by {
+            txn::withhold_state(reply, log_version);
         }
         if let Some(mut active) = span {
             (active.span.code, active.span.is_error) =
@@ -426,14 +430,54 @@ impl<M: Served> ClientService<M> {
         }
         if let request::Operation::Pull(pull) = &mut operation {
             // Refusing the first pull keeps the shard in service here.
-            if !pull.supports_versions && self.monitor.is_in_use() {
+            if self.monitor.is_in_use() && txn::log_version_of(pull) < txn::log_version(&self.handle) {
                 let pulled = eraft_proto::shardkv::Pulled { what: Some(txn::withheld()), client_requests: 0 };
                 responder.respond(accepted(id, pb::done::Result::Pulled(pulled), 0));
                 return None;
             }
             self.live_migration.admit_pull(pull, &self.handle, &self.surroundings);
         }
+        let shard = request.shard.map(ShardId);
+        let Some(mut turn) = self.enqueue(&mut operation, shard, deadline) else {
+            return self.start(operation, shard, deadline, responder);
+        };
+        let service = self.clone();
+        Some(Box::pin(async move {
+            let permit = responder.may_wait();
+            if !service
+                .await_turn(&mut turn, if permit.is_some() { deadline } else { Moment::default() })
+                .await
+            {
+                drop(turn);
+                return responder.respond(refusal_of(id, Refusal::locked()));
+            }
+            drop(permit);
+            responder.turn = Some(Box::new(turn));
+            if let Some(work) = service.start(operation, shard, deadline, responder) {
+                work.await;
+            }
+        }))
+    }
+
+    /// Begins to execute a request that does not have to wait for a transaction.
+    fn start(
+        self: &Arc<Self>,
+        operation: request::Operation,
+        shard: Option<ShardId>,
+        deadline: Moment,
+        mut responder: Responder,
+    ) -> Option<Work> {
+        let id = responder.id();
         match operation {
+            request::Operation::Step(step)
+                if matches!(step.kind, Some(Kind::Acquire(_) | Kind::Heartbeat(_))) =>
+            {
+                responder.exclude_from_metrics();
+                let service = self.clone();
+                Some(Box::pin(async move {
+                    responder.respond(service.coordinate(id, *step, shard, deadline).await)
+                }))
+            }
             request::Operation::Query(query)
                 if query.identity_of.is_some() && self.identity.service == Service::Ctrler =>
             {
@@ -442,20 +486,20 @@ impl<M: Served> ClientService<M> {
             }
             request::Operation::Changes(poll) => {
                 responder.exclude_from_metrics();
-                let (service, shard) = (self.clone(), request.shard.map(ShardId));
+                let service = self.clone();
                 Some(Box::pin(async move {
                     responder.respond(service.poll_changes(id, poll, shard, deadline).await)
                 }))
             }
             request::Operation::Lookup(lookup) => {
-                let (service, shard) = (self.clone(), request.shard.map(ShardId));
+                let service = self.clone();
                 Some(Box::pin(
                     async move { responder.respond(service.lookup(id, lookup, shard, deadline).await) },
                 ))
             }
             request::Operation::Poll(poll) => {
                 responder.exclude_from_metrics();
-                let (service, shard) = (self.clone(), request.shard.map(ShardId));
+                let service = self.clone();
                 Some(Box::pin(async move {
                     responder.respond(service.poll_events(id, poll, shard, deadline).await)
                 }))
@@ -480,7 +524,7 @@ impl<M: Served> ClientService<M> {
                     }
                 }))
             }
-            operation => self.dispatch(operation, request.shard.map(ShardId), deadline, responder),
+            operation => self.dispatch(operation, shard, deadline, responder),
         }
     }
 
@@ -585,8 +629,11 @@ impl<M: Served> ClientService<M> {
         if matches!(operation, command::Operation::OpenSession(_)) {
             self.look_at_time(shard, deadline).await;
         }
-        if self.awaits_records(&operation) {
-            self.records.counted().await;
+        let clock = &self.surroundings.clock;
+        if self.awaits_records(&operation)
+            && clock.timeout(deadline.since(clock.now()), self.records.counted()).await.is_none()
+        {
+            return (Stages::default(), denied(id, &Denial::Deadline));
         }
         let blocked = self.blocked(&operation);
         let entry = match self.entry(operation, shard, parent) {

@@ -20,6 +20,9 @@ const DRY_RUN: Index = Index(1 << 62);
 /// unknown and they may be the application's only way to free space.
 fn needs_room(command: &command::Operation) -> bool {
     match mutation_of(command) {
+        None => {
+            matches!(command, command::Operation::Step(step) if matches!(step.kind, Some(Kind::Acquire(_))))
+        }
         Some(Write(write)) => write.kind() != WriteKind::WriteDelete,
         Some(Step(step)) => {
             let mut operations = transaction_of(step).into_iter().flat_map(operations_of);

@@ -183,6 +183,9 @@ fn of_step(step: &txn::Step) -> String {
             format!("{} new transactions for a backup", if hold.ends { "stop holding" } else { "hold" })
         }
         Some(Kind::Tick(_)) => "advance the lease clock".to_owned(),
+        Some(Kind::Acquire(it)) => format!("lock {} for lease {:016x}", it.key.escape_ascii(), it.lease),
+        Some(Kind::Untrack(slot)) => format!("delete history {slot}"),
+        Some(Kind::Heartbeat(_)) => "keep a transaction alive".to_owned(),
         None => "nothing".to_owned(),
     }
 }

@@ -95,10 +95,28 @@ impl Admitted {
         self.hold(bytes)
     }
 
-    pub(super) async fn grant(mut self, ttl: Duration) -> Result<LeaseId, Problem> {
+    pub(super) async fn grant(mut self, key: Option<Bytes>, ttl: Duration) -> Result<LeaseId, Problem> {
         self.meter.begin();
-        let result = self.store().grant_with(ttl, self.options).await;
+        let result = self.store().grant_beside(key.as_deref(), ttl, self.options).await;
         self.meter.end(result.map_err(Problem::from))
+    }
+
+    /// Waits up to `wait` until `lease` holds the lock `key`, and returns the fencing token.
+    #[cfg(not(madsim))]
+    pub(super) async fn acquire(
+        mut self,
+        key: Bytes,
+        value: Bytes,
+        lease: LeaseId,
+        wait: Duration,
+    ) -> Result<Option<u64>, Problem> {
+        super::check_wait(wait)?;
+        self.meter.begin();
+        let result = match self.begin_watch(&key) {
+            Ok(()) => self.store().acquire(&key, &value, lease, wait).await.map_err(Problem::from),
+            Err(problem) => Err(problem),
+        };
+        self.meter.end(result)
     }
 
     pub(super) async fn renew(mut self, lease: LeaseId) -> Result<Duration, Problem> {
@@ -138,6 +156,8 @@ impl Admitted {
         wait: Duration,
     ) -> Result<Events, Problem> {
         super::check_wait(wait)?;
+        // A body with the cursor has been parsed by now.
+        self.reserved = None;
         self.meter.begin();
         let result = match self.begin_watch(&prefix) {
             Ok(()) => self.store().poll_prefix(prefix, after, wait).await.map_err(Problem::from),

@@ -229,7 +229,7 @@ impl Coordination for KeyValueService {
 
     async fn grant(&self, request: Request<pb::GrantRequest>) -> Result<Response<pb::GrantResponse>, Status> {
         let (admitted, grant) = self.admit("grant", request)?;
-        let lease = admitted.grant(Duration::from_millis(grant.ttl_ms)).await?;
+        let lease = admitted.grant(None, Duration::from_millis(grant.ttl_ms)).await?;
         Ok(Response::new(pb::GrantResponse { lease: lease.to_string() }))
     }
 

@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use prost::Message as _;
 use tokio::sync::Notify;
 
+use super::signals::Signals;
+use super::waits::Waits;
 use crate::replica::TxnMonitor;
 use eraft_base::types::{NodeId, ShardId};
 use eraft_env::observe::{Event, Observer};
 use eraft_env::timers::Moment;
 use eraft_machine::shardkv::{data_of_key, shard_of_tenures_key};
-use eraft_machine::txn::STATE_KEY;
+use eraft_machine::txn::{PENDING_KEY, STATE_KEY};
 use eraft_proto::txn as pb;
 
 /// For how long the status reports the lag of a poll.
@@ -25,6 +28,8 @@ pub(in crate::service) struct Monitor {
     is_in_use: AtomicBool,
     marked: Notify,
     known: Mutex<Known>,
+    pub(super) waits: Arc<Waits>,
+    pub(super) signals: Arc<Signals>,
 }
 
 #[derive(Default)]
@@ -33,6 +38,8 @@ pub(super) struct Known {
     marked: BTreeSet<Option<ShardId>>,
     /// The status of each shard that this node serves as the leader.
     pub shards: BTreeMap<Option<ShardId>, pb::Status>,
+    /// For each shard and slot, when the leader last issued a cursor of that history, and the highest number that any cursor has.
+    pub cursors: BTreeMap<Option<ShardId>, BTreeMap<u32, (Moment, u64)>>,
     /// The greatest recent lag of a poll, and its time.
     lag: (u64, Moment),
     gaps: u64,
@@ -60,6 +67,12 @@ impl Monitor {
 
     pub(super) fn take_marked(&self) -> BTreeSet<Option<ShardId>> {
         std::mem::take(&mut self.lock().marked)
+    }
+
+    /// Records that a watch uses `history`.
+    pub(super) fn watched(&self, shard: Option<ShardId>, history: &pb::History, now: Moment) {
+        let end = history.next_event.unwrap_or_default().number;
+        self.lock().cursors.entry(shard).or_default().insert(history.slot, (now, end));
     }
 
     /// Records a poll that was `lag` events behind, or whose events were gone.
@@ -97,11 +110,19 @@ impl TxnMonitor for Monitor {
 impl Observer for Monitor {
     fn observe(&self, _: NodeId, event: &Event<'_>) {
         let Event::Applied { batch, .. } = event else { return };
-        for (key, _) in &batch.writes {
-            if key == STATE_KEY {
-                self.mark(None);
-            } else if let Some((shard, _, STATE_KEY)) = data_of_key(key) {
-                self.mark(Some(shard));
+        for (key, value) in &batch.writes {
+            let (shard, record) =
+                data_of_key(key).map_or((None, &key[..]), |(shard, _, record)| (Some(shard), record));
+            self.signals.written(shard, record);
+            if record == STATE_KEY {
+                self.mark(shard);
+            } else if record == PENDING_KEY && self.waits.is_leading() {
+                // The worker corrects this if the record belongs to a copy that the group does not serve.
+                self.waits.set_pending(
+                    shard,
+                    pb::Pending::decode(value.as_deref().unwrap_or_default()).unwrap_or_default(),
+                );
+                self.mark(shard);
             } else if self.is_in_use()
                 && let Some(shard) = shard_of_tenures_key(key)
             {

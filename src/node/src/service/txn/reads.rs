@@ -1,10 +1,11 @@
 //! Answers lookups and polls for events. Both make the shard keep what they ask for, if it does not yet.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::signals::Signal;
+use super::{stamp, state_at};
 use crate::replica::Denial;
 use crate::service::kv::query_of;
 use crate::service::replies::{accepted, denied, refusal_of};
@@ -13,20 +14,20 @@ use eraft_base::types::{Index, ShardId, Term};
 use eraft_env::timers::Moment;
 use eraft_machine::StateMachine as _;
 use eraft_machine::kv::KvMachine;
-use eraft_machine::txn::{self, covers, events_after, load_state};
+use eraft_machine::txn::{self, event_key, events_in, history_at, history_for};
 use eraft_machine::view::{View, ViewError, Within};
 use eraft_proto::kv::{self, command, done, lookup, reply};
 use eraft_proto::txn::{self as pb, Form, step::Kind};
 
 /// A result, or the reply that ends the request instead.
-type Continued<T> = Result<T, Box<kv::Reply>>;
+pub(super) type Continued<T> = Result<T, Box<kv::Reply>>;
 
 /// A request to one shard.
 #[derive(Clone, Copy)]
-struct Asked {
-    id: u64,
-    shard: Option<ShardId>,
-    deadline: Moment,
+pub(super) struct Asked {
+    pub id: u64,
+    pub shard: Option<ShardId>,
+    pub deadline: Moment,
 }
 
 impl<M: Served> ClientService<M> {
@@ -86,7 +87,7 @@ impl<M: Served> ClientService<M> {
         let (asked, wait) =
             (Asked { id, shard, deadline }, Duration::from_millis(poll.wait_ms.min(DEADLINE_MS_MAX)));
         let events = match poll.after {
-            Some(after) => self.await_events(asked, after, wait).await,
+            Some(after) => self.await_events(asked, after, poll.prefix, wait).await,
             None => self.start_events(asked, poll.prefix).await,
         };
         events.map_or_else(|reply| *reply, |events| accepted(id, done::Result::Events(events), 0))
@@ -97,71 +98,82 @@ impl<M: Served> ClientService<M> {
         let term = self.handle.leadership().term();
         self.catch_up_with(asked).await?;
         loop {
-            let state = self.read_shard(asked, |_, state| Ok(state)).await?;
+            let mut state = self.read_shard(asked, |_, state| Ok(state)).await?;
             self.check_leadership(asked, term)?;
-            if covers(&state, &prefix) {
-                return Ok(pb::Events { events: Vec::new(), next: state.next_event });
+            state.log_version = state.log_version.max(super::log_version(&self.handle));
+            if let Some(history) = history_for(&state, &prefix, self.handle.mutants()) {
+                self.monitor.watched(asked.shard, &history, self.surroundings.clock.now());
+                return Ok(pb::Events { events: Vec::new(), next: history.next_event });
             }
             self.track(asked, Some(prefix.clone())).await?;
         }
     }
 
-    async fn await_events(&self, asked: Asked, after: pb::Cursor, wait: Duration) -> Continued<pb::Events> {
+    async fn await_events(
+        &self,
+        asked: Asked,
+        after: pb::Cursor,
+        prefix: Bytes,
+        wait: Duration,
+    ) -> Continued<pb::Events> {
         let (clock, mutants) = (&self.surroundings.clock, self.handle.mutants());
-        let not_leader = || Box::new(denied(asked.id, &Denial::NotLeader(None)));
-        let Some(logs) = &self.change_logs else {
+        if self.change_logs.is_none() {
             return Err(
                 refusal_of(asked.id, Refusal::not_served("this node does not support watches")).into()
             );
-        };
+        }
         let (until, term) = (clock.now().after(wait).min(asked.deadline), self.handle.leadership().term());
-        // Events are committed, so any replica may return them. Their absence means something only at the present leader.
+        // Events are committed, so only their absence needs a confirmed leader. Followers return none, because the leader has to
+        // know which histories are in use.
         let mut is_confirmed = false;
         loop {
-            let signal = logs.open(asked.shard);
-            let mut changed = std::pin::pin!(signal.notified());
-            changed.as_mut().enable();
-            if !Arc::ptr_eq(&signal, &logs.open(asked.shard)) {
-                continue;
-            }
+            let (monitor, prefix, now) = (self.monitor.clone(), prefix.clone(), clock.now());
             let read = self.read_shard(asked, move |view, state| {
-                let lag = state.next_event.unwrap_or_default().number.saturating_sub(after.number);
-                Ok((events_after(view, &state, after, mutants)?, lag))
+                let Some(history) = history_at(view, &state, after, mutants)?.filter(|_| term.is_some())
+                else {
+                    return Ok((pb::Events::default(), 0, None));
+                };
+                monitor.watched(asked.shard, &history, now);
+                let lag = history.next_event.unwrap_or_default().number - after.number;
+                let signal = (lag == 0)
+                    .then(|| monitor.signals.subscribe(asked.shard, event_key(&history, after.number)));
+                Ok((events_in(view, &state, &history, after.number, &prefix, mutants)?, lag, signal))
             });
-            match (read.await, term) {
-                (Ok((events, lag)), _)
-                    if !events.events.is_empty()
-                        || (is_confirmed && (events.next.is_none() || clock.now() >= until)) =>
-                {
-                    if events.events.is_empty() {
-                        self.check_leadership(asked, term)?;
-                    }
+            let read = read.await;
+            if !matches!(read, Ok((pb::Events { next: Some(_), .. }, 1.., _))) {
+                if !std::mem::replace(&mut is_confirmed, true) {
+                    self.catch_up_with(asked).await?;
+                    continue;
+                }
+                self.check_leadership(asked, term)?;
+            }
+            match read? {
+                (.., Some(signal)) if clock.now() < until => self.await_signal(signal, term, until).await,
+                (events, lag, _) => {
                     self.monitor.polled(events.next.map(|_| lag), clock.now());
                     return Ok(events);
                 }
-                _ if !is_confirmed => {
-                    self.catch_up_with(asked).await?;
-                    is_confirmed = true;
-                }
-                (Err(reply), _) => return Err(reply),
-                (Ok(_), None) => return Err(not_leader()),
-                (Ok(_), Some(term)) => tokio::select! {
-                    biased;
-                    () = changed => {}
-                    () = self.handle.leadership().end(term) => return Err(not_leader()),
-                    () = clock.sleep_until(until) => {}
-                },
             }
         }
     }
 
-    async fn catch_up_with(&self, Asked { id, shard, deadline }: Asked) -> Continued<()> {
+    /// Also ends with the leadership in `term`.
+    pub(super) async fn await_signal(&self, signal: Signal, term: Option<Term>, until: Moment) {
+        tokio::select! {
+            biased;
+            () = signal.wait() => {}
+            () = self.handle.leadership().end(term.unwrap_or_default()) => {}
+            () = self.surroundings.clock.sleep_until(until) => {}
+        }
+    }
+
+    pub(super) async fn catch_up_with(&self, Asked { id, shard, deadline }: Asked) -> Continued<()> {
         let query = M::time_query(shard).unwrap_or_else(M::status_query);
         self.catch_up(query, deadline).await.map_err(|denial| denied(id, &denial).into())
     }
 
     /// Fails unless this node still leads in `term`. A former leader may discard a corrupt state, and then has less than it had.
-    fn check_leadership(&self, asked: Asked, term: Option<Term>) -> Continued<()> {
+    pub(super) fn check_leadership(&self, asked: Asked, term: Option<Term>) -> Continued<()> {
         match term.is_some() && term == self.handle.leadership().term() {
             true => Ok(()),
             false => Err(denied(asked.id, &Denial::NotLeader(None)).into()),
@@ -169,16 +181,16 @@ impl<M: Served> ClientService<M> {
     }
 
     /// Runs `read` on the applied keys and state of the shard, if the group serves it.
-    async fn read_shard<T: Send + 'static>(
+    pub(super) async fn read_shard<T: Send + 'static>(
         &self,
         Asked { id, shard, .. }: Asked,
         read: impl FnOnce(&dyn View, pb::State) -> Result<T, ViewError> + Send + 'static,
     ) -> Continued<T> {
-        let machine = self.machine.clone();
+        let (machine, stamp) = (self.machine.clone(), stamp(&self.handle, &self.surroundings.clock).ok());
         let result = self.handle.inspect(move |view| match machine.locate(view, shard)? {
-            Ok((prefix, _)) => {
+            Ok((prefix, data_epoch)) => {
                 let within = Within::new(view, &prefix);
-                read(&within, load_state(&within)?.unwrap_or_default()).map(Ok)
+                read(&within, state_at(&within, stamp, data_epoch)?).map(Ok)
             }
             Err(refusal) => Ok(Err(refusal)),
         });

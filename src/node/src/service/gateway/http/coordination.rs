@@ -1,4 +1,4 @@
-//! The handlers for transactions, leases and prefix watches.
+//! The handlers for transactions, leases, locks and prefix watches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::{Api, body, headers, json, url};
 use crate::service::gateway::{Admitted, Problem};
 use eraft_client::store::{Committed, Event, Item, LeaseId};
 
-/// The time for which a prefix watch waits, unless the caller asks for another time.
+/// The time for which a prefix watch or a request for a lock waits, unless the caller asks for another time.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
 pub(super) async fn transact(State(api): State<Arc<Api>>, request: Request) -> Response {
@@ -68,11 +68,11 @@ fn admit(api: &Api, operation: &'static str, request: Request) -> Result<(Admitt
 
 pub(super) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Problem> {
     let (admitted, uri) = admit(&api, "grant", request)?;
-    let [ttl] = url::parameters(uri.query(), ["ttl"])?;
+    let [ttl, key] = url::parameters(uri.query(), ["ttl", "key"])?;
     let ttl =
         ttl.ok_or_else(|| Problem::invalid("the query parameter ttl is missing; add one such as ?ttl=10s"))?;
     let ttl = url::duration("ttl", &ttl)?;
-    Ok(lease_response(admitted.grant(ttl).await?, ttl))
+    Ok(lease_response(admitted.grant(key, ttl).await?, ttl))
 }
 
 pub(super) async fn renew(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Problem> {
@@ -97,15 +97,63 @@ fn lease_response(lease: LeaseId, ttl: Duration) -> Response {
     json(format!("{{\"lease\":\"{lease}\",\"ttl_ms\":{}}}\n", ttl.as_nanos().div_ceil(1_000_000)))
 }
 
+fn wait_in(parameter: Option<Bytes>) -> Result<Duration, Problem> {
+    parameter.map_or(Ok(WAIT_DEFAULT), |wait| url::duration("wait", &wait))
+}
+
+pub(super) async fn lock(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let parse_head = |Parts { uri, headers, mut extensions, .. }, body: &Body| {
+        let mut admitted = api.admit("lock", &headers, &mut extensions)?;
+        let [lease, wait] = url::parameters(uri.query(), ["lease", "wait"])?;
+        let missing = "the query parameter lease is missing; grant one with POST /v1/leases?ttl=10s&key=KEY";
+        let lease = lease.ok_or_else(|| Problem::invalid(missing))?;
+        let lease: LeaseId = String::from_utf8_lossy(&lease).parse().map_err(Problem::from)?;
+        body::check_encoding(&headers)?;
+        admitted.reserve(body.size_hint().lower())?;
+        Ok::<_, Rejection>((admitted, (url::key(uri.path())?, lease, wait_in(wait)?)))
+    };
+    let (admitted, (key, lease, wait), value) =
+        match body::receive(request, parse_head, Admitted::reserve, &api.clock).await {
+            Ok(received) => received,
+            Err(response) => return response,
+        };
+    match Box::pin(admitted.acquire(key, value, lease, wait)).await {
+        Ok(token) => json(format!("{{\"token\":{}}}\n", Value::from(token))),
+        Err(problem) => body::after_body(problem.into()),
+    }
+}
+
+/// Like [`watch`], with the cursor in the body. Proxies limit the length of a URL.
+pub(super) async fn watch_with_body(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let reserve =
+        |admitted: &mut Admitted, bytes| admitted.reserve_request(bytes, api.gateway.transaction_bytes_max());
+    let parse_head = |Parts { uri, headers, mut extensions, .. }, _: &Body| {
+        let admitted = api.admit("watch", &headers, &mut extensions)?;
+        body::check_encoding(&headers)?;
+        Ok::<_, Rejection>((admitted, url::parameters(uri.query(), ["prefix", "wait"])?))
+    };
+    match body::receive(request, parse_head, reserve, &api.clock).await {
+        Ok((admitted, [prefix, wait], cursor)) => poll(admitted, [prefix, Some(cursor), wait])
+            .await
+            .unwrap_or_else(|problem| body::after_body(problem.into())),
+        Err(response) => response,
+    }
+}
+
 pub(super) async fn watch(State(api): State<Arc<Api>>, request: Request) -> Result<Response, Problem> {
-    let (admitted, [prefix, cursor, wait]) = {
+    let (admitted, parameters) = {
         let (admitted, uri) = admit(&api, "watch", request)?;
         (admitted, url::parameters(uri.query(), ["prefix", "cursor", "wait"])?)
     };
+    poll(admitted, parameters).await
+}
+
+async fn poll(admitted: Admitted, [prefix, cursor, wait]: [Option<Bytes>; 3]) -> Result<Response, Problem> {
     // An empty cursor is the same as none, so that a loop can start with one.
-    let cursor =
-        cursor.filter(|cursor| !cursor.is_empty()).map(|cursor| String::from_utf8_lossy(&cursor).parse());
-    let wait = wait.map_or(Ok(WAIT_DEFAULT), |wait| url::duration("wait", &wait))?;
+    let cursor = cursor
+        .filter(|cursor| !cursor.trim_ascii().is_empty())
+        .map(|cursor| String::from_utf8_lossy(&cursor).parse());
+    let wait = wait_in(wait)?;
     let batch = Box::pin(admitted.poll_prefix(prefix.unwrap_or_default(), cursor.transpose()?, wait)).await?;
     let event = |Event { key, value, version, .. }: &Event| {
         let change =

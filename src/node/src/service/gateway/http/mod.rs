@@ -52,6 +52,7 @@ const OPENAPI: &str = include_str!("openapi.json");
 const HEALTH_PATH: &str = "/v1/health";
 const READY_PATH: &str = "/v1/ready";
 pub(crate) const TRANSACTION_PATH: &str = "/v1/txn";
+const LOCKS_PATH: &str = "/v1/locks/";
 const WATCH_PATH: &str = "/v1/watch";
 
 /// Returns the reason why the server should receive no traffic, if there is one.
@@ -87,7 +88,9 @@ impl HttpApi {
             .route("/v1/leases", post(coordination::grant))
             .route("/v1/leases/{id}", delete(coordination::revoke))
             .route("/v1/leases/{id}/renew", post(coordination::renew))
-            .route(WATCH_PATH, get(coordination::watch))
+            .route(WATCH_PATH, get(coordination::watch).post(coordination::watch_with_body))
+            .route(LOCKS_PATH, post(coordination::lock))
+            .route("/v1/locks/{*key}", post(coordination::lock))
             .route(HEALTH_PATH, get(move || health(is_healthy())))
             .route(READY_PATH, get(move |api| ready_for_requests(api, readiness())))
             .route("/v1/openapi.json", get(async || json(OPENAPI)))
@@ -154,11 +157,15 @@ impl Api {
     }
 }
 
-/// Whether `request` is a read that may wait for a change.
+/// Whether `request` may wait for a change, and is harmless to repeat.
 pub(crate) fn is_wait<B>(request: &Request<B>) -> bool {
     let has_wait = |query: &str| query.split('&').any(|parameter| parameter.starts_with("wait="));
-    (request.uri().query().is_some_and(has_wait) || request.uri().path() == WATCH_PATH)
-        && matches!(*request.method(), Method::GET | Method::HEAD)
+    let path = request.uri().path();
+    match *request.method() {
+        Method::GET | Method::HEAD => path == WATCH_PATH || request.uri().query().is_some_and(has_wait),
+        Method::POST => path == WATCH_PATH || path.starts_with(LOCKS_PATH),
+        _ => false,
+    }
 }
 
 /// Adds the headers that every response has.

@@ -406,9 +406,9 @@ impl Worker {
         let is_short = !is_behind && self.surroundings.buggify.forces(Point::ShortPull);
         let pairs_max = if is_short { 1 } else { limits.pairs_max() };
         let asked = clock.now();
-        let supports_versions = txn::is_supported(&self.handle);
+        let log_version = txn::log_version(&self.handle);
         let answer =
-            client.pull_as(supports_versions, shard, handover, &after, pairs_max, live).await.into_result();
+            client.pull_up_to(log_version, shard, handover, &after, pairs_max, live).await.into_result();
         let now = clock.now();
         match &answer {
             Ok(_) => source.answered(limits, now.since(asked)),
@@ -453,10 +453,10 @@ impl Worker {
         handover: Handover,
         live: Option<pb::LivePull>,
     ) -> Result<Content, Failed> {
-        let supports_versions = txn::is_supported(&self.handle);
+        let log_version = txn::log_version(&self.handle);
         let (answer, _) = source
             .for_small()
-            .pull_as(supports_versions, shard, handover, BEHIND_ALL, 1, live)
+            .pull_up_to(log_version, shard, handover, BEHIND_ALL, 1, live)
             .await
             .into_result()?;
         let whole = if let pulled::What::Chunk(chunk) = &answer { chunk.whole } else { None };

@@ -1,0 +1,94 @@
+//! Keeps the locks of a slow transaction alive, and gives them up if it is stuck.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+
+use super::commit::locked;
+use super::{Error, Store};
+use eraft_base::mutants::mutate;
+use eraft_base::types::ShardId;
+use eraft_env::timers::Moment;
+use eraft_proto::txn::{StepResult, TransactionId, step::Kind};
+
+/// The time between two rounds of heartbeats. Most transactions end before the first one.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The least time that a shard has to answer a heartbeat.
+const TIMEOUT_MS_MIN: u64 = 1_000;
+
+/// The time without a vote after which an attempt no longer counts as making progress.
+const STALL_MAX: Duration = Duration::from_secs(2);
+
+/// The shards that have answered since an attempt last failed to reach any shard. A transaction locks nothing before it has
+/// heard from all its shards, so a group that is down blocks the keys of other groups only once.
+#[derive(Default)]
+pub(super) struct Reachable(Mutex<BTreeSet<Option<ShardId>>>);
+
+impl Reachable {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeSet<Option<ShardId>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Store {
+    /// Sends one heartbeat to each of the `shards`. Fails if one of them is unavailable.
+    pub(super) async fn heartbeat(
+        &self,
+        id: TransactionId,
+        shards: &[Option<ShardId>],
+        deadline: Moment,
+    ) -> Result<Vec<StepResult>, Error> {
+        let timeout = Duration::from_millis(self.0.client.context.options.attempt_ms.max(TIMEOUT_MS_MIN));
+        let deadline = deadline.min(self.clock().now().after(timeout));
+        let send = |shard: Option<ShardId>| async move {
+            match self.step(shard, Kind::Heartbeat(id), deadline).await {
+                Err(error) if mutate!(self.mutants(), error.is_retryable(), TxnWaitsForDeadGroup => false) => {
+                    Err(error)
+                }
+                // An earlier release rejects heartbeats, which is an answer too.
+                answer => {
+                    self.0.reachable.lock().insert(shard);
+                    Ok(answer.unwrap_or_default())
+                }
+            }
+        };
+        try_join_all(shards.iter().copied().map(send)).await
+    }
+
+    /// Sends heartbeats while an attempt collects its votes. Completes if the attempt has to release its locks. `votes` returns
+    /// their number so far, or `None` if the caller has gone away.
+    pub(super) async fn supervise(
+        &self,
+        id: TransactionId,
+        shards: &[Option<ShardId>],
+        votes: impl Fn() -> Option<usize>,
+        deadline: Moment,
+    ) -> Error {
+        let (clock, mut progress) = (self.clock(), (0, self.clock().now()));
+        loop {
+            clock.sleep(INTERVAL).await;
+            match votes() {
+                None => return locked(),
+                Some(0) => continue,
+                Some(votes) if votes > progress.0 => progress = (votes, clock.now()),
+                Some(_) => {}
+            }
+            let answers = match self.heartbeat(id, shards, deadline).await {
+                Ok(answers) => answers,
+                Err(error) => {
+                    self.0.reachable.lock().clear();
+                    return error;
+                }
+            };
+            let (is_waiting, is_blocking) =
+                (answers.iter().any(|it| it.is_waiting), answers.iter().any(|it| it.is_blocking));
+            let is_stalled = mutate!(self.mutants(), clock.now().since(progress.1) >= STALL_MAX, TxnWaitsForDeadGroup => false);
+            if (is_waiting && is_blocking) || (is_stalled && (is_waiting || is_blocking)) {
+                return locked();
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The queues of locks. A lock is a key under its holder's lease, and its queue lists the leases that wait for it.
+//!
+//! Invariant: a key with a queue exists, because the entry that deletes the key also hands it over. Clients that only create a
+//! missing key therefore neither overtake the queue nor share the lock.
+
+use prost::Message as _;
+
+use super::edit::{Edit, record_key};
+use super::expiry::lease_key;
+use crate::session::load;
+use crate::view::{View, ViewError};
+use eraft_base::mutants::mutate;
+use eraft_proto::txn::{self as pb, Failure, KeyRecord};
+
+/// The maximum length of a queue. Further waiters retry until there is space.
+const WAITERS_MAX: usize = 10_000;
+
+/// The key of the record that exists while `lease` is in a queue.
+pub fn waiter_key(lease: u64) -> Vec<u8> {
+    [b"tv", &lease.to_be_bytes()[..]].concat()
+}
+
+fn queue_key(key: &[u8]) -> Vec<u8> {
+    [b"tw", key].concat()
+}
+
+/// Returns the fencing token if `lease` holds `key`, and 0 if it waits for it. Otherwise only a log entry can answer.
+pub fn token_of(view: &dyn View, key: &[u8], lease: u64) -> Result<Option<u64>, ViewError> {
+    if let Some(waiter) = load::<pb::Acquire>(view, &waiter_key(lease))? {
+        return Ok((waiter.key == key).then_some(0));
+    }
+    let is_live = load::<pb::Lease>(view, &lease_key(lease))?.is_some_and(|lease| !lease.has_ended);
+    let record = load::<KeyRecord>(view, &record_key(key))?;
+    Ok(record.filter(|record| is_live && record.lease == lease).map(|record| record.created))
+}
+
+impl Edit<'_> {
+    /// Takes a lock or joins its queue. Returns `None` if the caller has to retry.
+    pub(super) fn acquire(&mut self, acquire: pb::Acquire) -> Result<Option<pb::StepResult>, ViewError> {
+        let (pb::Acquire { key, value, lease, .. }, limits) = (&acquire, self.context.limits);
+        let waiter: Option<pb::Acquire> = self.load(&waiter_key(*lease))?;
+        let failure = if key.len() > limits.key_bytes_max {
+            Failure::KeyTooLarge
+        } else if value.len() > limits.value_bytes_max {
+            Failure::ValueTooLarge
+        } else if self.live_lease(*lease)?.is_none() {
+            Failure::LeaseNotFound
+        } else if waiter.as_ref().is_some_and(|waiter| waiter.key != key) {
+            Failure::LeaseIsWaiting
+        } else {
+            Failure::None
+        };
+        let token = match self.read(key)?.map(|stored| stored.record) {
+            _ if failure != Failure::None || waiter.is_some() => 0,
+            Some(record) if record.lease == *lease => record.created,
+            None if self.is_locked([&key[..]].into_iter()) => return Ok(None),
+            None => self.create_lock(&acquire)?,
+            Some(_) => {
+                let mut queue = self.queue(key)?;
+                if queue.leases.len() >= WAITERS_MAX {
+                    return Ok(None);
+                }
+                mutate!(self.context.mutants, queue.leases.push(*lease), LeaseLastWaiterFirst => queue.leases.insert(0, *lease));
+                self.save_queue(key, &queue);
+                self.put(waiter_key(*lease), acquire.encode_to_vec());
+                self.state.waiters += 1;
+                0
+            }
+        };
+        let outcome =
+            (failure != Failure::None).then(|| pb::Outcome { failure: failure.into(), ..Default::default() });
+        Ok(Some(pb::StepResult { outcome, token, ..Default::default() }))
+    }
+
+    /// Creates each key that this entry has deleted for its first waiter whose lease is not due.
+    pub(super) fn hand_over(&mut self) -> Result<(), ViewError> {
+        for key in std::mem::take(&mut self.freed) {
+            let (mut queue, mut served) = (self.queue(&key)?, 0);
+            for lease in &queue.leases {
+                served += 1;
+                if let Some(waiter) = self.take_waiter(*lease)?
+                    && self.live_lease(*lease)?.is_some()
+                {
+                    self.create_lock(&waiter)?;
+                    break;
+                }
+            }
+            if served > 0 {
+                queue.leases.drain(..served);
+                self.save_queue(&key, &queue);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a lease that has ended from its queue, if it is in one.
+    pub(super) fn leave_queue(&mut self, lease: u64) -> Result<(), ViewError> {
+        if self.state.waiters > 0
+            && let Some(pb::Acquire { key, .. }) = self.take_waiter(lease)?
+        {
+            let mut queue = self.queue(&key)?;
+            queue.leases.retain(|waiter| *waiter != lease);
+            self.save_queue(&key, &queue);
+        }
+        Ok(())
+    }
+
+    /// Returns the fencing token.
+    fn create_lock(&mut self, pb::Acquire { key, value, lease, .. }: &pb::Acquire) -> Result<u64, ViewError> {
+        let version = self.next_version();
+        let record = KeyRecord { version, created: version, lease: *lease, ..KeyRecord::default() };
+        self.write(key, None, Some((value.to_vec(), record)), version)?;
+        self.attach(*lease, self.context.shard).map(|()| version)
+    }
+
+    fn take_waiter(&mut self, lease: u64) -> Result<Option<pb::Acquire>, ViewError> {
+        let waiter = self.load(&waiter_key(lease))?;
+        if waiter.is_some() {
+            self.delete(waiter_key(lease));
+            self.state.waiters = self.state.waiters.saturating_sub(1);
+        }
+        Ok(waiter)
+    }
+
+    fn queue(&self, key: &[u8]) -> Result<pb::Leases, ViewError> {
+        Ok(self.load(&queue_key(key))?.unwrap_or_default())
+    }
+
+    fn save_queue(&mut self, key: &[u8], queue: &pb::Leases) {
+        match queue.leases.is_empty() {
+            true => self.delete(queue_key(key)),
+            false => self.put(queue_key(key), queue.encode_to_vec()),
+        }
+    }
+}
