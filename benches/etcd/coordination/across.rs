@@ -1,15 +1,17 @@
-//! The latency of a transaction across two groups, compared with that of a put.
+//! The latency of a transaction across two groups, compared with that of a put, and the cost of a shared guard.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft::client::store::{Op, Transaction};
+use eraft::client::store::{Compare, Op, Transaction};
 use eraft::client::{Client, ClientOptions};
 use eraft::types::NodeId;
 
 use super::sharded::{KEYS, Sharded};
-use super::{Args, VALUE, compare, failed, latency};
+use super::{Args, VALUE, compare, connect, failed, latency, rate};
 use crate::load::key;
+
+const GUARDED_CLIENTS: usize = 64;
 
 pub async fn run(args: &Args) -> Result<(), String> {
     let cluster = Sharded::start(&args.nodes.eraft, args).await?;
@@ -40,5 +42,22 @@ pub async fn run(args: &Args) -> Result<(), String> {
         latency
     };
     let contenders = [("put", ""), ("transaction across two groups", "at most 4")];
-    compare(args, "median latency of one client, ms", &contenders, measure).await
+    compare(args, "median latency of one client, ms", &contenders, measure).await?;
+
+    let stores = connect(&cluster.controllers(), args.connections.get()).await?;
+    let guarded = async |place: usize| {
+        let lanes = pairs.iter().zip(stores.iter().cycle().cloned()).take(GUARDED_CLIENTS).map(
+            |((guard, own), store)| {
+                let guard = Compare::exists(if place == 0 { guard } else { &pairs[0].0 }.clone());
+                let put = Transaction::new().when(guard).then(Op::put(own.clone(), VALUE));
+                async move || match store.transact(put.clone()).await.map_err(failed)?.succeeded {
+                    true => Ok(()),
+                    false => Err("eraft: a comparison failed".to_owned()),
+                }
+            },
+        );
+        rate(lanes, args.seconds).await
+    };
+    let contenders = [("separate guards", ""), ("one shared guard", "at least 0.5")];
+    compare(args, "guarded transactions across groups per second", &contenders, guarded).await
 }

@@ -1,4 +1,4 @@
-//! etcd's transactions, leases and watches, with only the fields that are used.
+//! etcd's transactions, leases, locks and watches, with only the fields that are used.
 
 use bytes::Bytes;
 use prost::Message;
@@ -82,6 +82,62 @@ pub struct WatchResponse {
     pub events: Vec<Bytes>,
 }
 
+#[derive(Message)]
+struct LeasedPut {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(int64, tag = "3")]
+    lease: i64,
+}
+
+/// A request to lock or to unlock.
+#[derive(Message)]
+struct LockRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(int64, tag = "2")]
+    lease: i64,
+}
+
+/// The key of a lock, or the pair that a read has found.
+#[derive(Message)]
+struct KeyResponse {
+    #[prost(bytes = "bytes", tag = "2")]
+    key: Bytes,
+}
+
+async fn grant(connection: &Connection, ttl_seconds: u64) -> Result<i64, String> {
+    let (method, request) =
+        (connection.method("etcdserverpb.Lease/LeaseGrant")?, LeaseRequest { number: ttl_seconds as i64 });
+    connection.unary(&method, request).await.map(|lease: LeaseResponse| lease.id)
+}
+
+/// Puts `key` under a new lease.
+pub async fn put_leased(connection: &Connection, key: String, ttl_seconds: u64) -> Result<(), String> {
+    let request = LeasedPut { key, lease: grant(connection, ttl_seconds).await? };
+    connection.unary(&connection.method("etcdserverpb.KV/Put")?, request).await
+}
+
+pub async fn exists(connection: &Connection, key: String) -> Result<bool, String> {
+    let (method, request) =
+        (connection.method("etcdserverpb.KV/Range")?, Range { start: key, end: String::new() });
+    connection.unary(&method, request).await.map(|found: KeyResponse| !found.key.is_empty())
+}
+
+/// Returns a request that takes and releases a lock. All turns use one lease, as a session of etcd's client does.
+pub async fn turns(
+    connection: Connection,
+    ttl_seconds: u64,
+) -> Result<impl AsyncFnMut() -> Result<(), String>, String> {
+    let lease = grant(&connection, ttl_seconds).await?;
+    let (lock, unlock) =
+        (connection.method("v3lockpb.Lock/Lock")?, connection.method("v3lockpb.Lock/Unlock")?);
+    Ok(async move || {
+        let KeyResponse { key } = connection.unary(&lock, LockRequest { key: "lock".into(), lease }).await?;
+        connection.unary(&unlock, LockRequest { key, lease: 0 }).await
+    })
+}
+
 /// Returns a request that puts the new `key` if nobody else has written it since the previous request.
 pub fn conditional_puts(
     connection: Connection,
@@ -104,10 +160,8 @@ pub async fn renewals(
     connection: Connection,
     ttl_seconds: u64,
 ) -> Result<impl AsyncFnMut() -> Result<(), String>, String> {
-    let (grant, renew) = ("etcdserverpb.Lease/LeaseGrant", "etcdserverpb.Lease/LeaseKeepAlive");
-    let lease: LeaseResponse =
-        connection.unary(&connection.method(grant)?, LeaseRequest { number: ttl_seconds as i64 }).await?;
-    let request = move || LeaseRequest { number: lease.id };
+    let (lease, renew) = (grant(&connection, ttl_seconds).await?, "etcdserverpb.Lease/LeaseKeepAlive");
+    let request = move || LeaseRequest { number: lease };
     let (mut requests, mut responses) =
         connection.stream(&connection.method(renew)?, request(), false).await?;
     responses.next::<LeaseResponse>().await?;

@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use super::{Args, VALUE, compare, connect, etcd, failed, lanes, rate};
+use super::{Args, VALUE, compare, connect, etcd, failed, lanes, print_ratios, rate};
 use crate::api::grpc::{Connection, Responses};
 use crate::cluster::Cluster;
 use crate::etcd_client;
@@ -22,9 +22,10 @@ use crate::report::median;
 /// No lease of the renewals expires during the benchmark.
 const TTL: Duration = Duration::from_secs(3_600);
 const WATCHERS_PER_CONNECTION: usize = 100;
+const WAITERS: usize = 200;
 const EVENTS_PER_TURN: usize = 20;
 /// An event or an expiry that takes this long is lost.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(300);
 
 pub async fn beside_etcd(args: &Args) -> Result<(), String> {
     let (theirs, ours) = (Cluster::etcd(&args.nodes.data)?, args.nodes.start()?);
@@ -62,6 +63,20 @@ pub async fn beside_etcd(args: &Args) -> Result<(), String> {
         rate(try_join_all(lanes).await?, args.seconds).await
     };
     compare(args, "lease renewals per second", &contenders, renew).await?;
+
+    let hand_over = async |place: usize| {
+        if place == 1 {
+            let turn = |store: Store| {
+                async move || {
+                    store.lock("lock", "", TTL).await.map_err(failed)?.unlock().await.map_err(failed)
+                }
+            };
+            return rate(stores.iter().cycle().take(WAITERS).cloned().map(turn), args.seconds).await;
+        }
+        let lanes = connections.iter().cycle().take(WAITERS).map(|it| etcd::turns(it.clone(), TTL.as_secs()));
+        rate(try_join_all(lanes).await?, args.seconds).await
+    };
+    compare(args, &format!("lock handovers per second, {WAITERS} waiters"), &contenders, hand_over).await?;
 
     let writer = etcd_client::connect(leader).await?;
     let mut watchers = [
@@ -143,6 +158,61 @@ async fn watchers(
 }
 
 pub async fn expiry(args: &Args) -> Result<(), String> {
+    let (ours, theirs) = (expire_ours(args).await?, expire_theirs(args).await?);
+    let title = format!("seconds until {} due leases are gone", args.leases);
+    print_ratios(&title, &[("etcd", ""), ("eraft", "at most 1")], &[vec![theirs], vec![ours]]);
+    Ok(())
+}
+
+fn leased_key(number: usize) -> String {
+    format!("leased/{number}")
+}
+
+/// Creates all leases with their keys, and returns the time at which they are due.
+async fn create_leases(
+    args: &Args,
+    create: impl AsyncFn(usize, Duration) -> Result<(), String>,
+) -> Result<Instant, String> {
+    let (due, leases) = (Instant::now() + args.expire_after, args.leases.get());
+    let create = async |number: usize| match due.saturating_duration_since(Instant::now()) {
+        ttl if ttl > args.seconds => create(number, ttl).await,
+        _ => Err(format!("only {number} of {leases} leases were created in time; raise --expire-after")),
+    };
+    stream::iter(0..leases)
+        .map(create)
+        .buffer_unordered(args.connections.get().pow(2))
+        .try_collect::<()>()
+        .await?;
+    Ok(due)
+}
+
+/// Waits until a sample of the leased keys is gone. A scan would slow the expiry down.
+async fn await_sample(
+    leases: usize,
+    exists: impl AsyncFn(String) -> Result<bool, String>,
+) -> Result<(), String> {
+    for number in (0..leases).step_by(leases.div_ceil(200)) {
+        while exists(leased_key(number)).await? {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+    Ok(())
+}
+
+/// etcd counts whole seconds. Rounding down favors it.
+async fn expire_theirs(args: &Args) -> Result<f64, String> {
+    let cluster = Cluster::etcd(&args.nodes.data)?;
+    let connection = Connection::open(etcd_client::leader(&cluster.addresses).await?).await?;
+    let due = create_leases(args, async |number, ttl| {
+        etcd::put_leased(&connection, leased_key(number), ttl.as_secs()).await
+    })
+    .await?;
+    let expired = await_sample(args.leases.get(), async |key| etcd::exists(&connection, key).await);
+    timeout(PATIENCE, expired).await.map_err(|_| "etcd's leases did not expire")??;
+    Ok(due.elapsed().as_secs_f64())
+}
+
+async fn expire_ours(args: &Args) -> Result<f64, String> {
     let cluster = args.nodes.start()?;
     cluster.listening().await?;
     let stores = connect(&cluster.addresses, args.connections.get()).await?;
@@ -151,23 +221,16 @@ pub async fn expiry(args: &Args) -> Result<(), String> {
 
     // The probes start this long before the expiry, to show the longest request without it.
     let lead = args.seconds;
-    let due = Instant::now() + args.expire_after;
-    let key = |number: usize| format!("leased/{number}");
-    let create = async |number: usize| {
-        let (store, ttl) = (&stores[number % stores.len()], due.saturating_duration_since(Instant::now()));
-        if ttl <= lead {
-            return Err(format!(
-                "only {number} of {leases} leases were created in time; raise --expire-after"
-            ));
-        }
+    let create = async |number: usize, ttl: Duration| {
+        let store = &stores[number % stores.len()];
         let lease = store.grant(ttl).await.map_err(failed)?;
         store
-            .transact(Transaction::new().then(Op::put_with_lease(key(number), "", lease)))
+            .transact(Transaction::new().then(Op::put_with_lease(leased_key(number), "", lease)))
             .await
             .map(drop)
             .map_err(failed)
     };
-    stream::iter(0..leases).map(create).buffer_unordered(stores.len().pow(2)).try_collect::<()>().await?;
+    let due = create_leases(args, create).await?;
     sleep_until((due - lead).into()).await;
 
     let ended = Cell::new(None);
@@ -182,28 +245,22 @@ pub async fn expiry(args: &Args) -> Result<(), String> {
         }
         Ok::<_, String>(longest.map(|time| time.as_secs_f64() * 1e3))
     };
-    // A scan over many deleted keys is slow, so a sample of gets shows when to start scanning.
     let await_expiry = async {
-        for number in (0..leases).step_by(leases.div_ceil(200)) {
-            while store.get(key(number)).await?.is_some() {
-                sleep(Duration::from_millis(50)).await;
-            }
-        }
+        await_sample(leases, async |key| Ok(store.get(key).await.map_err(failed)?.is_some())).await?;
         sleep(lead).await;
-        while store.scan_keys("leased/").try_next().await?.is_some() {
+        while store.scan_keys("leased/").try_next().await.map_err(failed)?.is_some() {
             sleep(lead).await;
         }
         ended.set(Some(due.elapsed().saturating_sub(lead)));
-        Ok(())
+        Ok::<_, String>(())
     };
-    let await_expiry = async {
-        timeout(PATIENCE, await_expiry).await.map_err(|_| "the leases did not expire")?.map_err(failed)
-    };
+    let await_expiry =
+        async { timeout(PATIENCE, await_expiry).await.map_err(|_| "the leases did not expire")? };
     let (puts, gets, ()) = tokio::try_join!(probe(true), probe(false), await_expiry)?;
     let took = ended.get().unwrap_or_default().as_secs_f64();
     println!("\nlongest request in ms, while {leases} leases with a key each expire within {took:.1} s");
     for (name, [before, during]) in [("put", puts), ("get", gets)] {
         println!("  {name:<34} {during:>11.2} (before the expiry: {before:.2})  at most 100");
     }
-    Ok(())
+    Ok(took)
 }

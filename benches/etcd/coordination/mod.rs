@@ -45,7 +45,7 @@ pub struct Args {
     #[arg(long, default_value = "100000")]
     leases: NonZeroUsize,
     /// The time in seconds after which those leases expire. It must suffice to create them.
-    #[arg(long, default_value = "35", value_parser = seconds)]
+    #[arg(long, default_value = "45", value_parser = seconds)]
     expire_after: Duration,
 }
 
@@ -53,11 +53,11 @@ pub struct Args {
 enum Section {
     /// Plain puts and gets on sharded clusters, compared with the baseline.
     Plain,
-    /// Conditional transactions, lease renewals and prefix watches on one group, compared with etcd.
+    /// Conditional transactions, lease renewals, lock handovers and prefix watches on one group, compared with etcd.
     Etcd,
-    /// The latency of a transaction across two groups, compared with that of a put.
+    /// The latency of a transaction across two groups, compared with that of a put, and the cost of a shared guard.
     Across,
-    /// The longest request while many leases expire together.
+    /// The time in which many leases that are due together expire, compared with etcd, and the longest request meanwhile.
     Expiry,
 }
 
