@@ -39,6 +39,13 @@ fn availability_oracles_apply_to_most_of_the_minority_scenarios() {
 }
 
 #[test]
+fn client_availability_applies_to_transactions_and_gateways() {
+    let judged = judged("contention", 3);
+    let (checks, occasions) = (judged["availability.clients"], judged["availability.clients.occasions"]);
+    assert!(5 * checks > occasions, "the oracle applied {checks} of {occasions} times");
+}
+
+#[test]
 fn failover_oracle_applies_to_the_failover_scenario() {
     assert!(judged("failover", 8)["availability.failover"] > 0);
 }

@@ -120,8 +120,9 @@ fn a_term_has_one_leader_whatever_members_each_node_goes_by() {
 
 #[test]
 fn commit_protocol_passes_its_models() {
-    let report = examine(Mutants::default(), &["commit.reads", "commit.backup"], &[]);
-    assert_eq!((report.verdict, report.models.len()), (Verdict::Pass, 2), "{report:?}");
+    let report =
+        examine(Mutants::default(), &["commit.reads", "commit.backup", "commit.shared", "commit.retry"], &[]);
+    assert_eq!((report.verdict, report.models.len()), (Verdict::Pass, 4), "{report:?}");
 }
 
 #[test]
@@ -135,6 +136,8 @@ fn commit_protocol_fails_without_any_one_of_its_rules() {
         (Flaw::DecideWithoutSession, "commit.reads", "txn.answer"),
         (Flaw::MissingRecordUndecided, "commit.reads", "txn.locks_end"),
         (Flaw::ReadsIgnoreLocks, "commit.reads", "txn.reads"),
+        (Flaw::WritersIgnoreReadLocks, "commit.shared", "txn.serializable"),
+        (Flaw::RetriesShareLocks, "commit.retry", "txn.serializable"),
         (Flaw::BackupIgnoresLocks, "commit.backup", "txn.backup"),
         (Flaw::BackupIgnoresPrepares, "commit.backup", "txn.backup"),
     ] {

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::gateway::Switch;
 use crate::net::SimNet;
+use crate::observer::Via;
 use crate::observer::Watcher;
 use crate::outcome::Violation;
 use crate::schedule::{Leak, Memory, Operation, OperationKind};
@@ -189,13 +190,21 @@ impl Work {
         };
         let what = format!("{} k{}", asked.name(), operation.key);
         let entry = self.outstanding.begin(self.number, what, self.time.elapsed() + deadline);
-        let ticket = self.watcher.operation_started(self.number, asked.key());
         let outcome = match self.progress.gateway.get() {
             Some(application) => Box::pin(application.execute(asked.clone(), deadline)).await,
-            None => client.execute(asked.clone()).await,
+            None => {
+                let call = self.watcher.call_started(
+                    self.number,
+                    Via::Client,
+                    (&asked).into(),
+                    &[asked.key().to_vec().into()],
+                );
+                let outcome = client.execute(asked.clone()).await;
+                self.watcher.call_ended(call, deadline, &outcome);
+                outcome
+            }
         };
         drop(entry);
-        self.watcher.operation_ended(ticket, asked.key(), &outcome);
         self.progress.memory.remember(&asked, &outcome);
         let (word, result) = match outcome {
             Outcome::Ok(_) => {

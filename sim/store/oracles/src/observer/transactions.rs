@@ -106,6 +106,17 @@ struct Tick {
     may_be_blocked: bool,
 }
 
+/// The locks of one attempt at one shard.
+pub(super) struct Held {
+    pub shard: u64,
+    pub claim: pb::Claim,
+    pub since: Duration,
+    pub until: Duration,
+}
+
+/// The prefix of the record of a lease that waits for a lock.
+const WAITERS: &[u8] = b"tv";
+
 /// The record of a run.
 #[derive(Default)]
 pub struct Applied {
@@ -122,6 +133,11 @@ pub struct Applied {
     pub losses: Vec<Loss>,
     /// The first entry that has stored an idempotency record for a transaction without writes.
     pub recorded_read: Option<Index>,
+    /// The first lease that stayed in a lock's queue although the lock went to a later caller, or to nobody.
+    pub overtaken: Option<u64>,
+    /// The requests in the queues of locks, oldest first.
+    waiters: Vec<pb::Acquire>,
+    pub(super) held: Vec<Held>,
     lost_leases: Vec<u64>,
     shards: BTreeMap<u64, Shard>,
     commits: BTreeMap<u64, Commit>,
@@ -188,11 +204,25 @@ impl Applied {
         }
         if let Some(pending) = stored.get(PENDING) {
             let before = std::mem::replace(&mut shard.claims, decoded::<pb::Pending>(*pending).claims);
+            let held = self.held.iter_mut().filter(|it| (it.shard, it.until) == (number, Duration::MAX));
+            held.filter(|it| !shard.claims.contains(&it.claim)).for_each(|it| it.until = now);
+            let new = shard
+                .claims
+                .iter()
+                .filter(|claim| claim.decision() == Decision::None && !before.contains(claim));
+            self.held.extend(new.map(|claim| Held {
+                shard: number,
+                claim: claim.clone(),
+                since: now,
+                until: Duration::MAX,
+            }));
             for (claims, until) in [(&before, now), (&shard.claims, Duration::MAX)] {
                 self.released
                     .extend(claims.iter().filter_map(|claim| Some(((claim.id?.low, number), until))));
             }
         }
+        let leaves_queue =
+            |lease: u64| stored.get(&[WAITERS, &lease.to_be_bytes()].concat()[..]) == Some(&None);
         for (key, value) in &stored {
             if let Some(id) = key.strip_prefix(LEASES).and_then(|id| id.try_into().ok()) {
                 let (life, lease) =
@@ -216,19 +246,35 @@ impl Applied {
                 self.keys.entry(Bytes::copy_from_slice(key)).or_insert_with(|| vec![Change::default()]);
             if value.is_some() || changes.last().is_some_and(|last| last.written.value.is_some()) {
                 let expires = matches!(step.kind, Some(Kind::Tick(_) | Kind::Release(_) | Kind::Revoke(_)));
-                let cause = if expires { Cause::Expiry } else { Cause::Write };
+                let mut cause = if expires { Cause::Expiry } else { Cause::Write };
                 let written = KeyState { value, version, created, lease, has_ttl: deadline_ms != 0 };
                 let was_locked = (shard.claims.iter().filter(|claim| claim.decision() == Decision::None))
                     .filter_map(|claim| self.prepared.get(&(claim.id?.low, number)))
                     .any(|keys| keys.iter().any(|locked| locked == key));
+                // The entry has deleted a lock and handed it over.
+                if leaves_queue(lease) {
+                    changes.push(Change { cause, was_locked, shard: number, at: now, ..Change::default() });
+                    cause = Cause::Write;
+                }
+                // A waiter that a loss has restored is not in the list.
+                let place =
+                    self.waiters.iter().position(|it| it.lease == lease).or(leaves_queue(lease).then_some(0));
+                let mut earlier = self.waiters.iter().take(place.unwrap_or(usize::MAX));
+                self.overtaken = self
+                    .overtaken
+                    .or(earlier.find(|it| it.key == key && !leaves_queue(it.lease)).map(|it| it.lease));
                 changes.push(Change { written, inherited: None, cause, was_locked, shard: number, at: now });
             }
         }
+        self.waiters.retain(|waiter| !leaves_queue(waiter.lease));
+        let joined = stored.iter().filter(|(key, value)| key.starts_with(WAITERS) && value.is_some());
+        self.waiters.extend(joined.map(|(_, waiter)| decoded::<pb::Acquire>(*waiter)));
     }
 
     /// Restores the keys, leases and locks of `loss`, and adds the transactions that it may have split.
     pub(super) fn rewind(&mut self, loss: &mut Loss) {
         self.seen.insert(loss.place, loss.kept);
+        self.waiters.clear();
         let split = self
             .released
             .iter()

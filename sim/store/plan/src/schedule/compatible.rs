@@ -8,6 +8,9 @@ use super::{FaultEvent, Plan};
 use crate::scenario::FaultKind::{self, ClientApi, ClientApplication, ClientGateway, ClientTransactions};
 use crate::scenario::{Action, Heal, RotStore, Target};
 
+/// If the first random `client.transactions` is this late, the run may postpone it to the end of the faults.
+const LATE_TRANSACTIONS_MS: u64 = 2_000;
+
 /// Whether a run with `kind` cannot have `other`.
 fn excludes(kind: FaultKind, other: FaultKind) -> bool {
     match kind {
@@ -32,6 +35,8 @@ impl FaultEvent {
 impl Plan {
     /// `heals_all` is a random choice for a plan with administrative operations.
     pub(super) fn make_compatible(&mut self, heals_all: bool) {
+        let is_transactions = |fault: &FaultEvent| fault.kind() == ClientTransactions && fault.is_random();
+        let first_ms = self.faults.iter().find(|fault| is_transactions(fault)).map(|fault| fault.at_ms);
         for kind in [ClientApplication, ClientApi, ClientTransactions] {
             let Some(first) = self.faults.iter().find(|fault| fault.kind() == kind && fault.is_random())
             else {
@@ -64,6 +69,17 @@ impl Plan {
         if heals_all && self.faults.iter().any(|fault| fault.is_random() && fault.kind().is_administrative())
         {
             self.configuration.heal = Heal::All;
+        }
+        // A group then gets its first transaction while only a majority is up.
+        if first_ms >= Some(LATE_TRANSACTIONS_MS)
+            && self.configuration.heal == Heal::Majority
+            && cluster.spares == 0
+            && self.faults.iter().all(|fault| fault.kind() != FaultKind::OpsRecover)
+            && let Some(place) = self.faults.iter().position(is_transactions)
+        {
+            let at_ms = self.configuration.phases.safety_ms - 1;
+            let late = FaultEvent { at_ms, ..self.faults.remove(place) };
+            self.faults.push(late);
         }
     }
 

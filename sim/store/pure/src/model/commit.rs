@@ -1,8 +1,8 @@
 //! A model of the two-phase commit in `docs/internals/DESIGN_TRANSACTIONS.md`. Unlike the other models, it describes the design
 //! and runs no production code.
 //!
-//! Each shard is an atomic log with one key, to which every transaction appends its number. A transaction stands for one attempt:
-//! a retry has a new ID, so it is another transaction. Both branches count as a commit.
+//! Each shard is an atomic log with one key, which a transaction reads or appends its number to. A transaction stands for one
+//! attempt: a retry has a new ID, so it is another transaction. Both branches count as a commit.
 //!
 //! A message need never be delivered, which covers its loss and the death of its sender. A message in a session takes effect
 //! at most once, and any other stays deliverable forever. A late reply is the same as a delay of the messages that it causes.
@@ -36,6 +36,10 @@ pub enum Flaw {
     BackupIgnoresLocks,
     /// A backup does not check for prepares since its snapshots.
     BackupIgnoresPrepares,
+    /// A writer does not wait for shared locks.
+    WritersIgnoreReadLocks,
+    /// Two attempts with one idempotency key share a read lock at their primary.
+    RetriesShareLocks,
 }
 
 /// Two conflicting transactions, and either a reader or a backup.
@@ -45,6 +49,10 @@ pub(super) struct Commits {
     about: &'static str,
     /// The shards of each transaction. The first one is its primary.
     parts: [&'static [usize]; TRANSACTIONS],
+    /// The shards at which each transaction only reads, and so takes a shared lock.
+    reads: [&'static [usize]; TRANSACTIONS],
+    /// Whether both transactions are attempts with one idempotency key.
+    is_retry: bool,
     has_backup: bool,
     /// The maximum number of steps in one execution; 0 means unlimited.
     pub depth: u8,
@@ -82,9 +90,9 @@ impl Set {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Shard {
-    /// The prepared transaction.
-    lock: Option<u8>,
-    /// The key's value: the transactions that have written it.
+    /// The prepared transactions.
+    locks: Set,
+    /// The commits that the shard has applied. Those that write are the key's value.
     value: Set,
 }
 
@@ -128,6 +136,8 @@ pub(super) struct State {
     backup: Option<Backup>,
     /// Ghost state: the transactions whose writes a read has returned.
     seen: Set,
+    /// Ghost state: the transactions that a conflict has ordered before the other one.
+    first: Set,
     /// The property that the last step has violated.
     broken: Option<&'static str>,
 }
@@ -150,12 +160,13 @@ const ATOMIC: &str = "txn.atomic";
 const ANSWER: &str = "txn.answer";
 const READS: &str = "txn.reads";
 const BACKUP: &str = "txn.backup";
+const SERIALIZABLE: &str = "txn.serializable";
 const LOCKS_END: &str = "txn.locks_end";
 
 type Holds = fn(&Commits, &State) -> bool;
 
 /// The name of each property, its condition, and the description of a violation.
-const ORACLES: [(&str, Holds, &str); 5] = [
+const ORACLES: [(&str, Holds, &str); 6] = [
     (
         ATOMIC,
         Commits::is_atomic,
@@ -169,11 +180,16 @@ const ORACLES: [(&str, Holds, &str); 5] = [
     ),
     (BACKUP, Commits::backup_is_whole, "a backup has passed its check with part of a transaction"),
     (LOCKS_END, Commits::locks_can_end, "a lock or a record remains after the recovery by all leaders"),
+    (
+        SERIALIZABLE,
+        Commits::is_serializable,
+        "two commits have no serial order, or are attempts of one transaction",
+    ),
 ];
 
 impl State {
     fn is_locked_by(&self, id: usize, shard: usize) -> bool {
-        self.shards[shard].lock == Some(id as u8)
+        self.shards[shard].locks.has(id)
     }
 
     /// Ends the transaction's lock at `shard`, if it has one.
@@ -181,7 +197,7 @@ impl State {
         if !self.is_locked_by(id, shard) {
             return;
         }
-        self.shards[shard].lock = None;
+        self.shards[shard].locks.remove(id);
         if decision == Decision::Commit {
             if self.shards[shard].value.has(id) {
                 self.broken = Some(ATOMIC);
@@ -208,10 +224,26 @@ impl Commits {
         state.shards[self.primary(id)].value.has(id)
     }
 
+    fn writes(&self, id: usize, shard: usize) -> bool {
+        self.parts[id].contains(&shard) && !self.reads[id].contains(&shard)
+    }
+
+    fn is_serializable(&self, state: &State) -> bool {
+        !((0..TRANSACTIONS).all(|id| self.is_committed(state, id))
+            && (self.is_retry || state.first == Set(3)))
+    }
+
     fn prepare(&self, state: &mut State, id: usize, shard: usize) {
-        let has_vote = state.shards[shard].lock.is_none();
+        let (other, is_keyed) = (1 - id, self.is_retry && shard == self.primary(id));
+        let is_exclusive = self.writes(other, shard)
+            || (self.writes(id, shard) && !self.is(Flaw::WritersIgnoreReadLocks))
+            || (is_keyed && !self.is(Flaw::RetriesShareLocks));
+        // A recorded result ends an attempt just as a conflict does.
+        let has_vote = !(state.is_locked_by(id, shard)
+            || (is_exclusive && state.is_locked_by(other, shard))
+            || (is_keyed && self.is_committed(state, other)));
         if has_vote {
-            state.shards[shard].lock = Some(id as u8);
+            state.shards[shard].locks.add(id);
             // The shard's count of prepares now differs from its snapshot's, so a check that is still to come fails.
             let is_noticed = |it: &mut Backup| it.snapshots[shard].is_some() && !it.checked.has(shard);
             state.backup.take_if(|backup| is_noticed(backup) && !self.is(Flaw::BackupIgnoresPrepares));
@@ -230,6 +262,9 @@ impl Commits {
             return;
         }
         votes.add(shard);
+        if self.writes(other, shard) {
+            state.first.add(if state.shards[shard].value.has(other) { other } else { id });
+        }
         if shard == self.primary(id) {
             self.others(id).iter().for_each(|other| transaction.prepares.add(*other));
         }
@@ -319,7 +354,7 @@ impl Commits {
                 }
             }
         }
-        state.shards.iter().all(|shard| shard.lock.is_none())
+        state.shards.iter().all(|shard| shard.locks == Set::default())
             && state.transactions.iter().all(|it| !it.record)
     }
 }
@@ -342,6 +377,7 @@ impl Model for Commits {
             transactions: self.parts.map(transaction),
             backup: self.has_backup.then(Backup::default),
             seen: Set::default(),
+            first: Set::default(),
             broken: None,
         }]
     }
@@ -386,8 +422,12 @@ impl Model for Commits {
                 .extend(shards.filter(|shard| backup.snapshots[*shard].is_none()).map(Action::Snapshot)),
             None if self.has_backup => {}
             None => {
-                let is_readable =
-                    |shard: &usize| state.shards[*shard].lock.is_none() || self.is(Flaw::ReadsIgnoreLocks);
+                let is_in_doubt = |id, shard| {
+                    state.is_locked_by(id, shard) && self.writes(id, shard) && shard != self.primary(id)
+                };
+                let is_readable = |shard: &usize| {
+                    !(0..TRANSACTIONS).any(|id| is_in_doubt(id, *shard)) || self.is(Flaw::ReadsIgnoreLocks)
+                };
                 actions.extend(shards.filter(is_readable).map(Action::Read));
             }
         }
@@ -428,17 +468,17 @@ impl Model for Commits {
                     last.seen.has(id)
                         || last.transactions[id].coordinator == Coordinator::Answered(Some(Decision::Commit))
                 };
-                if (0..TRANSACTIONS)
-                    .any(|id| is_known(id) && self.parts[id].contains(&shard) && !value.has(id))
-                {
+                if (0..TRANSACTIONS).any(|id| is_known(id) && self.writes(id, shard) && !value.has(id)) {
                     state.broken = Some(READS);
                 }
-                state.seen.0 |= value.0;
+                (0..TRANSACTIONS)
+                    .filter(|id| value.has(*id) && self.writes(*id, shard))
+                    .for_each(|id| state.seen.add(id));
             }
             Action::Snapshot(shard) => {
-                let Shard { lock, value } = state.shards[shard];
+                let Shard { locks, value } = state.shards[shard];
                 state.backup.as_mut()?.snapshots[shard] = Some(value);
-                state.backup.take_if(|_| lock.is_some() && !self.is(Flaw::BackupIgnoresLocks));
+                state.backup.take_if(|_| locks != Set::default() && !self.is(Flaw::BackupIgnoresLocks));
             }
             Action::Check(shard) => state.backup.as_mut()?.checked.add(shard),
         }
@@ -461,6 +501,12 @@ impl Model for Commits {
                 Commits::saved(model, state).is_some_and(|values| values[1] == Set(1))
                     && state.shards[1].value == Set(3)
             }),
+            false if self.is_retry => {
+                Property::sometimes("the retry commits", |_, state: &State| state.seen.has(1))
+            }
+            false if !self.reads[0].is_empty() => {
+                Property::sometimes("a lock is shared", |_, state: &State| state.shards[0].locks == Set(3))
+            }
             false => {
                 Property::sometimes("a reader sees both commits", |_, state: &State| state.seen == Set(3))
             }
@@ -504,11 +550,13 @@ pub(super) fn spec(model: Commits) -> Spec<Commits> {
     Spec { name: model.name, about: model.about, bounds, depth_max: model.depth.into(), explain, model }
 }
 
-pub(super) fn all() -> [Commits; 2] {
+pub(super) fn all() -> [Commits; 4] {
     let reads = Commits {
         name: "commit.reads",
         about: "two transactions with different primaries conflict on three shards, while a client reads",
         parts: [&[0, 1, 2], &[1, 2]],
+        reads: [&[], &[]],
+        is_retry: false,
         has_backup: false,
         depth: 0,
         flaw: None,
@@ -521,5 +569,20 @@ pub(super) fn all() -> [Commits; 2] {
         has_backup: true,
         ..reads.clone()
     };
-    [reads, backup]
+    let shared = Commits {
+        name: "commit.shared",
+        about: "two transactions share a guard, and each reads the key that the other writes",
+        parts: [&[0, 1, 2], &[0, 1, 2]],
+        reads: [&[0, 1], &[0, 2]],
+        ..reads.clone()
+    };
+    let retry = Commits {
+        name: "commit.retry",
+        about: "two attempts with one idempotency key only read at their primary",
+        parts: [&[0, 1], &[0, 1]],
+        reads: [&[0], &[0]],
+        is_retry: true,
+        ..reads.clone()
+    };
+    [reads, backup, shared, retry]
 }

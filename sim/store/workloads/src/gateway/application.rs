@@ -16,6 +16,7 @@ use madsim::time::sleep;
 
 use super::Registry;
 use super::transport::{self, Call, Failure, Reply};
+use crate::observer::Via;
 use crate::scenario::oracles::GATEWAY_ERROR_CODE;
 use crate::world::{AGAIN, World};
 
@@ -95,9 +96,20 @@ impl Application {
                 false => timeout + REPLY_MARGIN,
             };
             let node = world.backend(self.turn.fetch_add(1, Ordering::Relaxed));
+            let timed = world.watcher.call_started(
+                self.number,
+                Via::Gateway(node),
+                operation.into(),
+                &[operation.key().to_vec().into()],
+            );
             let (operation, idempotency_key) = (operation.clone(), idempotency_key.clone());
             let call = Call::Execute { operation, idempotency_key, timeout };
-            let failure = match transport::unary(world, self.number, node, call, patience).await {
+            let reply = transport::unary(world, self.number, node, call, patience).await;
+            let outcome = reply
+                .as_ref()
+                .map_or_else(|failure| Outcome::Unknown(failure.to_string()), |_| Outcome::Ok(()));
+            world.watcher.call_ended(timed, timeout.min(patience), &outcome);
+            let failure = match reply {
                 Ok(Reply::Done(result)) => return Outcome::Ok(result),
                 Ok(Reply::State(_) | Reply::Unchanged(_)) => unreachable!("only watches return states"),
                 Err(failure) => failure,

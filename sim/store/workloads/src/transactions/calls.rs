@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eraft_client::store::Item;
-use eraft_client::{Error, ErrorCode};
+use eraft_client::{Error, ErrorCode, Refused};
 use eraft_env::random::Draw;
+use eraft_machine::txn::{keys_of, operations_of};
 use eraft_proto::txn::{self as pb, Action, compare::Expected};
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
@@ -15,6 +16,7 @@ use madsim::time::{sleep, timeout};
 use super::inputs::{self, GUARDED, MUTEX, REGISTERS, compare, lease_id, lease_number, only, operation};
 use super::{Call, Caller, Lease, Outcome};
 use crate::observer::transactions::LISTS;
+use crate::observer::{Access, Via};
 use crate::reference::transaction::KeyState;
 use crate::scenario::oracles::{LEASE_NOT_EARLY, TXN_SERIALIZABLE};
 use crate::scenario::places;
@@ -24,8 +26,9 @@ use crate::scene::command::transaction_words;
 pub(super) const LEASE_OF_LOCK: u64 = u64::MAX;
 /// The attempts of a transaction with an idempotency key.
 const ATTEMPTS: usize = 3;
-/// The longest wait for the lock.
-const LOCK_WAIT: Duration = Duration::from_millis(600);
+/// The longest time to live of the lock, and the longest wait for it.
+const LOCK_TTL_MAX: Duration = Duration::from_millis(600);
+const LOCK_WAIT: Duration = Duration::from_millis(1_200);
 
 #[derive(Clone, Copy, Debug)]
 enum Activity {
@@ -59,6 +62,8 @@ const ACTIVITIES: [(Activity, usize); 12] = [
     (Activity::SharedKey, 6),
 ];
 const ACTIVITIES_SHARE: f64 = 0.8;
+/// In this share of the runs, so many calls want the lock that it has a queue.
+const CONTENDED_SHARE: f64 = 0.2;
 
 fn state_of(item: Option<Item>) -> KeyState {
     item.map_or_else(KeyState::default, |item| KeyState {
@@ -84,7 +89,13 @@ impl Caller {
     /// Does one random thing.
     pub(super) async fn act(&self, draw: &mut Draw) {
         let mut swarm = self.world.draws.draw("transaction activities", 0, 0);
-        let enabled = ACTIVITIES.into_iter().filter(|_| swarm.chance(ACTIVITIES_SHARE));
+        let contended = self
+            .world
+            .draws
+            .draw("contended lock", 0, 0)
+            .chance(CONTENDED_SHARE)
+            .then_some((Activity::Lock, 60));
+        let enabled = ACTIVITIES.into_iter().filter(|_| swarm.chance(ACTIVITIES_SHARE)).chain(contended);
         let choices: Vec<_> =
             enabled.flat_map(|(activity, weight)| std::iter::repeat_n(activity, weight)).collect();
         let lease = self.record(|record| record.recent_lease(draw));
@@ -98,7 +109,8 @@ impl Caller {
             (Activity::GetItem, _) => {
                 let key = inputs::key(draw, 0.5);
                 let (call, _) = self.begin(only([operation(Action::Get, key.clone())]), false);
-                let results = self.store.get_item(key).await.map(|item| vec![state_of(item)]);
+                let item = self.timed(Access::Read, vec![key.clone()], self.store.get_item(key)).await;
+                let results = item.map(|item| vec![state_of(item)]);
                 self.end(call, results.map(|results| Outcome::Executed { succeeded: true, results }));
             }
             (Activity::Scan, _) => {
@@ -122,7 +134,7 @@ impl Caller {
                 self.grant(inputs::ttl(draw)).await;
             }
             (Activity::Lock, _) => {
-                let ttl = inputs::ttl(draw).min(LOCK_WAIT);
+                let ttl = inputs::ttl(draw).min(LOCK_TTL_MAX);
                 self.hold_lock(ttl, ttl.mul_f64(draw.below(3) as f64 * 0.6), draw).await;
             }
             (Activity::InterruptCoordinator, _) => self.interrupt_coordinator(draw),
@@ -132,6 +144,30 @@ impl Caller {
 
     pub(super) fn note(&self, kind: &str, text: &str) {
         self.world.watcher.note(&places::client_name(self.number), kind, text);
+    }
+
+    /// Applies availability.clients to a `call` on `keys`. The short-lived processes are exempt, because they get paused.
+    async fn timed<T>(
+        &self,
+        access: Access,
+        keys: Vec<Bytes>,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let (watcher, is_checked) =
+            (&self.world.watcher, self.number <= self.world.plan.configuration.workload.clients);
+        let timed =
+            is_checked.then(|| watcher.call_started(self.number, Via::Store, access, &keys)).flatten();
+        let result = call.await;
+        let outcome = match &result {
+            Ok(_) => eraft_client::Outcome::Ok(()),
+            Err(Error::Unknown { message, .. }) => eraft_client::Outcome::Unknown(message.clone()),
+            Err(error) => eraft_client::Outcome::Refused(Refused {
+                unavailable: error.is_retryable(),
+                detail: error.to_string(),
+            }),
+        };
+        watcher.call_ended(timed, Duration::MAX, &outcome);
+        result
     }
 
     /// Records the start of a call. Returns its number, and the transaction with its values.
@@ -180,7 +216,10 @@ impl Caller {
         if repeats.is_some() {
             built = built.idempotency_key(call.to_string());
         }
-        let mut result = self.store.transact(built.clone()).await;
+        let leases =
+            operations_of(&transaction).filter(|it| it.lease != 0).map(|it| it.lease.to_be_bytes().to_vec());
+        let keys = keys_of(&transaction).map(<[u8]>::to_vec).chain(leases).map(Bytes::from).collect();
+        let mut result = self.timed(Access::Transaction, keys, self.store.transact(built.clone())).await;
         for _ in 1..repeats.map_or(1, |_| ATTEMPTS) {
             if matches!(result, Err(Error::Unknown { .. })) {
                 // A retry that is not executed says nothing about the first attempt.
@@ -235,15 +274,21 @@ impl Caller {
         transaction.compares.extend(is_conditional.then(|| compare(key.clone(), expected)));
         let (call, mut transaction) = self.begin(transaction, true);
         let value = transaction.then.remove(0).value;
-        let result = match (action, known) {
-            (Action::Get | Action::Attach, _) => store.get(key).await.map(plain),
-            (Action::Delete, _) => store.delete(key).await.map(|existed| plain(existed.then(Bytes::new))),
-            (Action::Append, _) => store.append(key, value).await.map(|()| conditional(true)),
-            (Action::Put, _) if !is_conditional => store.put(key, value).await.map(|()| conditional(true)),
-            (Action::Put, None) => store.put_if_absent(key, value).await.map(conditional),
-            (Action::Put, Some(known)) => store.compare_and_set(key, known, value).await.map(conditional),
+        let (access, keys) =
+            (if action == Action::Get { Access::Read } else { Access::Write }, vec![key.clone()]);
+        let request = async {
+            match (action, known) {
+                (Action::Get | Action::Attach, _) => store.get(key).await.map(plain),
+                (Action::Delete, _) => store.delete(key).await.map(|existed| plain(existed.then(Bytes::new))),
+                (Action::Append, _) => store.append(key, value).await.map(|()| conditional(true)),
+                (Action::Put, _) if !is_conditional => {
+                    store.put(key, value).await.map(|()| conditional(true))
+                }
+                (Action::Put, None) => store.put_if_absent(key, value).await.map(conditional),
+                (Action::Put, Some(known)) => store.compare_and_set(key, known, value).await.map(conditional),
+            }
         };
-        self.end(call, result);
+        self.end(call, self.timed(access, keys, request).await);
     }
 
     /// A scan is not a snapshot, so it counts as one read of each key.
@@ -283,7 +328,11 @@ impl Caller {
 
     async fn renew(&self, lease: u64) {
         let begun = self.now();
-        let result = self.store.renew(lease_id(lease)).await.map_err(|error| error.code());
+        let keys = vec![lease.to_be_bytes().to_vec().into()];
+        let result = self
+            .timed(Access::Write, keys, self.store.renew(lease_id(lease)))
+            .await
+            .map_err(|error| error.code());
         self.note("client.result", &format!("renew lease {lease:016x}: {result:?}"));
         self.change_lease(lease, |lease| match result {
             Ok(_) => lease.renewed = lease.renewed.max(begun),

@@ -63,7 +63,10 @@ impl Caller {
             || (Arc::strong_count(&self.shared.busy) > 1).then(|| "a call has not returned".to_owned());
         self.expect("sim.no_lost_wakeup", 2 * limit, busy).await;
         let mut draw = self.world.draws.draw("idle restart", 0, 0);
-        if draw.chance(RESTARTS_SHARE) {
+        if self.record(|record| record.calls.is_empty()) {
+            // The first transaction then meets leaders that have never heard from the members that are down.
+            self.restart(healthy).await;
+        } else if draw.chance(RESTARTS_SHARE) {
             self.restart_idle_cluster(healthy, &mut draw).await;
         }
         let claims = || {
@@ -112,6 +115,10 @@ impl Caller {
     async fn restart_idle_cluster(&self, healthy: &[NodeId], draw: &mut Draw) {
         self.grant(Duration::from_millis(TTL_MS_MAX / 2)).await;
         sleep(Duration::from_millis(draw.below(TTL_MS_MAX / 3))).await;
+        self.restart(healthy).await;
+    }
+
+    async fn restart(&self, healthy: &[NodeId]) {
         let stopped: Vec<_> = healthy.iter().filter(|id| self.world.stop(**id, End::Process, None)).collect();
         sleep(AGAIN).await;
         for id in stopped {
@@ -137,7 +144,7 @@ impl Caller {
     fn check_record(&self) {
         let record = lock(&self.shared.record);
         let had_wrong_clock = self.world.has_hit(|kind| kind.id().starts_with("clock."));
-        let (results, changes): ([Result<(), Failure>; 5], usize) = self.world.watcher.applied(|applied| {
+        let (results, changes): ([Result<(), Failure>; 6], usize) = self.world.watcher.applied(|applied| {
             let results = [
                 model::check_versions(applied, had_wrong_clock),
                 model::check_calls(&record.calls, applied),
@@ -147,6 +154,12 @@ impl Caller {
                         format!(
                             "entry {index} stored an idempotency record for a transaction that only reads"
                         ),
+                    ))
+                }),
+                applied.overtaken.map_or(Ok(()), |lease| {
+                    Err((
+                        TXN_LOCKS_END,
+                        format!("lease {lease:016x} was next in the queue of a lock, but did not get it"),
                     ))
                 }),
                 self.check_leases(&record, applied),

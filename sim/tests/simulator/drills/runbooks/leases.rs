@@ -1,4 +1,4 @@
-//! Locks and leases while one of two shard groups is down, and the revocation of a large lease.
+//! Locks and leases during outages, under contention and in idle groups.
 
 use eraft::client::Store;
 use eraft::client::store::{Op, Transaction};
@@ -11,10 +11,10 @@ use super::expect::Succeeds as _;
 use super::group::Group;
 use super::sandbox::{Sandbox, key};
 use super::sharded::{Sharded, owned};
-use crate::drills::{Checked, between, ms, same, sleep_ms};
+use crate::drills::{Checked, between, ms, same, sleep_ms, within};
 
 /// Starts the groups 1 and 2. Returns a client, and eight keys of each group.
-async fn start(sandbox: &Sandbox) -> Checked<(Sharded<'_>, Store, [Vec<bytes::Bytes>; 2])> {
+pub(super) async fn start(sandbox: &Sandbox) -> Checked<(Sharded<'_>, Store, [Vec<bytes::Bytes>; 2])> {
     let mut cluster = Sharded::new(sandbox, 100).await?;
     cluster.add_groups(&[1, 2]).await?;
     let config = cluster.config().await?;
@@ -82,6 +82,71 @@ pub(super) async fn large_lease(sandbox: &Sandbox) -> Checked {
     let (steps, begun) = (begun.elapsed(), Instant::now());
     store.revoke(lease).await.succeeds("the revocation")?;
     between("the simulated time of the revocation", begun.elapsed(), ms(0), steps * 3 / 2)
+}
+
+pub(super) async fn order(sandbox: &Sandbox) -> Checked {
+    const WAITERS: u64 = 20;
+    const IMPATIENT: u64 = 3;
+    let group = Group::kv(sandbox, 3, 0);
+    let store = Store::from(group.start_all().await?.client(None));
+    let holder = store.lock("job", "", ms(600_000)).await.succeeds("the first lock")?;
+    let wait = async |number: u64| {
+        sleep_ms(200 * number).await;
+        let patience = ms(if number == IMPATIENT { 500 } else { 30_000 });
+        let lock = timeout(patience, store.lock("job", "", ms(600_000))).await.ok()?.ok()?;
+        let token = lock.token();
+        lock.unlock().await.ok().map(|()| token)
+    };
+    let release = async {
+        sleep_ms(200 * WAITERS + 500).await;
+        group.stop(group.elected().await?).await;
+        let leader = group.elected().await?;
+        let before = group.status(leader).await?.commit;
+        holder.unlock().await.succeeds("its release").map(|()| (leader, before))
+    };
+    let (tokens, released) = join(join_all((0..WAITERS).map(wait)), release).await;
+    let (tokens, (leader, before)) = (Vec::from_iter(tokens.into_iter().flatten()), released?);
+    same(
+        "the number of turns, and whether they were in order",
+        (tokens.len() as u64, tokens.is_sorted()),
+        (WAITERS - 1, true),
+    )?;
+    within("the log entries", group.status(leader).await?.commit - before, WAITERS..=2 * WAITERS)
+}
+
+pub(super) async fn suspension(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 0);
+    let store = Store::from(group.start_all().await?.client(None));
+    let lock = store.lock("job", "", ms(60_000)).await.succeeds("a lock")?;
+    store.clock().suspend(ms(30_000));
+    same("whether a short suspension ends the lock", timeout(ms(500), lock.lost()).await.is_ok(), false)?;
+    store.clock().suspend(ms(55_000));
+    timeout(ms(150), lock.lost()).await.succeeds("the notice of the loss").map(drop)
+}
+
+pub(super) async fn idle(sandbox: &Sandbox) -> Checked {
+    let group = Group::kv(sandbox, 1, 0);
+    let store = Store::from(group.start_all().await?.client(None));
+    let track = Kind::Track(Track { events_max: 8, ..Track::default() });
+    store.step(None, track, store.deadline(Default::default())).await.succeeds("a lower limit")?;
+    let poll = async |prefix: &'static str, after| {
+        store.poll_prefix(prefix.into(), after, ms(100)).await.succeeds("a poll")
+    };
+    let quiet = poll("quiet", None).await?.cursor;
+    poll("busy", None).await?;
+    store
+        .transact(Transaction::new().then(Op::put_with_ttl("quiet", "", ms(86_400_000))))
+        .await
+        .succeeds("a put")?;
+    join_all((0..9).map(|_| store.put("busy", ""))).await;
+    let before = group.status(1).await?.commit;
+    sleep_ms(62_000).await;
+    let status = group.status(1).await?;
+    within("the log entries", status.commit - before, 1..=3)?;
+    same("the stored events", status.txn.unwrap_or_default().events, 1)?;
+    same("the events of the quiet watch", poll("quiet", Some(quiet)).await?.events.len(), 1)?;
+    let left = store.get_item("quiet").await.succeeds("a get")?.and_then(|item| item.ttl).unwrap_or_default();
+    between("the time to live", left, ms(86_337_000), ms(86_338_100))
 }
 
 /// Lets each entry of `shard` delete only one key or lease, so that a few of them stand for thousands.

@@ -7,6 +7,7 @@ mod announce;
 mod backup_files;
 mod backup_origin;
 mod backup_streams;
+mod contention;
 mod diagnosis;
 mod endpoints;
 mod expect;
@@ -66,4 +67,11 @@ drills! {
     lock_needs_only_its_own_group_and_its_waiter_outlasts_an_outage: leases::locks,
     expiry_does_not_wait_for_a_group_that_is_down: leases::expiry,
     revocation_does_not_pause_while_it_makes_progress: leases::large_lease,
+    lock_is_handed_over_in_order_across_a_failover: leases::order,
+    lock_holder_counts_the_time_of_a_suspension: leases::suspension,
+    idle_shard_rarely_ticks_and_deletes_an_abandoned_history: leases::idle,
+    blocked_transactions_wait_without_log_entries: contention::queue,
+    slow_transaction_is_not_aborted_and_blocks_only_its_keys: contention::slow_coordinator,
+    doomed_transactions_do_not_block_a_healthy_key: contention::dead_group,
+    watch_gets_a_reply_that_arrived_after_its_last_poll: contention::late_reply,
 }

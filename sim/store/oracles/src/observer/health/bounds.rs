@@ -20,6 +20,8 @@ const OVERHEAD_BYTES: u64 = 256;
 /// The longest attempt of a workload client, and its longest backoff.
 const ATTEMPT_MS_MAX: u64 = 1_000;
 const BACKOFF_MS_MAX: u64 = 250;
+/// The time that a gateway loses on a node that does not respond.
+pub(super) const GATEWAY_DETOUR: Duration = Duration::from_millis(ATTEMPT_MS_MAX + BACKOFF_MS_MAX);
 /// A session table of this size never fills up in a run.
 const AMPLE_SESSIONS: u64 = 1_000;
 /// A failover may take this many heartbeat intervals for the candidates' turns, and this many rounds for a restart, new

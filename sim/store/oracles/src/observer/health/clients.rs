@@ -2,19 +2,19 @@
 //!
 //! A client may need several timeouts to find the leader. The oracle therefore applies from the client's first success
 //! under a protected leader, for as long as no fault affects the client, the leader or its majority. In a sharded
-//! cluster it applies to each shard separately, and only while that shard is not migrating.
+//! cluster it applies to each shard separately, and only while that shard is not migrating. `calls.rs` adds the time
+//! for which a call may wait for locks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eraft_base::types::ShardId;
-use eraft_client::Outcome;
+use eraft_base::types::{NodeId, ShardId};
 use eraft_env::link::Party;
 
-use super::bounds::Bounds;
+use super::bounds::{Bounds, GATEWAY_DETOUR};
 use super::disturbances::Disturbances;
 use super::leadership::Leadership;
-use crate::scenario::places::{self, Place};
+use crate::scenario::places::Place;
 
 /// The group that serves a key, and the config that has assigned the key's shard to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +31,24 @@ pub(super) struct Group<'a> {
     pub is_former_owner: bool,
 }
 
+/// The library client that sends an operation to the leader. Each has to find that leader for itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum Via {
+    Client,
+    Store,
+    Gateway(NodeId),
+}
+
 /// An operation in flight.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct Ticket {
     pub(super) client: u64,
-    shard: Option<ShardId>,
-    started: Duration,
+    via: Via,
+    pub(super) shard: Option<ShardId>,
+    pub(super) started: Duration,
     route: Option<Route>,
     /// The start of the client's oldest operation on the same shard that was in flight at that time.
     oldest_started: Duration,
@@ -61,7 +72,7 @@ struct Lane {
 /// The operations of all clients in the fault phase.
 #[derive(Debug, Default)]
 pub(super) struct Clients {
-    lanes: BTreeMap<(u64, Option<ShardId>), Lane>,
+    lanes: BTreeMap<(u64, Via, Option<ShardId>), Lane>,
     /// The operations that have ended, and those of them to which the oracle applied.
     pub operations: u64,
     pub judged: u64,
@@ -71,71 +82,55 @@ impl Clients {
     pub(super) fn start(
         &mut self,
         now: Duration,
-        client: u64,
+        (client, via): (u64, Via),
         shard: Option<ShardId>,
         route: Option<Route>,
         bounds: &Bounds,
     ) -> Ticket {
-        let in_flight = &mut self.lanes.entry((client, shard)).or_default().in_flight;
+        let in_flight = &mut self.lanes.entry((client, via, shard)).or_default().in_flight;
         // The operations of a crashed client never end.
         in_flight.retain(|started| now - *started <= bounds.deadline);
         in_flight.push(now);
-        Ticket { client, shard, started: now, route, oldest_started: in_flight[0] }
+        Ticket { client, via, shard, started: now, route, oldest_started: in_flight[0] }
     }
 
-    /// Returns what was wrong with the operation, as the predicate of a sentence.
-    pub(super) fn end<T>(
+    /// Returns the leader and the time in which it serves one request, if the oracle applies to the operation.
+    pub(super) fn end(
         &mut self,
         now: Duration,
         ticket: Ticket,
-        outcome: &Outcome<T>,
+        is_ok: bool,
         group: Option<Group<'_>>,
         disturbances: &Disturbances,
         bounds: &Bounds,
-    ) -> Result<(), String> {
-        self.operations += 1;
-        let lane = self.lanes.entry((ticket.client, ticket.shard)).or_default();
+    ) -> Option<(NodeId, Duration)> {
+        let lane = self.lanes.entry((ticket.client, ticket.via, ticket.shard)).or_default();
         if let Some(position) = lane.in_flight.iter().position(|started| *started == ticket.started) {
             lane.in_flight.remove(position);
         }
         let group = group.filter(|group| ticket.route == Some(group.route));
-        let (Some(Group { route, leadership, is_former_owner }), Some(bound)) = (group, bounds.operation)
-        else {
-            return Ok(());
+        let (Group { route, leadership, is_former_owner }, bound) = (group?, bounds.operation?);
+        let caller = Party::Client(ticket.client);
+        let (client, bound, detour) = match ticket.via {
+            Via::Gateway(node) => (Party::Node(node), bound + 2 * bounds.round, GATEWAY_DETOUR),
+            Via::Client | Via::Store => (caller, bound, bounds.detour),
         };
-        let client = Party::Client(ticket.client);
         let leader_since = |since: Duration| {
             let leader = leadership.protected_leader(since, now, disturbances)?;
-            (disturbances.healthy_since(client, Party::Node(leader), now)? <= since).then_some(leader)
+            let healthy = disturbances.healthy_since(client, Party::Node(leader), now)?;
+            (healthy.max(disturbances.healthy_since(caller, client, now)?) <= since).then_some(leader)
         };
         let first = lane.first_success.filter(|first| first.route == route);
         let Some((first, leader)) = first.and_then(|first| Some((first, leader_since(first.started)?)))
         else {
-            let is_first = matches!(outcome, Outcome::Ok(_)) && leader_since(ticket.started).is_some();
+            let is_first = is_ok && leader_since(ticket.started).is_some();
             lane.first_success = is_first.then_some(Success { route, started: ticket.started, ended: now });
-            return Ok(());
+            return None;
         };
         // A client that has forgotten the leader asks another node, which redirects it or does not respond.
         let faulty = leadership.voters().filter(|node| disturbances.was_ever_faulty(client, *node)).count();
         let detours = if is_former_owner { u32::try_from(2 * faulty + 1).unwrap_or(u32::MAX) } else { 0 };
-        let bound = bound + bounds.detour * detours;
         // An older operation that is still searching for the leader may hold up the session.
-        if ticket.oldest_started < first.ended || bound >= bounds.deadline {
-            return Ok(());
-        }
-        self.judged += 1;
-        let took = now - ticket.started;
-        let what = match outcome {
-            _ if took > bound => "was too slow",
-            Outcome::Unknown(_) => "had an unknown outcome",
-            Outcome::Refused(refused) if refused.unavailable => "was rejected",
-            Outcome::Ok(_) | Outcome::Refused(_) => return Ok(()),
-        };
-        Err(format!(
-            "{what} although the leader {} and its majority were healthy; it took {} ms, and the settings allow {} ms",
-            places::name(leader),
-            took.as_millis(),
-            bound.as_millis()
-        ))
+        (ticket.oldest_started >= first.ended).then_some((leader, bound + detour * detours))
     }
 }

@@ -83,7 +83,7 @@ fn impact_of(kind: FaultKind) -> Impact {
         K::ClientCrash | K::ClientPause => Impact::Targets,
         K::NetPartition | K::NetRefuse => Impact::Links,
         K::DiskBitrot | K::DiskReplaced => Impact::TargetsPermanently,
-        K::ClientGateway | K::ClientTransactions => Impact::ClientsPermanently,
+        K::ClientGateway | K::ClientTransactions => Impact::Nobody,
         K::OpsOtherList | K::OpsNoMount | K::OpsOtherGroup | K::OpsOtherCluster | K::OpsRecover => {
             Impact::ClusterPermanently
         }

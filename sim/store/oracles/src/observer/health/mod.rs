@@ -3,6 +3,7 @@
 //! These oracles only observe. They start no task and use no randomness, so enabling them does not change a run.
 
 mod bounds;
+mod calls;
 mod clients;
 mod compaction;
 mod disturbances;
@@ -35,7 +36,9 @@ use crate::scenario::places::{self, Place};
 use crate::schedule::{FaultEvent, Plan};
 use bounds::Bounds;
 #[doc(hidden)]
-pub use clients::Ticket;
+pub use calls::{Access, TimedCall};
+#[doc(hidden)]
+pub use clients::Via;
 use clients::{Clients, Route};
 use compaction::Compaction;
 use disturbances::{Disturbances, Subject};
@@ -180,19 +183,26 @@ impl Health {
 impl State {
     /// Returns the shard of `key`, and its route unless the shard is migrating.
     fn route_of(&self, key: &[u8]) -> (Option<ShardId>, Option<Route>) {
+        let shard = self
+            .configs
+            .latest()
+            .filter(|_| !self.groups.contains_key(&Place::Alone))
+            .map(|it| it.shard_of(key));
+        (shard, self.route_to(shard))
+    }
+
+    fn route_to(&self, shard: Option<ShardId>) -> Option<Route> {
         if self.groups.contains_key(&Place::Alone) {
-            return (None, Some(Route { place: Place::Alone, epoch: 0 }));
+            return Some(Route { place: Place::Alone, epoch: 0 });
         }
-        let Some(config) = self.configs.latest() else { return (None, None) };
-        let shard = config.shard_of(key);
-        let route = config.placement(shard).and_then(|placement| {
+        let (config, shard) = (self.configs.latest()?, shard?);
+        config.placement(shard).and_then(|placement| {
             let (owner, epoch) = (placement.owner?, placement.epoch.0);
             let tenure = self.shards.groups().get(&owner)?.of(shard).last()?;
             let is_at_rest = tenure.epoch == epoch && tenure.next.is_none();
             (is_at_rest && crate::invariants::shards::is_here(tenure))
                 .then_some(Route { place: Place::Group(owner), epoch })
-        });
-        (Some(shard), route)
+        })
     }
 
     /// Records which groups the latest config takes shards from.
@@ -259,41 +269,5 @@ impl Watcher {
     #[doc(hidden)]
     pub fn usage(&self, node: NodeId) -> Usage {
         self.with_health(|health, _| health.usage.get(&node).copied()).flatten().unwrap_or_default()
-    }
-
-    /// Records that `client` starts an operation on `key`. Returns `None` after the fault phase.
-    #[doc(hidden)]
-    pub fn operation_started(&self, client: u64, key: &[u8]) -> Option<Ticket> {
-        let state = &mut *self.lock();
-        let (shard, route) = state.route_of(key);
-        let health = state.health.as_mut().filter(|health| health.disturbances.is_fault_phase())?;
-        Some(health.clients.start(self.time.elapsed(), client, shard, route, &health.bounds))
-    }
-
-    /// Checks availability.clients for an operation on `key` that has ended.
-    #[doc(hidden)]
-    pub fn operation_ended<T>(&self, ticket: Option<Ticket>, key: &[u8], outcome: &eraft_client::Outcome<T>) {
-        let Some(ticket) = ticket else { return };
-        let result = {
-            let state = &mut *self.lock();
-            let route = state.route_of(key).1;
-            let Some(health) = &mut state.health else { return };
-            let group = route.and_then(|route| {
-                let leadership = health.groups.get(&route.place)?;
-                let is_former_owner = health.former_owners.contains(&route.place);
-                Some(clients::Group { route, leadership, is_former_owner })
-            });
-            let now = self.time.elapsed();
-            health.clients.end(now, ticket, outcome, group, &health.disturbances, &health.bounds)
-        };
-        if let Err(why) = result
-            && self.checks(AVAILABILITY_CLIENTS)
-        {
-            let (client, key) = (places::client_name(ticket.client), key.escape_ascii());
-            self.violate(Violation::new(
-                AVAILABILITY_CLIENTS,
-                format!("{client}: an operation on {key} {why}"),
-            ));
-        }
     }
 }
