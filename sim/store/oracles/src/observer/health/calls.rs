@@ -36,6 +36,16 @@ pub struct TimedCall {
     tickets: Vec<Ticket>,
 }
 
+/// Returns what was wrong with a call to which the oracle applies, as the predicate of a sentence.
+pub(super) fn check<T>(outcome: &Outcome<T>, took: Duration, bound: Duration) -> Result<(), &'static str> {
+    match outcome {
+        _ if took > bound => Err("was too slow"),
+        Outcome::Unknown(_) => Err("had an unknown outcome"),
+        Outcome::Refused(refused) if refused.unavailable => Err("was rejected"),
+        Outcome::Ok(_) | Outcome::Refused(_) => Ok(()),
+    }
+}
+
 impl State {
     /// Returns the time for which `call` may have waited for locks at one `leader`, or `None` if a transaction was in doubt.
     fn lock_allowance(
@@ -118,12 +128,7 @@ impl Watcher {
         let allowed = self.lock().end_call(&call, matches!(outcome, Outcome::Ok(_)), timeout, now);
         let Some((leader, bound)) = allowed.filter(|_| self.checks(AVAILABILITY_CLIENTS)) else { return };
         let Ticket { client, started, .. } = call.tickets[0];
-        let what = match outcome {
-            _ if now - started > bound => "was too slow",
-            Outcome::Unknown(_) => "had an unknown outcome",
-            Outcome::Refused(refused) if refused.unavailable => "was rejected",
-            Outcome::Ok(_) | Outcome::Refused(_) => return,
-        };
+        let Err(what) = check(outcome, now - started, bound) else { return };
         let message = format!(
             "{}: an operation on {} {what} although the leader {} and its majority were healthy; it took {} ms, and the settings allow {} ms",
             places::client_name(client),

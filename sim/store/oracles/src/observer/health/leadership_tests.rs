@@ -3,7 +3,8 @@
 use eraft_client::Outcome;
 use eraft_raft::RequestId;
 
-use super::super::clients::{Clients, Group, Route};
+use super::super::calls::check;
+use super::super::clients::{Clients, Group, Route, Via};
 use super::super::disturbances::{NEVER, Subject};
 use super::super::testing::{Node, message, plan};
 use super::*;
@@ -126,10 +127,13 @@ fn clients_must_be_served_in_time_once_they_have_found_a_protected_leader() {
     let (mut fixture, mut clients) = (Fixture::protected(), Clients::default());
     let route = Route { place: Place::Alone, epoch: 0 };
     let mut operate = |fixture: &mut Fixture, seconds, outcome: Outcome<()>| {
-        let ticket = clients.start(fixture.now, 1, None, Some(route), &fixture.bounds);
+        let ticket = clients.start(fixture.now, (1, Via::Client), None, Some(route), &fixture.bounds);
         fixture.run(seconds, true).unwrap();
         let group = Group { route, leadership: &fixture.leadership, is_former_owner: false };
-        clients.end(fixture.now, ticket, &outcome, Some(group), &fixture.disturbances, &fixture.bounds)
+        let is_ok = matches!(outcome, Outcome::Ok(()));
+        clients
+            .end(fixture.now, ticket, is_ok, Some(group), &fixture.disturbances, &fixture.bounds)
+            .map_or(Ok(()), |(_, bound)| check(&outcome, fixture.now - ticket.started, bound))
     };
     assert_eq!(operate(&mut fixture, 3, Outcome::Ok(())), Ok(()), "the client was searching for the leader");
     assert_eq!(operate(&mut fixture, 1, Outcome::Ok(())), Ok(()));
