@@ -71,6 +71,11 @@ impl Lock {
     pub async fn unlock(self) -> Result<(), Error> {
         self.store.revoke(self.lease).await
     }
+
+    /// A late reply can grant a lock whose lease is already in doubt.
+    fn unless_lost(self) -> Result<Self, Error> {
+        self.lost.clone().now_or_never().map_or(Ok(self), Err)
+    }
 }
 
 impl Store {
@@ -135,8 +140,10 @@ impl Store {
             };
         }
         // After a suspension, the token can arrive before the renewals notice that the lease is in doubt.
-        let is_recent = self.clock().now_with_suspensions().since(sent) < ttl / 2;
-        if is_recent { Ok(lock) } else { self.renew(lease).await.map(|_| lock) }
+        if self.clock().now_with_suspensions().since(sent) >= ttl / 2 {
+            self.renew(lease).await?;
+        }
+        lock.unless_lost()
     }
 
     /// Like [`Self::lock`], but returns `None` if `key` exists, and fails during an outage.
@@ -153,7 +160,7 @@ impl Store {
             return Ok(None);
         };
         lock.token = token;
-        lock.lost.clone().now_or_never().map_or(Ok(()), Err)?;
+        let lock = lock.unless_lost()?;
         candidate.keep();
         Ok(Some(lock))
     }
