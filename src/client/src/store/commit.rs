@@ -312,7 +312,7 @@ impl Coordinator {
                 Ok(pb::StepResult { outcome: Some(recorded), .. }) => {
                     return (Attempted::Ended(Ok(recorded)), None);
                 }
-                Ok(_) => break,
+                Ok(_) => return (Attempted::Blocked(locked()), None),
                 // Whatever has happened to the prepare, this attempt never commits.
                 Err(Error::Unknown { message }) => {
                     let message =
@@ -325,7 +325,9 @@ impl Coordinator {
             }
         }
         if votes.len() < self.parts.len() {
-            return (Attempted::Blocked(locked()), None);
+            let message = "a shard has stopped responding; check `eraft status`, and retry".to_owned();
+            let error = Error::NotExecuted { code: ErrorCode::Unavailable, is_retryable: true, message };
+            return (Attempted::Blocked(error), None);
         }
         let outcome = self.combine(votes);
         let decision = match outcome.succeeded {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use eraft::client::store::{Compare, Op, Transaction};
-use eraft::client::{Client, ClientOptions, Store};
+use eraft::client::{Client, ClientOptions, ErrorCode, Store};
 use eraft::env::link::{Frames, Hook, Link, Route};
 use eraft::env::{BoxFuture, Surroundings};
 use eraft::proto::txn::{Hold, step::Kind};
@@ -45,9 +45,14 @@ impl Hook for Distant {
     }
 }
 
-fn distant_client(sandbox: &Sandbox, cluster: &Sharded<'_>) -> Store {
+/// Returns a client with the default timeouts, which are longer than those of other drills.
+fn client(cluster: &Sharded<'_>, env: Surroundings) -> Store {
     let options = ClientOptions::new([(NodeId(1), cluster.ctrlers.node(1).machine.address)].into());
-    Client::sharded(options, Surroundings { link: Link(Arc::new(Distant)), ..sandbox.env() }, None).into()
+    Client::sharded(options, env, None).into()
+}
+
+fn distant_client(sandbox: &Sandbox, cluster: &Sharded<'_>) -> Store {
+    client(cluster, Surroundings { link: Link(Arc::new(Distant)), ..sandbox.env() })
 }
 
 /// Returns the number of the group without shard 0, and keys of shard 0 and of a shard in that group.
@@ -114,8 +119,8 @@ pub(super) async fn slow_coordinator(sandbox: &Sandbox) -> Checked {
 }
 
 pub(super) async fn dead_group(sandbox: &Sandbox) -> Checked {
-    let (cluster, store, _) = start(sandbox).await?;
-    let (other, [first, second]) = keys(&cluster).await?;
+    let (cluster, impatient, _) = start(sandbox).await?;
+    let (store, (other, [first, second])) = (client(&cluster, sandbox.env()), keys(&cluster).await?);
     let recorded = put_both(&first[0], &second[0]).idempotency_key("once");
     let result = store.transact(recorded.clone()).await;
     cluster.groups[&other].stop(1).await;
@@ -133,7 +138,15 @@ pub(super) async fn dead_group(sandbox: &Sandbox) -> Checked {
         Checked::Ok(())
     };
     let (doomed, plain) = join(doomed, plain).await;
-    plain.and(doomed.into_iter().try_for_each(|it| it.succeeds("a transaction after the outage").map(drop)))
+    plain?;
+    doomed.into_iter().try_for_each(|it| it.succeeds("a transaction after the outage").map(drop))?;
+
+    // Those that only waited at the primary must not blame its locks.
+    impatient.transact(put_both(&first[0], &second[0])).await.succeeds("a transaction")?;
+    cluster.groups[&other].stop(1).await;
+    let failed = join_all(second[..3].iter().map(|own| impatient.transact(put_both(&first[0], own)))).await;
+    let codes = Vec::from_iter(failed.into_iter().map(|it| it.err().map(|error| error.code())));
+    same("the errors during an outage", codes, vec![Some(ErrorCode::Unavailable); 3])
 }
 
 pub(super) async fn late_reply(sandbox: &Sandbox) -> Checked {
