@@ -125,10 +125,11 @@ impl<M: StateMachine> JoiningNode<M> {
         let (place, identities) = loop {
             if !self.membership_state.joins()
                 && let Some(place) = self.membership_state.founding(|founding| founding.founds()).flatten()
+                && let Some(log_version) = self.membership_state.common_log_version(&place.membership)
             {
                 let members = place.membership.voters.len();
                 tracing::info!(target: "eraft::node", node = %self.id(), members, "bootstrapping the group");
-                let identities = self.new_identities(&place);
+                let identities = self.new_identities(log_version);
                 break (place, identities);
             }
             tokio::select! {
@@ -176,9 +177,8 @@ impl<M: StateMachine> JoiningNode<M> {
 
     /// Returns the identities of a group that this node bootstraps. If a member runs an earlier version, the group gets
     /// its ID after the upgrade instead.
-    fn new_identities(&self, place: &Place) -> pb::Identities {
+    fn new_identities(&self, log_version: u32) -> pb::Identities {
         let surroundings = &self.setup.surroundings;
-        let log_version = self.membership_state.common_log_version(&place.membership);
         let is_upgraded = log_version >= super::fencing::LOG_VERSION_IDENTITIES
             && !surroundings.buggify.forces(Point::BootstrapWithoutId);
         if is_upgraded {

@@ -419,11 +419,12 @@ impl MembershipState {
         }
     }
 
-    /// The log version that all `members` of a group that this node bootstraps can apply.
-    pub fn common_log_version(&self, members: &Membership) -> u32 {
+    /// The log version that all `members` of a group that this node bootstraps can apply. Returns `None` until each of
+    /// them has contacted this process; their agreement alone may date from before its restart.
+    pub fn common_log_version(&self, members: &Membership) -> Option<u32> {
         let versions = self.log_versions();
-        let others = members.members().into_iter().filter(|node| *node != self.id());
-        others.map(|node| versions.get(&node).copied().unwrap_or_default()).fold(super::LOG_VERSION, u32::min)
+        let mut others = members.members().into_iter().filter(|node| *node != self.id());
+        others.try_fold(super::LOG_VERSION, |common, node| Some(common.min(*versions.get(&node)?)))
     }
 
     /// Answers a discovery request received at `now`. `None` means that the sender should retry.
