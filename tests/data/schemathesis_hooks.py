@@ -13,6 +13,9 @@ def before_call(context, case, kwargs):
     # A valid long poll would look like a hanging server.
     if re.match(r"[\s+.]*[0-9]", str((case.query or {}).get("wait"))):
         case.query["wait"] = "1ms"
+    # These routes also wait by default.
+    if case.path in ("/v1/watch", "/v1/locks/{key}"):
+        case.query = {"wait": "1ms", **(case.query or {})}
     # A random condition almost never holds, so every second valid request goes without one and can succeed.
     if case.headers and case.meta.generation.mode.is_positive and next(requests) % 2:
         for name in ("If-Match", "If-None-Match", "Idempotency-Key"):
