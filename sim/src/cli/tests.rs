@@ -44,14 +44,15 @@ fn scripts(text: &str, key: &str) -> Vec<String> {
 /// Runs `script` in a shell and returns the arguments of each call of `eraft-sim` or `cargo`; both are replaced by an
 /// echo.
 fn called(script: &str, variables: &[(&str, &str)]) -> Vec<Vec<String>> {
-    use std::os::unix::fs::PermissionsExt as _;
     let tools = tempfile::tempdir().unwrap();
     let said = tools.path().join("said");
     for tool in ["eraft-sim", "cargo"] {
         let path = tools.path().join(tool);
         let text = format!("#!/bin/sh\nprintf '%s\\n' {tool} \"$@\" '' >> '{}'\n", said.display());
-        std::fs::write(&path, text).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        // If this process opened the file, a concurrent fork could keep it open, and executing it would fail.
+        let mut writer = Process::new("/bin/sh");
+        writer.args(["-c", r#"printf %s "$1" >"$0" && chmod 700 "$0""#]).arg(path).arg(text);
+        assert!(writer.status().unwrap().success());
     }
     let path = format!("{}:{}", tools.path().display(), std::env::var("PATH").unwrap_or_default());
     let mut shell = Process::new("/bin/sh");

@@ -344,8 +344,6 @@ pub(super) async fn execute(arguments: Arguments) -> Result<u8, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use clap::Parser as _;
     use eraft_sim::scenario::Scenario;
 
@@ -367,8 +365,7 @@ echo '{"scenario":"s","seed":4,"rounds":3,"verdict":"pass","wall_seconds":60.0,"
     async fn a_soak_goes_on_where_it_was() {
         let home = tempfile::tempdir().unwrap();
         let tool = home.path().join("tool");
-        fs::write(&tool, TOOL).unwrap();
-        fs::set_permissions(&tool, fs::Permissions::from_mode(0o700)).unwrap();
+        crate::cli::write_script(&tool, TOOL);
         let scenario = Scenario::parse("s.toml", "").unwrap();
         let source = Source { file: "s.toml".to_owned(), text: String::new(), scenario };
         for (minutes, calls) in [("2", 2), ("2", 2), ("3", 3)] {
