@@ -154,6 +154,15 @@ const CHECKER_LAYERS: Layers = &[
     &["args", "output", "main"],
 ];
 
+/// The layers of `sim/testbed/os/src/kernel/`: the foundations, the stack of subsystems, the system calls, and the ways in.
+const KERNEL_LAYERS: Layers = &[
+    &["interface", "layer", "abi", "native"],
+    &["waiting", "signals", "descriptors", "files", "network", "processes"],
+    &["calls", "supervisor"],
+    // The signal handlers of `trap` and `clocks` call `entry`, which the top module boots.
+    &["entry", "clocks", "trap", "child", "resolver"],
+];
+
 /// The position of a module in `layers`.
 fn place_of(layers: Layers, name: &str) -> usize {
     let place = layers.concat().iter().position(|listed| *listed == name);
@@ -203,6 +212,24 @@ fn pure_modules_know_no_clock_no_chance_no_disk_no_network_and_no_task() {
     for directory in ["src/base", "src/raft", "src/machine"] {
         ban(&code_below(directory), &banned, "a pure module is a function of its inputs", nowhere);
     }
+}
+
+#[test]
+fn kernel_modules_use_only_lower_layers() {
+    let (order, mut found) = (KERNEL_LAYERS.concat(), Vec::new());
+    for line in
+        code_below("sim/testbed/os/src/kernel").iter().filter(|line| !line.file.ends_with("kernel/mod.rs"))
+    {
+        let module = &module_of(&line.file)[1..];
+        let code = line.code.replace(&"super::".repeat(module.len()), "crate::kernel::");
+        let mut later = order[place_of(KERNEL_LAYERS, module[0]) + 1..].iter();
+        let is_used = |name: &&&str| {
+            let in_list = |rest: &str| rest.starts_with('{') && mentions(rest, name);
+            code.split("crate::kernel::").skip(1).any(|rest| rest.starts_with(**name) || in_list(rest))
+        };
+        found.extend(later.find(is_used).map(|name| format!("{}:{}: {name}", line.file, line.number)));
+    }
+    assert!(found.is_empty(), "the kernel uses a module that is listed after its own\n{}", found.join("\n"));
 }
 
 #[test]

@@ -346,7 +346,7 @@ impl Driver<'_> {
                 Some(Halt::Unsupported { host, call, backtrace }) => {
                     eprintln!("{backtrace}");
                     let text = format!(
-                        "makes the system call `{call}`, which is not simulated; from {}",
+                        "makes the system call {call}, which is not simulated; from {}",
                         callers(&backtrace)
                     );
                     self.violate(host, "unsupported", &call, &text);

@@ -1,6 +1,5 @@
 //! Captures the two ways to read the real time without a system call: the vDSO, and the instruction `rdtsc`.
 
-use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -8,21 +7,11 @@ use std::sync::OnceLock;
 
 use libc::{c_int, c_void};
 
-use super::contents::PAGE;
+use super::abi::PAGE;
+use super::entry::READ_COUNTER;
+use super::native::vdso::{COUNTER_INSTRUCTIONS, system_call_code, vdso_functions};
 use crate::raw;
 
-/// A system call that Linux does not have. It returns the time-stamp counter, which counts the monotonic clock's nanoseconds.
-pub(super) const READ_COUNTER: i64 = 100_000;
-const VDSO_FUNCTIONS: [(&CStr, i64); 6] = [
-    (c"__vdso_clock_gettime", libc::SYS_clock_gettime),
-    (c"__vdso_clock_getres", libc::SYS_clock_getres),
-    (c"__vdso_gettimeofday", libc::SYS_gettimeofday),
-    (c"__vdso_time", libc::SYS_time),
-    (c"__vdso_getcpu", libc::SYS_getcpu),
-    (c"__vdso_getrandom", libc::SYS_getrandom),
-];
-/// `rdtsc` and `rdtscp`.
-pub(super) const COUNTER_INSTRUCTIONS: [&[u8]; 2] = [&[0x0f, 0x31], &[0x0f, 0x01, 0xf9]];
 const FAULTS: [c_int; 2] = [libc::SIGSEGV, libc::SIGBUS];
 /// The bytes below the stack pointer that a function may use.
 const RED_ZONE: i64 = 128;
@@ -46,23 +35,6 @@ pub(super) fn capture_counter() -> io::Result<()> {
             || libc::prctl(libc::PR_SET_TSC, libc::PR_TSC_SIGSEGV as usize) != 0
     };
     if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
-}
-
-/// The address of each function of this process's vDSO, with its system call.
-pub(super) fn vdso_functions() -> Vec<(usize, i64)> {
-    // SAFETY: The name is a C string, and `RTLD_NOLOAD` runs no code.
-    let vdso = unsafe { libc::dlopen(c"linux-vdso.so.1".as_ptr(), libc::RTLD_LAZY | libc::RTLD_NOLOAD) };
-    let functions = VDSO_FUNCTIONS.into_iter().filter(|_| !vdso.is_null());
-    // SAFETY: The handle is valid, and the name is a C string.
-    let addresses =
-        functions.map(|(name, number)| (unsafe { libc::dlsym(vdso, name.as_ptr()) } as usize, number));
-    addresses.filter(|(address, _)| *address != 0).collect()
-}
-
-/// The code of a function that makes a system call. Its first three arguments are already in the right registers.
-pub(super) fn system_call_code(number: i64) -> Vec<u8> {
-    // `mov eax, number`, `syscall` and `ret`.
-    [&[0xb8][..], &(number as u32).to_le_bytes(), &[0x0f, 0x05, 0xc3]].concat()
 }
 
 /// Makes each function of this process's vDSO execute its system call, which the filter traps.
@@ -116,7 +88,7 @@ unsafe extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, context: 
                 && (next..).zip(code).all(|(address, byte)| *(address as *const u8) == *byte)
         };
         let Some(code) = COUNTER_INSTRUCTIONS.into_iter().find(|code| is(code)) else {
-            super::abandon();
+            super::entry::abandon();
             let previous =
                 PREVIOUS.get().map_or([0; 4], |previous| previous[usize::from(signal == FAULTS[1])]);
             raw::syscall(libc::SYS_rt_sigaction, [signal as usize, &raw const previous as usize, 0, 8, 0, 0]);

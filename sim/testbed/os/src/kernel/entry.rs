@@ -2,18 +2,19 @@
 
 use std::backtrace::Backtrace;
 use std::cell::Cell;
-use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicUsize};
 
-use super::calls::{self, Call};
-use super::memory::{Memory, Plain};
-use super::scheduler::{SPIN_SLEEP, SPINS_BETWEEN_SLEEPS};
-use super::state::{State, Stop};
-use super::{Halt, ProgramSetup, clocks, context, process, trap};
+use super::abi::{Call, Memory, Plain, Stop, is_ordinary_clock};
+use super::calls;
+use super::descriptors;
+use super::interface::Halt;
+use super::native::{context, vdso};
+use super::processes::Processes;
+use super::waiting::{Due, SPIN_SLEEP, SPINS_BETWEEN_SLEEPS};
 use crate::{ambient, overrides, raw};
 
-static STATE: AtomicPtr<State> = AtomicPtr::new(std::ptr::null_mut());
+static STATE: AtomicPtr<Processes> = AtomicPtr::new(std::ptr::null_mut());
 /// Set while the state is borrowed, or while system calls must be real.
 static IS_BUSY: AtomicBool = AtomicBool::new(false);
 /// The stack pointer of the thread that was suspended last. Its successor moves it into the state.
@@ -23,23 +24,17 @@ static CLOCK_READS: AtomicU32 = AtomicU32::new(0);
 /// A thread that reads the clock this often is polling it.
 const CLOCK_READS_MAX: u32 = 10_000;
 
+/// A system call that Linux does not have. It returns the time-stamp counter, which counts the monotonic clock's nanoseconds.
+pub(super) const READ_COUNTER: i64 = 100_000;
+
 thread_local! {
     /// The function that the thread calls before it next waits on a futex.
     pub(super) static BEFORE_WAIT: Cell<Option<&'static dyn Fn()>> = const { Cell::new(None) };
 }
 
-pub(super) fn boot(mut state: State, programs: Option<ProgramSetup<'_>>) -> io::Result<()> {
-    if is_booted() || !context::is_supported() {
-        return Err(io::Error::other(
-            "the simulated kernel needs Linux 5.9 or later and FSGSBASE, and boots only once",
-        ));
-    }
-    clocks::replace_vdso()?;
-    programs.map_or(Ok(()), |setup| state.programs.enable(setup))?;
-    state.add_driver(context::thread_pointer());
+/// Publishes the state.
+pub(super) fn boot(state: Processes) {
     STATE.store(Box::into_raw(Box::new(state)), Relaxed);
-    clocks::capture_counter()?;
-    trap::install()
 }
 
 #[inline]
@@ -49,7 +44,7 @@ pub(crate) fn is_booted() -> bool {
 
 /// Borrows the state, unless it is already borrowed.
 #[inline]
-pub(super) fn try_with<T>(body: impl FnOnce(&mut State) -> T) -> Option<T> {
+pub(super) fn try_with<T>(body: impl FnOnce(&mut Processes) -> T) -> Option<T> {
     if !is_booted() || IS_BUSY.load(Relaxed) {
         return None;
     }
@@ -58,7 +53,7 @@ pub(super) fn try_with<T>(body: impl FnOnce(&mut State) -> T) -> Option<T> {
 }
 
 #[inline]
-pub(super) fn with<T>(body: impl FnOnce(&mut State) -> T) -> T {
+pub(super) fn with<T>(body: impl FnOnce(&mut Processes) -> T) -> T {
     try_with(body).expect("the kernel has booted, and is not called from its own tracer")
 }
 
@@ -77,10 +72,24 @@ pub(crate) fn abandon() {
     IS_BUSY.store(true, Relaxed);
 }
 
+/// Handles the events that are due until a thread can run. Returns its stack and thread pointers, unless the caller continues.
+fn switch(state: &mut Processes) -> Option<(usize, usize)> {
+    state.leave(SUSPENDED.load(Relaxed));
+    loop {
+        match state.choose() {
+            Ok(thread) => return state.enter(thread),
+            Err(Due::Wake(waiter)) => _ = state.wake(waiter),
+            Err(Due::Arrival(packet)) => state.arrive(packet),
+            Err(Due::Check(id)) => descriptors::ring(state, id),
+            Err(Due::Alarm(program)) => state.ring_timers(program),
+        }
+    }
+}
+
 /// Runs other threads until the scheduler chooses the calling one again.
 pub(super) fn reschedule() {
     CLOCK_READS.store(0, Relaxed);
-    if let Some((stack, thread)) = with(|state| state.choose(SUSPENDED.load(Relaxed))) {
+    if let Some((stack, thread)) = with(switch) {
         // SAFETY: The scheduler returns each suspended context once, with its own thread pointer.
         unsafe { context::switch(SUSPENDED.as_ptr(), stack, thread) };
     }
@@ -88,10 +97,7 @@ pub(super) fn reschedule() {
 
 /// Reports `halt` to the driver, and never resumes the calling thread.
 pub(super) fn halt(halt: Halt) -> ! {
-    with(|state| {
-        state.halt = Some(halt);
-        state.end_thread();
-    });
+    with(|state| state.halt_thread(halt));
     reschedule();
     unreachable!("a thread that has ended is not chosen again")
 }
@@ -110,7 +116,7 @@ fn count_clock_read() {
 }
 
 #[inline]
-pub(super) fn before_futex(operation: usize) {
+fn before_futex(operation: usize) {
     if matches!(operation as i32 & libc::FUTEX_CMD_MASK, libc::FUTEX_WAIT | libc::FUTEX_WAIT_BITSET) {
         BEFORE_WAIT.take().inspect(|function| function());
     }
@@ -138,18 +144,18 @@ pub(super) unsafe fn call_handler(handler: usize, signal: i32) {
 /// The arguments must be valid for the call.
 #[inline(always)]
 pub(crate) unsafe fn system_call(number: i64, arguments: [usize; 6], resume: usize) -> isize {
-    let is_clock = number == libc::SYS_clock_gettime && process::is_ordinary_clock(arguments[0] as i32);
-    if is_clock || number == clocks::READ_COUNTER {
+    let is_clock = number == libc::SYS_clock_gettime && is_ordinary_clock(arguments[0] as i32);
+    if is_clock || number == READ_COUNTER {
         count_clock_read();
     }
     match number {
-        clocks::READ_COUNTER => return ambient::time(false) as isize,
+        READ_COUNTER => return ambient::time(false) as isize,
         _ if is_clock || number == libc::SYS_getrandom => {
             // SAFETY: The caller guarantees the arguments.
             return unsafe { overrides::ambient_call(number, arguments) }.unwrap_or(0);
         }
         // SAFETY: The caller guarantees the arguments. Some allocators make these calls through the function `syscall`.
-        _ if trap::is_native(number, arguments) => return unsafe { raw::syscall(number, arguments) },
+        _ if calls::is_native(number, arguments) => return unsafe { raw::syscall(number, arguments) },
         libc::SYS_futex => before_futex(arguments[1]),
         _ => {}
     }
@@ -163,7 +169,7 @@ unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
     // SAFETY: The caller guarantees the arguments, and the token does not outlive the call.
     let mut call = Call::new(number, arguments, resume, unsafe { Memory::new() });
     loop {
-        match try_with(|state| calls::execute(state, &mut call, calls::frequent_call))
+        match try_with(|state| calls::execute(state, &mut call, |_, _, result| result))
             .unwrap_or(Err(Stop::Real))
         {
             Ok(result) => return result as isize,
@@ -181,14 +187,36 @@ unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
                 return signal.2;
             }
             Err(Stop::Halt(reason)) => halt(*reason),
-            Err(Stop::Unsupported) => {
+            Err(Stop::Absent(gap)) => return -gap.errno as isize,
+            Err(Stop::Unknown(gap)) => {
                 let backtrace = unsimulated(|| Backtrace::force_capture().to_string());
                 halt(Halt::Unsupported {
                     host: with(|state| state.host()),
-                    call: calls::name(number, arguments),
+                    call: calls::describe(&call, &gap),
                     backtrace,
                 })
             }
+        }
+    }
+}
+
+/// Executes the system call of an overridden libc function in a forked program.
+///
+/// # Safety
+///
+/// The arguments must be valid for the call.
+pub(crate) unsafe fn forked_call(number: i64, arguments: [usize; 6]) -> isize {
+    type Function = unsafe extern "C" fn(usize, usize) -> isize;
+    if number == libc::SYS_futex {
+        before_futex(arguments[1]);
+    }
+    // SAFETY: The caller guarantees the arguments. The template of programs has mapped the function, which has the call's contract.
+    unsafe {
+        match number {
+            libc::SYS_clock_gettime => {
+                std::mem::transmute::<usize, Function>(vdso::CLOCK_FUNCTION)(arguments[0], arguments[1])
+            }
+            _ => raw::syscall(number, arguments),
         }
     }
 }

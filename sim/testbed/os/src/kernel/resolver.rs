@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use libc::{addrinfo, c_char, c_int, c_void, ifaddrs};
 
-use super::network::{BROADCAST, loopback};
-use super::{entry, sockets};
+use super::entry;
+use super::network::{self, BROADCAST, loopback};
 
 /// The duration of a lookup without faults.
 const LOOKUP: Duration = Duration::from_micros(200);
@@ -24,12 +24,16 @@ fn resolve(name: Option<&str>, family: c_int, flags: c_int) -> Vec<IpAddr> {
         Some((name, _)) => {
             // The answer is read first, so a slow lookup can return an outdated address.
             let (address, delay) = entry::with(|state| {
-                let host = state.hosts.iter().position(|it| {
-                    it.names.iter().any(|it| it.eq_ignore_ascii_case(name.trim_end_matches('.')))
+                let host = state.hosts().find(|host| {
+                    state
+                        .machine(*host)
+                        .names
+                        .iter()
+                        .any(|it| it.eq_ignore_ascii_case(name.trim_end_matches('.')))
                 });
                 (
                     host.map(|host| state.address(host, family == libc::AF_INET6)),
-                    state.machine().conditions.lookup_delay,
+                    state.machine(state.host()).conditions.lookup_delay,
                 )
             });
             std::thread::sleep(LOOKUP + Duration::from_nanos(delay));
@@ -86,7 +90,7 @@ unsafe extern "C" fn getaddrinfo(
     for address in addresses.into_iter().rev() {
         let kinds = [(libc::SOCK_DGRAM, libc::IPPROTO_UDP), (libc::SOCK_STREAM, libc::IPPROTO_TCP)];
         for (kind, protocol) in kinds.into_iter().filter(|it| kind == 0 || kind == it.0) {
-            let socket = sockets::encode((address, port).into());
+            let socket = network::encode((address, port).into());
             let entry = allocate(size_of::<addrinfo>(), &socket).cast::<addrinfo>();
             // SAFETY: The entry and its address share one allocation, which is how glibc's `freeaddrinfo` expects them.
             unsafe {
@@ -128,7 +132,7 @@ unsafe extern "C" fn getifaddrs(result: *mut *mut ifaddrs) -> c_int {
     ];
     let mut sockets = Vec::new();
     for address in interfaces.into_iter().flat_map(|[address, mask]| [address, mask, BROADCAST.into()]) {
-        sockets.extend(sockets::encode((address, 0).into()));
+        sockets.extend(network::encode((address, 0).into()));
         sockets.resize(sockets.len().next_multiple_of(SLOT), 0);
     }
     let list = allocate(interfaces.len() * size_of::<ifaddrs>(), &sockets).cast::<ifaddrs>();

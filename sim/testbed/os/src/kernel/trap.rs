@@ -4,32 +4,15 @@ use std::io;
 
 use libc::{c_int, c_void, sock_filter};
 
-use super::entry;
+use super::{calls, entry};
 use crate::raw;
 
-/// Calls that only manage the process's own memory, and the return from the handler.
-const NATIVE: [i64; 6] = [
-    libc::SYS_rt_sigreturn,
-    libc::SYS_brk,
-    libc::SYS_munmap,
-    libc::SYS_mprotect,
-    libc::SYS_mremap,
-    libc::SYS_madvise,
-];
-/// The threads of a program are real, so they also keep their own signal stacks and thread pointers.
-const NATIVE_IF_TRACED: [i64; 2] = [libc::SYS_sigaltstack, libc::SYS_arch_prctl];
 const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 /// Offsets in the kernel's `seccomp_data`.
 const NUMBER: u32 = 0;
 const ARCHITECTURE: u32 = 4;
 const INSTRUCTION: u32 = 8;
 const FOURTH_ARGUMENT: u32 = 16 + 3 * 8;
-
-/// Whether the filter lets a call through.
-#[inline]
-pub(super) fn is_native(number: i64, arguments: [usize; 6]) -> bool {
-    NATIVE.contains(&number) || (number == libc::SYS_mmap && arguments[3] as i32 & libc::MAP_ANONYMOUS != 0)
-}
 
 /// The filter of this process raises `SIGSYS`, and that of a program stops it for its tracer.
 fn filter(is_traced: bool) -> Vec<sock_filter> {
@@ -50,8 +33,9 @@ fn filter(is_traced: bool) -> Vec<sock_filter> {
         filter.extend([load(INSTRUCTION + 4), test(libc::BPF_JEQ, (stub >> 32) as u32, 0, 1), allow]);
     }
     filter.push(load(NUMBER));
-    let native = NATIVE.iter().chain(NATIVE_IF_TRACED.iter().filter(|_| is_traced));
-    filter.extend(native.flat_map(|number| [test(libc::BPF_JEQ, *number as u32, 0, 1), allow]));
+    filter.extend(
+        calls::native(is_traced).flat_map(|number| [test(libc::BPF_JEQ, number as u32, 0, 1), allow]),
+    );
     filter.extend([test(libc::BPF_JEQ, libc::SYS_mmap as u32, 0, 3), load(FOURTH_ARGUMENT)]);
     filter.extend([
         test(libc::BPF_JSET, libc::MAP_ANONYMOUS as u32, 0, 1),

@@ -1,0 +1,83 @@
+//! A system call in progress.
+
+use std::any::Any;
+use std::collections::VecDeque;
+
+use libc::{MSG_PEEK, MSG_WAITALL};
+
+use super::{Buffer, Memory, Plain, Result, Text, capacity};
+
+/// A call that blocks is executed again with the same value.
+pub(crate) struct Call {
+    pub number: i64,
+    pub arguments: [usize; 6],
+    /// The address after the `syscall` instruction, or 0.
+    pub resume: usize,
+    pub memory: Memory,
+    /// The time of the caller's monotonic clock at which the call stops waiting.
+    pub deadline: Option<u64>,
+    /// The number of bytes that have been transferred.
+    pub progress: usize,
+    /// The number of messages that have been transferred.
+    pub messages: usize,
+    /// What the handler keeps for its next attempt. No signal interrupts a call that has kept something.
+    pub kept: Option<Box<dyn Any>>,
+    /// The address of the signal mask that applies while the call waits, or 0.
+    pub mask: usize,
+    /// The address at which an interrupted call stores its remaining time, or 0, and the nanoseconds per unit.
+    pub remainder: (usize, u64),
+    /// The number of earlier executions.
+    pub attempts: u32,
+}
+
+impl Call {
+    #[inline]
+    pub fn new(number: i64, arguments: [usize; 6], resume: usize, memory: Memory) -> Self {
+        let (deadline, progress, messages, kept, mask, attempts) = Default::default();
+        let remainder = (0, 1);
+        Self {
+            number,
+            arguments,
+            resume,
+            memory,
+            deadline,
+            progress,
+            messages,
+            kept,
+            mask,
+            remainder,
+            attempts,
+        }
+    }
+
+    pub fn text(&self, text: Text) -> Result<Vec<u8>> {
+        self.memory.string(text.0)
+    }
+
+    /// Stores the result of a call that then returns 0.
+    pub fn reply<T: Plain>(&self, address: usize, value: T) -> Result {
+        self.memory.write(address, value);
+        Ok(0)
+    }
+
+    /// Continues to fill the buffers from a stream. Returns the number of bytes that it has removed from the stream.
+    pub fn receive_stream(&mut self, stream: &mut VecDeque<u8>, buffers: &[Buffer], flags: i32) -> usize {
+        if flags & MSG_PEEK != 0 {
+            self.progress = self.memory.scatter(buffers, stream.make_contiguous());
+            return 0;
+        }
+        let (before, mut skipped) = (self.progress, self.progress);
+        for (address, length) in buffers {
+            let rest = (address + skipped.min(*length), length.saturating_sub(skipped));
+            let count = self.memory.scatter(&[rest], stream.make_contiguous());
+            stream.drain(..count);
+            (self.progress, skipped) = (self.progress + count, skipped.saturating_sub(*length));
+        }
+        self.progress - before
+    }
+
+    /// Whether a call that reads from a stream has enough bytes to return.
+    pub fn has_received(&self, buffers: &[Buffer], flags: i32) -> bool {
+        (self.progress > 0 && flags & MSG_WAITALL == 0) || self.progress == capacity(buffers)
+    }
+}

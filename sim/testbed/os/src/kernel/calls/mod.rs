@@ -1,0 +1,135 @@
+//! The declarations of the system calls. Dispatch, the seccomp filters and messages all derive from them.
+
+mod arguments;
+mod table;
+
+use super::abi::{Call, Fd, Gap, Result, Stop, unknown};
+use super::descriptors;
+use super::processes::{Interruption, Processes};
+
+/// Who answers a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Simulated,
+    /// It is simulated for programs, and unknown for the threads in this process.
+    Programs,
+    /// The real kernel executes it, because it only concerns the caller's memory or registers.
+    Native,
+    /// It is native for programs, whose threads are real. The handler serves the threads in this process.
+    NativeInPrograms,
+    /// It fails as on a kernel without the feature.
+    Absent,
+    Unknown,
+}
+
+pub(crate) struct Declaration {
+    number: i64,
+    /// The name of libc's constant.
+    constant: &'static str,
+    status: Status,
+    pub interruption: Interruption,
+    handler: fn(&mut Processes, &mut Call) -> Result,
+}
+
+/// Declares calls in rows of the form `SYS_name(argument: Type, …): Status, Interruption => handler;`. The types are those of
+/// [`arguments`]. Without an interruption rule, it is `Never`. A call without a handler is unknown.
+macro_rules! calls {
+    (|$kernel:ident, $call:ident| $($number:ident($($argument:ident: $type:ty),*): $status:ident $(, $rule:ident)? $(=> $handler:expr)?;)*) => {
+        pub(super) const CALLS: &[Declaration] = &[$(Declaration {
+            number: $number,
+            constant: stringify!($number),
+            status: Status::$status,
+            interruption: [$(Interruption::$rule,)? Interruption::Never][0],
+            #[allow(unused_variables, reason = "a row names all arguments, for traces")]
+            handler: |$kernel, $call| {
+                let [$($argument,)* ..] = $call.arguments;
+                $(let $argument = <$type as Argument>::decode($argument);)*
+                calls!(@body $($handler)?)
+            },
+        }),*];
+    };
+    (@body $handler:expr) => { $handler };
+    (@body) => { unknown(ENOSYS, "") };
+}
+use calls;
+
+/// A number that Linux 6.1 does not have. Programs that know a later call expect older kernels.
+const UNDECLARED: Declaration = Declaration {
+    number: -1,
+    constant: "",
+    status: Status::Unknown,
+    interruption: Interruption::Never,
+    handler: |_, _| unknown(libc::ENOSYS, ""),
+};
+
+static BY_NUMBER: [&Declaration; 512] = {
+    let (mut all, mut place) = ([&UNDECLARED; 512], 0);
+    while place < table::CALLS.len() {
+        let declaration = &table::CALLS[place];
+        assert!(all[declaration.number as usize].number < 0, "a call is declared twice");
+        (all[declaration.number as usize], place) = (declaration, place + 1);
+    }
+    all
+};
+
+#[inline]
+pub(crate) fn declaration(number: i64) -> &'static Declaration {
+    BY_NUMBER.get(number as usize).copied().unwrap_or(&UNDECLARED)
+}
+
+/// The calls that the filter of this process, or that of a program, always lets through.
+pub(crate) fn native(is_traced: bool) -> impl Iterator<Item = i64> {
+    let is_native =
+        move |status| status == Status::Native || (is_traced && status == Status::NativeInPrograms);
+    table::CALLS.iter().filter(move |it| is_native(it.status)).map(|it| it.number)
+}
+
+/// Whether the filter of this process lets a call through.
+#[inline]
+pub(crate) fn is_native(number: i64, arguments: [usize; 6]) -> bool {
+    declaration(number).status == Status::Native
+        || (number == libc::SYS_mmap && arguments[3] as i32 & libc::MAP_ANONYMOUS != 0)
+}
+
+/// Makes one attempt of a call. `review` may replace the result of its handler.
+#[inline]
+pub(crate) fn execute(
+    kernel: &mut Processes,
+    call: &mut Call,
+    review: impl FnOnce(&mut Processes, &Call, Result) -> Result,
+) -> Result {
+    if !kernel.is_guest() {
+        // The driver only starts and wakes simulated threads.
+        let first = Fd(call.arguments[0] as i32);
+        let is_wake = call.number == libc::SYS_write
+            && first.index() >= descriptors::FIRST
+            && kernel.lookup(first).is_ok();
+        if !is_wake
+            && !matches!(
+                call.number,
+                libc::SYS_clone | libc::SYS_clone3 | libc::SYS_futex | libc::SYS_rt_sigprocmask
+            )
+        {
+            return Err(Stop::Real);
+        }
+    } else if call.attempts == 0 {
+        kernel.limit_spinning()?;
+    }
+    let declaration = declaration(call.number);
+    let result = match declaration.status {
+        Status::Programs if kernel.program().is_none() => unknown(libc::ENOSYS, ""),
+        _ => (declaration.handler)(kernel, call),
+    };
+    let result = review(kernel, call, result);
+    call.attempts += 1;
+    kernel.finish_attempt(result)
+}
+
+/// Names a call, with what it has asked for in vain.
+pub(crate) fn describe(call: &Call, gap: &Gap) -> String {
+    match (declaration(call.number).constant.trim_start_matches("SYS_"), &gap.what[..]) {
+        ("", _) => format!("number {}", call.number),
+        (name, "") => format!("`{name}`"),
+        (name, what) => format!("`{name}` with {what}"),
+    }
+}

@@ -1,0 +1,323 @@
+//! The table of system calls.
+
+use libc::*;
+
+use super::arguments::*;
+use super::{Declaration, Status, calls};
+use crate::kernel::abi::{Buffer, Call, Plain, Result, USER, absent, errno, unknown};
+use crate::kernel::descriptors::{self, milliseconds};
+use crate::kernel::files::{self, transfer_at};
+use crate::kernel::processes::{Cloning, Interruption, Processes};
+
+const CWD: Fd = Fd::CWD;
+
+#[inline]
+fn read(kernel: &mut Processes, call: &mut Call, fd: Fd, buffers: &[Buffer]) -> Result {
+    let id = kernel.lookup(fd)?;
+    descriptors::read(kernel, id, call, buffers)
+}
+
+#[inline]
+fn write(kernel: &mut Processes, call: &mut Call, fd: Fd, buffers: &[Buffer]) -> Result {
+    let id = kernel.lookup(fd)?;
+    descriptors::write(kernel, id, call, buffers)
+}
+
+fn buffers(call: &Call, vector: usize, count: u32) -> Result<Vec<Buffer>> {
+    call.memory.buffers(vector, count as usize)
+}
+
+calls! { |k, call|
+    // Descriptors.
+    SYS_read(fd: Fd, buffer: Address, length: usize): Simulated, Restarts => read(k, call, fd, &[(buffer, length)]);
+    SYS_write(fd: Fd, buffer: Address, length: usize): Simulated, Restarts => write(k, call, fd, &[(buffer, length)]);
+    SYS_readv(fd: Fd, vector: Address, count: u32): Simulated, Restarts => read(k, call, fd, &buffers(call, vector, count)?);
+    SYS_writev(fd: Fd, vector: Address, count: u32): Simulated, Restarts => write(k, call, fd, &buffers(call, vector, count)?);
+    SYS_close(fd: Fd): Simulated => descriptors::close(k, fd);
+    SYS_close_range(first: u32, last: u32, flags: u32): Programs => descriptors::close_range(k, first, last, flags);
+    SYS_dup(fd: Fd): Simulated => k.check_descriptor_limit().and_then(|()| k.duplicate(fd, 0, 0));
+    SYS_dup2(fd: Fd, target: Fd): Simulated =>
+        if fd == target { k.lookup(fd).and(Ok(fd.index())) } else { descriptors::dup3(k, fd, target, 0) };
+    SYS_dup3(fd: Fd, target: Fd, flags: Flags): Simulated => descriptors::dup3(k, fd, target, flags);
+    SYS_fcntl(fd: Fd, command: i32, argument: Address): Simulated, Restarts => k.fcntl(call, fd, command, argument);
+    SYS_ioctl(fd: Fd, request: i32, argument: Address): Simulated => descriptors::ioctl(k, call, fd, request, argument);
+    SYS_pipe(ends: Address): Simulated => k.pipe2(call, ends, 0);
+    SYS_pipe2(ends: Address, flags: Flags): Simulated => k.check_descriptor_limit().and_then(|()| k.pipe2(call, ends, flags));
+    SYS_eventfd2(count: u32, flags: Flags): Simulated => k.eventfd(count, flags);
+    SYS_timerfd_create(clock: i32, flags: Flags): Simulated => k.timerfd_create(clock, flags);
+    SYS_timerfd_settime(fd: Fd, flags: Flags, new: Address, old: Address): Simulated =>
+        k.timerfd_settime(call, fd, Some((flags, new)), old);
+    SYS_timerfd_gettime(fd: Fd, old: Address): Simulated => k.timerfd_settime(call, fd, None, old);
+
+    // Waiting.
+    SYS_epoll_create(size: i32): Simulated => if size > 0 { k.epoll_create(0) } else { errno(EINVAL) };
+    SYS_epoll_create1(flags: Flags): Simulated => k.epoll_create(flags);
+    SYS_epoll_ctl(epoll: Fd, operation: i32, fd: Fd, event: Address): Simulated => k.epoll_ctl(call, epoll, operation, fd, event);
+    SYS_epoll_wait(epoll: Fd, events: Address, count: i32, timeout: i32): Simulated, Polls =>
+        k.epoll_wait(call, epoll, (events, count), milliseconds(timeout), 0);
+    SYS_epoll_pwait(epoll: Fd, events: Address, count: i32, timeout: i32, mask: Address): Simulated, Polls =>
+        k.epoll_wait(call, epoll, (events, count), milliseconds(timeout), mask);
+    SYS_epoll_pwait2(epoll: Fd, events: Address, count: i32, timeout: Address, mask: Address): Simulated, Polls =>
+        k.epoll_wait(call, epoll, (events, count), call.memory.duration(timeout)?, mask);
+    SYS_poll(array: Address, count: u32, timeout: i32): Simulated, Polls => k.poll(call, array, count, milliseconds(timeout), 0);
+    SYS_ppoll(array: Address, count: u32, timeout: Address, mask: Address): Simulated, Polls =>
+        k.poll(call, array, count, call.memory.duration(timeout)?, mask);
+    SYS_select(limit: i32, read: Address, write: Address, except: Address, timeout: Address): Simulated, Polls =>
+        k.select(call, limit, [read, write, except], (timeout, 1_000), 0);
+    SYS_pselect6(limit: i32, read: Address, write: Address, except: Address, timeout: Address, mask: Address): Simulated, Polls =>
+        k.select(call, limit, [read, write, except], (timeout, 1), call.memory.read::<u64>(mask).unwrap_or(0) as usize);
+    SYS_futex(address: Address, operation: i32, value: u32, timeout: Address, other: Address, bits: u32): Simulated, Restarts => {
+        if k.program().is_some() && matches!(operation, FUTEX_WAKE | FUTEX_WAKE_BITSET) {
+            k.wake_shared_futexes();
+        }
+        k.futex(call, address, operation, value, timeout, bits)
+    };
+    SYS_nanosleep(time: Address, left: Address): Simulated, Fails => k.clock_nanosleep(call, CLOCK_MONOTONIC, 0, time, left);
+    SYS_clock_nanosleep(clock: i32, flags: Flags, time: Address, left: Address): Simulated, Fails =>
+        k.clock_nanosleep(call, clock, flags, time, left);
+    SYS_sched_yield(): Simulated => k.sched_yield(call);
+    SYS_set_robust_list(head: Address, size: usize): Simulated => Ok(0);
+
+    // Sockets.
+    SYS_socket(family: i32, kind: i32, protocol: i32): Simulated => match family {
+        AF_NETLINK if k.program().is_some() => absent(EAFNOSUPPORT, "AF_NETLINK"),
+        _ => k.open_socket(family, kind, protocol),
+    };
+    SYS_socketpair(family: i32, kind: i32, protocol: i32, ends: Address): Simulated => k.socketpair(call, family, kind, protocol, ends);
+    SYS_bind(fd: Fd, address: Address, length: usize): Simulated => k.bind(call, fd, address, length);
+    SYS_connect(fd: Fd, address: Address, length: usize): Simulated, Restarts => k.connect(call, fd, address, length);
+    SYS_listen(fd: Fd, backlog: i32): Simulated => k.listen(fd);
+    SYS_accept(fd: Fd, address: Address, length: Address): Simulated, Restarts => k.accept(call, fd, address, length, 0);
+    SYS_accept4(fd: Fd, address: Address, length: Address, flags: Flags): Simulated, Restarts =>
+        k.accept(call, fd, address, length, flags);
+    SYS_shutdown(fd: Fd, how: i32): Simulated => k.shutdown(fd, how);
+    SYS_sendto(fd: Fd, buffer: Address, size: usize, flags: Flags, address: Address, length: usize): Simulated, Restarts =>
+        k.sendto(call, fd, (buffer, size), flags, (address, length));
+    SYS_recvfrom(fd: Fd, buffer: Address, size: usize, flags: Flags, address: Address, length: Address): Simulated, Restarts =>
+        k.recvfrom(call, fd, (buffer, size), flags, (address, length));
+    SYS_sendmsg(fd: Fd, message: Address, flags: Flags): Simulated, Restarts => k.transfer_message(call, fd, message, flags, true);
+    SYS_recvmsg(fd: Fd, message: Address, flags: Flags): Simulated, Restarts => k.transfer_message(call, fd, message, flags, false);
+    SYS_sendmmsg(fd: Fd, array: Address, count: u32, flags: Flags): Simulated, Restarts =>
+        k.transfer_messages(call, fd, (array, count), flags, 0, true);
+    SYS_recvmmsg(fd: Fd, array: Address, count: u32, flags: Flags, timeout: Address): Simulated, Restarts =>
+        k.transfer_messages(call, fd, (array, count), flags, timeout, false);
+    SYS_getsockname(fd: Fd, address: Address, length: Address): Simulated => k.socket_name(call, fd, address, length, false);
+    SYS_getpeername(fd: Fd, address: Address, length: Address): Simulated => k.socket_name(call, fd, address, length, true);
+    SYS_setsockopt(fd: Fd, level: i32, option: i32, value: Address, length: i32): Simulated =>
+        k.setsockopt(call, fd, (level, option), value, length);
+    SYS_getsockopt(fd: Fd, level: i32, option: i32, value: Address, length: Address): Simulated =>
+        k.getsockopt(call, fd, (level, option), value, length);
+
+    // The contents of files.
+    SYS_open(path: Text, flags: Flags, mode: Mode): Simulated, Restarts => k.openat(call, CWD, path, flags, mode);
+    SYS_openat(at: Fd, path: Text, flags: Flags, mode: Mode): Simulated, Restarts => k.openat(call, at, path, flags, mode);
+    SYS_creat(path: Text, mode: Mode): Simulated, Restarts => k.openat(call, CWD, path, O_CREAT | O_WRONLY | O_TRUNC, mode);
+    SYS_pread64(fd: Fd, buffer: Address, length: usize, offset: i64): Simulated =>
+        transfer_at(k, call, fd, &[(buffer, length)], (offset, None), false);
+    SYS_pwrite64(fd: Fd, buffer: Address, length: usize, offset: i64): Simulated =>
+        transfer_at(k, call, fd, &[(buffer, length)], (offset, None), true);
+    SYS_preadv(fd: Fd, vector: Address, count: u32, offset: i64): Simulated =>
+        transfer_at(k, call, fd, &buffers(call, vector, count)?, (offset, None), false);
+    SYS_pwritev(fd: Fd, vector: Address, count: u32, offset: i64): Simulated =>
+        transfer_at(k, call, fd, &buffers(call, vector, count)?, (offset, None), true);
+    SYS_preadv2(fd: Fd, vector: Address, count: u32, offset: i64, high: i64, flags: Flags): Simulated, Restarts =>
+        transfer_at(k, call, fd, &buffers(call, vector, count)?, (offset, Some(flags)), false);
+    SYS_pwritev2(fd: Fd, vector: Address, count: u32, offset: i64, high: i64, flags: Flags): Simulated, Restarts =>
+        transfer_at(k, call, fd, &buffers(call, vector, count)?, (offset, Some(flags)), true);
+    SYS_sendfile(to: Fd, from: Fd, offset: Address, count: usize): Simulated, Restarts =>
+        files::copy(k, call, (from, offset), (to, 0), count);
+    SYS_copy_file_range(from: Fd, from_offset: Address, to: Fd, to_offset: Address, count: usize): Simulated =>
+        files::copy(k, call, (from, from_offset), (to, to_offset), count);
+    SYS_truncate(path: Text, length: i64): Simulated => k.truncate(call, path, length);
+    SYS_ftruncate(fd: Fd, length: i64): Simulated => k.ftruncate(fd, length);
+    SYS_fallocate(fd: Fd, mode: Flags, offset: usize, length: usize): Simulated => k.fallocate(fd, mode, offset, length);
+    SYS_lseek(fd: Fd, offset: i64, whence: i32): Simulated => k.lseek(call, fd, offset as usize, whence);
+    SYS_flock(fd: Fd, operation: i32): Simulated, Restarts => k.flock(fd, operation);
+    SYS_fsync(fd: Fd): Simulated => k.fsync(call, fd);
+    SYS_fdatasync(fd: Fd): Simulated => k.fsync(call, fd);
+    SYS_sync(): Simulated => k.sync_disk(call, None);
+    SYS_syncfs(fd: Fd): Simulated => k.sync_disk(call, Some(fd));
+    // Hints. Not even `sync_file_range` promises durability, because it flushes neither metadata nor the disk's cache.
+    SYS_fadvise64(fd: Fd, offset: i64, length: i64, advice: i32): Simulated => k.lookup_usable(fd).and(Ok(0));
+    SYS_sync_file_range(fd: Fd, offset: i64, length: i64, flags: Flags): Simulated => k.lookup_usable(fd).and(Ok(0));
+    SYS_readahead(fd: Fd, offset: i64, length: usize): Simulated => k.lookup_usable(fd).and(Ok(0));
+
+    // The attributes of files.
+    SYS_stat(path: Text, status: Address): Simulated => k.status(call, CWD, path, status, 0);
+    SYS_lstat(path: Text, status: Address): Simulated => k.status(call, CWD, path, status, AT_SYMLINK_NOFOLLOW);
+    SYS_fstat(fd: Fd, status: Address): Simulated => k.status(call, fd, Text::NULL, status, AT_EMPTY_PATH);
+    SYS_newfstatat(at: Fd, path: Text, status: Address, flags: Flags): Simulated => k.status(call, at, path, status, flags);
+    SYS_statx(at: Fd, path: Text, flags: Flags, mask: Flags, status: Address): Simulated => k.status(call, at, path, status, flags);
+    SYS_access(path: Text, mode: Mode): Simulated => k.faccessat(call, CWD, path, mode, 0);
+    SYS_faccessat(at: Fd, path: Text, mode: Mode): Simulated => k.faccessat(call, at, path, mode, 0);
+    SYS_faccessat2(at: Fd, path: Text, mode: Mode, flags: Flags): Simulated => k.faccessat(call, at, path, mode, flags);
+    SYS_statfs(path: Text, status: Address): Simulated => k.statfs(call, CWD, path, status);
+    SYS_fstatfs(fd: Fd, status: Address): Simulated => k.statfs(call, fd, Text::NULL, status);
+    SYS_chmod(path: Text, mode: Mode): Simulated => k.chmod(call, CWD, path, mode);
+    SYS_fchmod(fd: Fd, mode: Mode): Simulated => k.chmod(call, fd, Text::NULL, mode);
+    SYS_fchmodat(at: Fd, path: Text, mode: Mode): Simulated => k.chmod(call, at, path, mode);
+    SYS_chown(path: Text, user: u32, group: u32): Simulated => k.chown(call, CWD, path, [user, group], 0);
+    SYS_lchown(path: Text, user: u32, group: u32): Simulated => k.chown(call, CWD, path, [user, group], AT_SYMLINK_NOFOLLOW);
+    SYS_fchown(fd: Fd, user: u32, group: u32): Simulated => k.chown(call, fd, Text::NULL, [user, group], 0);
+    SYS_fchownat(at: Fd, path: Text, user: u32, group: u32, flags: Flags): Simulated => k.chown(call, at, path, [user, group], flags);
+    SYS_utimensat(at: Fd, path: Text, times: Address, flags: Flags): Simulated => k.utimensat(call, at, path, times, flags);
+    SYS_umask(mask: Mode): Simulated => Ok(k.umask(mask));
+
+    // Directories.
+    SYS_getdents64(fd: Fd, buffer: Address, size: u32): Simulated => k.getdents(call, fd, buffer, size);
+    SYS_readlink(path: Text, buffer: Address, size: i32): Simulated => k.readlinkat(call, CWD, path, buffer, size);
+    SYS_readlinkat(at: Fd, path: Text, buffer: Address, size: i32): Simulated => k.readlinkat(call, at, path, buffer, size);
+    SYS_symlink(target: Text, path: Text): Simulated => k.symlinkat(call, target, CWD, path);
+    SYS_symlinkat(target: Text, at: Fd, path: Text): Simulated => k.symlinkat(call, target, at, path);
+    SYS_mkdir(path: Text, mode: Mode): Simulated => k.mkdirat(call, CWD, path, mode);
+    SYS_mkdirat(at: Fd, path: Text, mode: Mode): Simulated => k.mkdirat(call, at, path, mode);
+    SYS_unlink(path: Text): Simulated => k.unlinkat(call, CWD, path, 0);
+    SYS_rmdir(path: Text): Simulated => k.unlinkat(call, CWD, path, AT_REMOVEDIR);
+    SYS_unlinkat(at: Fd, path: Text, flags: Flags): Simulated => k.unlinkat(call, at, path, flags);
+    SYS_link(old: Text, new: Text): Simulated => k.linkat(call, (CWD, old), (CWD, new), 0);
+    SYS_linkat(from: Fd, old: Text, to: Fd, new: Text, flags: Flags): Simulated => k.linkat(call, (from, old), (to, new), flags);
+    SYS_rename(old: Text, new: Text): Simulated => k.renameat(call, (CWD, old), (CWD, new), 0);
+    SYS_renameat(from: Fd, old: Text, to: Fd, new: Text): Simulated => k.renameat(call, (from, old), (to, new), 0);
+    SYS_renameat2(from: Fd, old: Text, to: Fd, new: Text, flags: u32): Simulated => k.renameat(call, (from, old), (to, new), flags);
+    SYS_chdir(path: Text): Simulated => k.chdir(CWD, &call.text(path)?, 0);
+    SYS_fchdir(fd: Fd): Simulated => k.chdir(fd, b"", AT_EMPTY_PATH);
+    SYS_getcwd(buffer: Address, size: usize): Simulated => k.getcwd(call, buffer, size);
+
+    // Memory. An anonymous mapping is native too. Memory is never swapped, so locking it changes nothing.
+    SYS_mmap(address: Address, length: usize, protection: Flags, flags: Flags, fd: Fd, offset: i64): Simulated =>
+        k.mmap(call, protection, flags, fd);
+    SYS_msync(address: Address, length: usize, flags: Flags): Simulated => k.msync(call, address, length, flags);
+    SYS_mincore(address: Address, length: usize, vector: Address): Programs => k.mincore(call, length, vector);
+    SYS_brk(): Native;
+    SYS_munmap(): Native;
+    SYS_mprotect(): Native;
+    SYS_mremap(): Native;
+    SYS_madvise(): Native;
+    SYS_mlock(address: Address, length: usize): Simulated => Ok(0);
+    SYS_mlock2(address: Address, length: usize, flags: Flags): Simulated => Ok(0);
+    SYS_munlock(address: Address, length: usize): Simulated => Ok(0);
+    SYS_mlockall(flags: Flags): Simulated => Ok(0);
+    SYS_munlockall(): Simulated => Ok(0);
+    SYS_membarrier(command: i32): Simulated => k.membarrier(command);
+
+    // Processes and threads.
+    SYS_clone(flags: Flags, stack: Address, parent_id: Address, child_id: Address, thread_pointer: Address): Simulated =>
+        k.clone_task(call, Cloning { flags, stack, parent_id, child_id, thread_pointer });
+    SYS_fork(): Programs => k.clone_task(call, Cloning { flags: SIGCHLD, ..Cloning::default() });
+    SYS_vfork(): Programs => k.clone_task(call, Cloning { flags: CLONE_VM | CLONE_VFORK | SIGCHLD, ..Cloning::default() });
+    SYS_execve(path: Text, arguments: Address, environment: Address): Programs => k.execve(call, path, arguments, environment);
+    SYS_exit(status: i32): Simulated => k.exit(call, status);
+    SYS_exit_group(status: i32): Simulated => k.exit_group(status);
+    SYS_wait4(id: i32, status: Address, options: Flags, usage: Address): Simulated, Restarts => k.wait4(call, id, status, options, usage);
+    SYS_waitid(kind: u32, id: i32, information: Address, options: Flags, usage: Address): Programs, Restarts =>
+        k.waitid(call, (kind, id), information, options, usage);
+    SYS_set_tid_address(address: Address): Programs => {
+        k.own_thread().clears = address;
+        Ok(k.own_thread().id)
+    };
+    // glibc needs this in further threads if the first one has it, as that of the template does.
+    SYS_rseq(): Simulated => if k.own_thread().id == k.own_id() { errno(ENOSYS) } else { Ok(0) };
+    SYS_arch_prctl(): NativeInPrograms;
+    SYS_prctl(option: i32, first: Address, second: Address): Simulated => k.prctl(call, option, first, second);
+    SYS_getpid(): Simulated => Ok(k.own_id());
+    SYS_gettid(): Simulated => Ok(k.own_thread().id);
+    SYS_getppid(): Simulated => k.getppid();
+    SYS_getpgid(id: i32): Programs => k.getpgid(id);
+    SYS_getpgrp(): Programs => k.getpgid(0);
+    SYS_getsid(id: i32): Programs => k.getsid(id);
+    SYS_setpgid(id: i32, group: i32): Programs => k.setpgid(id, group);
+    SYS_setsid(): Programs => k.setsid();
+    SYS_prlimit64(id: i32, resource: u32, new: Address, old: Address): Simulated => k.prlimit(call, resource, new, old);
+    SYS_getrlimit(resource: u32, old: Address): Simulated => k.prlimit(call, resource, 0, old);
+    SYS_setrlimit(resource: u32, new: Address): Simulated => k.prlimit(call, resource, new, 0);
+    SYS_getrusage(who: i32, usage: Address): Simulated => k.getrusage(call, who, usage);
+    SYS_getpriority(which: i32, who: i32): Simulated => k.getpriority();
+    SYS_setpriority(which: i32, who: i32, niceness: i32): Simulated => k.setpriority(niceness);
+    SYS_sched_getaffinity(id: i32, size: u32, set: Address): Simulated => k.sched_getaffinity(call, size, set);
+    SYS_sched_setaffinity(id: i32, size: u32, set: Address): Simulated => k.sched_setaffinity(call, size, set);
+    SYS_sched_getscheduler(id: i32): Simulated => Ok(0);
+    SYS_sched_getparam(id: i32, priority: Address): Simulated => call.reply(priority, 0i32);
+    SYS_sched_get_priority_min(policy: i32): Simulated => Ok(0);
+    SYS_sched_get_priority_max(policy: i32): Simulated => Ok(0);
+
+    // Users.
+    SYS_getuid(): Simulated => Ok(USER as usize);
+    SYS_geteuid(): Simulated => Ok(USER as usize);
+    SYS_getgid(): Simulated => Ok(USER as usize);
+    SYS_getegid(): Simulated => Ok(USER as usize);
+    SYS_getresuid(real: Address, effective: Address, saved: Address): Simulated => k.get_ids(call, [real, effective, saved]);
+    SYS_getresgid(real: Address, effective: Address, saved: Address): Simulated => k.get_ids(call, [real, effective, saved]);
+    SYS_getgroups(size: i32, list: Address): Simulated => Ok(0);
+    SYS_setuid(id: u32): Simulated => k.set_ids(&[id]);
+    SYS_setgid(id: u32): Simulated => k.set_ids(&[id]);
+    SYS_setresuid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(&[real, effective, saved]);
+    SYS_setresgid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(&[real, effective, saved]);
+    SYS_setgroups(size: i32, list: Address): Simulated => errno(EPERM);
+
+    // Signals.
+    SYS_rt_sigaction(signal: i32, new: Address, old: Address): Simulated => k.sigaction(call, signal, new, old);
+    SYS_rt_sigprocmask(how: i32, new: Address, old: Address): Simulated => k.sigprocmask(call, how, new, old);
+    SYS_rt_sigreturn(): Native;
+    // In this process, handlers run on ordinary stacks. Reporting a stack keeps Rust's runtime from allocating one for each thread.
+    SYS_sigaltstack(new: Address, old: Address): NativeInPrograms => call.reply(old, stack_t::zero());
+    SYS_kill(id: i32, signal: i32): Simulated => k.kill(id, signal);
+    SYS_tkill(thread: i32, signal: i32): Simulated => k.kill_thread(thread, signal);
+    SYS_tgkill(id: i32, thread: i32, signal: i32): Simulated => k.kill_thread(thread, signal);
+    SYS_pause(): Simulated, Fails => k.pause(call);
+    SYS_rt_sigsuspend(mask: Address): Programs, Fails => k.sigsuspend(call, mask);
+    SYS_rt_sigtimedwait(set: Address, information: Address, timeout: Address): Programs, Fails =>
+        k.sigtimedwait(call, set, information, timeout);
+    SYS_rt_sigpending(set: Address): Programs => call.reply(set, k.pending());
+    SYS_alarm(seconds: u32): Programs => k.alarm(seconds);
+    SYS_setitimer(which: i32, new: Address, old: Address): Programs => k.setitimer(call, which, Some(new), old);
+    SYS_getitimer(which: i32, old: Address): Programs => k.setitimer(call, which, None, old);
+
+    // Clocks and the machine.
+    SYS_clock_gettime(clock: i32, time: Address): Simulated => k.clock_gettime(call, clock, time);
+    SYS_clock_getres(clock: i32, time: Address): Simulated => k.clock_getres(call, clock, time);
+    SYS_gettimeofday(time: Address, zone: Address): Simulated => k.gettimeofday(call, time, zone);
+    SYS_time(time: Address): Simulated => k.seconds(call, time);
+    SYS_times(times: Address): Simulated => k.times(call, times);
+    SYS_getrandom(buffer: Address, length: usize, flags: u32): Simulated => k.getrandom(call, buffer, length);
+    SYS_getcpu(cpu: Address, node: Address): Simulated => call.reply(cpu, 0u32).and(call.reply(node, 0u32));
+    SYS_uname(names: Address): Simulated => k.uname(call, names);
+    SYS_sysinfo(information: Address): Simulated => k.sysinfo(call, information);
+
+    // The standard libraries of C and Rust try these calls, and have a fallback for kernels without them.
+    SYS_clone3(): Absent => absent(ENOSYS, "");
+    SYS_splice(): Absent => absent(ENOSYS, "");
+    // Programs probe for these features, and run on kernels and file systems without them.
+    SYS_timer_create(): Absent => absent(ENOSYS, "");
+    SYS_pidfd_open(): Absent => absent(ENOSYS, "");
+    SYS_io_uring_setup(): Absent => absent(ENOSYS, "");
+    SYS_get_mempolicy(): Absent => absent(ENOSYS, "");
+    SYS_pkey_alloc(): Absent => absent(ENOSYS, "");
+    SYS_capget(): Absent => absent(ENOSYS, "");
+    SYS_setxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_lsetxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_fsetxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_getxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_lgetxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_fgetxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_listxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_llistxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_flistxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_removexattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_lremovexattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_fremovexattr(): Absent => absent(EOPNOTSUPP, "");
+
+    SYS_signalfd4(): Unknown;
+    SYS_mknodat(): Unknown;
+    SYS_memfd_create(): Unknown;
+    SYS_inotify_init(): Unknown;
+    SYS_inotify_init1(): Unknown;
+    SYS_io_setup(): Unknown;
+    SYS_openat2(): Unknown;
+    SYS_execveat(): Unknown;
+    SYS_shmget(): Unknown;
+    SYS_semget(): Unknown;
+    SYS_mount(): Unknown;
+    SYS_unshare(): Unknown;
+    SYS_ptrace(): Unknown;
+    SYS_sched_setscheduler(): Unknown;
+}

@@ -1,0 +1,167 @@
+//! File descriptors, the open file descriptions that they refer to, and waiting for those.
+//!
+//! The threads in this process share one table, whatever their host, because they share statics, and libraries such as tokio
+//! keep descriptors in statics. Each program has a table of its own.
+//!
+//! Each kind of description implements [`Object`]. The kinds that need neither a disk nor a network are here.
+
+mod control;
+mod counter;
+mod device;
+mod epoll;
+mod object;
+mod pipe;
+mod poll;
+mod streams;
+mod table;
+mod timer;
+
+use std::any::Any;
+
+pub(super) use control::ioctl;
+pub(super) use device::Device;
+pub(super) use epoll::milliseconds;
+pub(super) use object::{Object, read, ring, write};
+pub(super) use streams::{EXECUTABLE, EXECUTABLE_LINK, Output, RealFile};
+pub(super) use table::{FIRST, close, close_host, close_on_exec, close_range, close_table, dup3};
+
+use super::abi::{Call, Result, Stop, errno, when};
+use super::interface::Host;
+use super::layer::rests_on;
+use super::signals::Signals;
+use super::waiting::Waiter;
+
+/// The number of an open file description. Numbers are not reused, so a packet can refer to a closed socket.
+pub(crate) type Id = usize;
+
+struct Description {
+    host: Host,
+    object: Box<dyn Object>,
+    operations: &'static object::Operations,
+    is_nonblocking: bool,
+    /// The number of descriptors that refer to it.
+    references: usize,
+    waiters: Vec<Waiter>,
+    /// The epoll instances that watch it, each with the descriptor that was registered.
+    watchers: Vec<(Id, usize)>,
+}
+
+pub(crate) struct Descriptors {
+    signals: Signals,
+    all: Vec<Description>,
+    tables: Vec<table::Table>,
+}
+
+rests_on!(Descriptors, signals: Signals);
+
+impl Descriptors {
+    pub fn new(signals: Signals) -> Self {
+        let mut it = Self { signals, all: Vec::new(), tables: vec![table::Table::new(0)] };
+        let streams = [it.describe(0, Device::Null), it.describe(0, Output(1)), it.describe(0, Output(2))];
+        streams.into_iter().for_each(|id| it.append_descriptor(0, Some((id, false))));
+        it
+    }
+
+    /// Creates a description that has no descriptor yet.
+    pub fn describe<T: Object>(&mut self, host: Host, object: T) -> Id {
+        let (is_nonblocking, references, waiters, watchers) = Default::default();
+        let (object, operations) = (Box::new(object), object::Operations::of::<T>());
+        self.all.push(Description {
+            host,
+            object,
+            operations,
+            is_nonblocking,
+            references,
+            waiters,
+            watchers,
+        });
+        self.all.len() - 1
+    }
+
+    pub fn descriptions(&self) -> std::ops::Range<Id> {
+        0..self.all.len()
+    }
+
+    #[inline]
+    pub fn host_of(&self, id: Id) -> Host {
+        self.all[id].host
+    }
+
+    pub fn object(&self, id: Id) -> &dyn Object {
+        &*self.all[id].object
+    }
+
+    /// The object of a description, if it is of this kind.
+    #[inline]
+    pub fn get<T: Object>(&self, id: Id) -> Option<&T> {
+        (&*self.all[id].object as &dyn Any).downcast_ref()
+    }
+
+    #[inline]
+    pub fn get_mut<T: Object>(&mut self, id: Id) -> Option<&mut T> {
+        (&mut *self.all[id].object as &mut dyn Any).downcast_mut()
+    }
+
+    /// Like [`Self::get_mut`], but fails with `EINVAL`, as calls do for a descriptor of another kind.
+    #[inline]
+    pub fn expect<T: Object>(&mut self, id: Id) -> Result<&mut T> {
+        self.get_mut(id).ok_or(Stop::Errno(libc::EINVAL))
+    }
+
+    /// Whether the description was lost when its host stopped. A static may still have a descriptor for it.
+    pub fn is_closed(&self, id: Id) -> bool {
+        self.get::<object::Closed>(id).is_some()
+    }
+
+    /// The `EPOLL*` events that currently hold.
+    #[inline]
+    pub fn readiness(&self, id: Id) -> i32 {
+        self.all[id].object.readiness(self, id)
+    }
+
+    /// Wakes the threads and epoll instances that wait for one of `events` on a description.
+    pub fn notify(&mut self, id: Id, events: i32) {
+        while let Some(waiter) = self.all[id].waiters.pop() {
+            self.wake(waiter);
+        }
+        let events = with_synonyms(events);
+        for place in 0..self.all[id].watchers.len() {
+            let (epoll, descriptor) = self.all[id].watchers[place];
+            self.mark_ready(epoll, (descriptor, id), events);
+        }
+    }
+
+    /// Blocks the calling thread until one of the descriptions changes, or until the deadline of the call.
+    fn wait_on<T>(&mut self, ids: &[Id], call: &Call) -> Result<T> {
+        let waiter = self.block(call.deadline);
+        for id in ids {
+            let waiters = &mut self.all[*id].waiters;
+            waiters.retain(|other| other.thread != waiter.thread);
+            waiters.push(waiter);
+        }
+        Err(Stop::Retry)
+    }
+
+    /// Whether a call with these message flags may wait on a description.
+    #[inline]
+    pub fn may_block(&self, id: Id, flags: i32) -> bool {
+        !self.all[id].is_nonblocking && flags & libc::MSG_DONTWAIT == 0
+    }
+
+    /// Handles an operation that cannot proceed. It blocks until `timeout` expires. After that, or if it may not block, it
+    /// returns the bytes that it has transferred, or fails with `EAGAIN`.
+    pub fn would_block(&mut self, id: Id, call: &mut Call, flags: i32, timeout: Option<u64>) -> Result {
+        if !self.may_block(id, flags) || self.has_expired(call, timeout) {
+            return if call.progress > 0 { Ok(call.progress) } else { errno(libc::EAGAIN) };
+        }
+        self.wait_on(&[id], call)
+    }
+}
+
+/// Adds `EPOLLRDNORM` to `EPOLLIN`, and `EPOLLWRNORM` to `EPOLLOUT`.
+#[inline]
+pub(crate) fn with_synonyms(events: i32) -> i32 {
+    events
+        | when(events & libc::EPOLLIN != 0, libc::EPOLLRDNORM)
+        | when(events & libc::EPOLLOUT != 0, libc::EPOLLWRNORM)
+}

@@ -1,0 +1,142 @@
+//! Pipes.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use libc::{EBADF, EPIPE, EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, O_RDONLY, O_WRONLY, PIPE_BUF};
+
+use super::{Descriptors, Id, Object, with_synonyms};
+use crate::kernel::abi::{Buffer, Call, Result, capacity, check_flags, errno, when};
+
+const PIPE_BYTES: usize = 64 << 10;
+
+#[derive(Default)]
+struct Pipe {
+    bytes: VecDeque<u8>,
+    /// The open ends.
+    readers: Vec<Id>,
+    writers: Vec<Id>,
+}
+
+impl Pipe {
+    fn room(&self) -> usize {
+        PIPE_BYTES.saturating_sub(self.bytes.len())
+    }
+}
+
+struct End {
+    pipe: Rc<RefCell<Pipe>>,
+    /// `O_RDONLY` or `O_WRONLY`.
+    access: i32,
+}
+
+impl Descriptors {
+    fn describe_end(&mut self, pipe: &Rc<RefCell<Pipe>>, access: i32) -> Id {
+        let id = self.describe(self.host(), End { pipe: pipe.clone(), access });
+        let mut pipe = pipe.borrow_mut();
+        pipe.readers.extend((access != O_WRONLY).then_some(id));
+        pipe.writers.extend((access != O_RDONLY).then_some(id));
+        id
+    }
+
+    pub fn pipe2(&mut self, call: &Call, address: usize, flags: i32) -> Result {
+        check_flags(flags, 0)?;
+        let pipe = Rc::default();
+        let ends = [O_RDONLY, O_WRONLY].map(|access| self.describe_end(&pipe, access));
+        self.install_pair(call, ends, address, flags)
+    }
+
+    /// Opens two descriptions, and stores their descriptors at `address`.
+    pub fn install_pair(
+        &mut self,
+        call: &Call,
+        [first, second]: [Id; 2],
+        address: usize,
+        flags: i32,
+    ) -> Result {
+        call.reply(address, [self.install(first, flags)? as i32, self.install(second, flags)? as i32])
+    }
+
+    /// The pipe of an end, unless that has the access mode `refused`.
+    fn pipe(&mut self, id: Id, refused: i32) -> Result<Rc<RefCell<Pipe>>> {
+        let end = self.expect::<End>(id)?;
+        if end.access == refused { errno(EBADF) } else { Ok(end.pipe.clone()) }
+    }
+
+    fn notify_all(&mut self, ids: Vec<Id>, events: i32) {
+        ids.into_iter().for_each(|id| self.notify(id, events));
+    }
+}
+
+impl Object for End {
+    type Subsystem = Descriptors;
+
+    fn mode(&self) -> u32 {
+        libc::S_IFIFO | 0o600
+    }
+
+    fn flags(&self) -> i32 {
+        self.access
+    }
+
+    fn readiness(&self, _: &Descriptors, _: Id) -> i32 {
+        let pipe = self.pipe.borrow();
+        let input = when(!pipe.bytes.is_empty(), EPOLLIN) | when(pipe.writers.is_empty(), EPOLLHUP);
+        let output = when(pipe.room() >= PIPE_BUF, EPOLLOUT) | when(pipe.readers.is_empty(), EPOLLERR);
+        with_synonyms(when(self.access != O_WRONLY, input) | when(self.access != O_RDONLY, output))
+    }
+
+    fn read(kernel: &mut Descriptors, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {
+        let pipe = kernel.pipe(id, O_WRONLY)?;
+        let was_full = pipe.borrow().room() < PIPE_BUF;
+        if call.receive_stream(&mut pipe.borrow_mut().bytes, buffers, 0) > 0 && was_full {
+            kernel.notify_all(pipe.borrow().writers.clone(), EPOLLOUT);
+        }
+        if call.has_received(buffers, 0) || pipe.borrow().writers.is_empty() {
+            return Ok(call.progress);
+        }
+        kernel.would_block(id, call, 0, None)
+    }
+
+    fn write(kernel: &mut Descriptors, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {
+        let (pipe, length) = (kernel.pipe(id, O_RDONLY)?, capacity(buffers));
+        if length > 0 && pipe.borrow().readers.is_empty() {
+            return if call.progress > 0 {
+                Ok(call.progress)
+            } else {
+                kernel.raise(libc::SIGPIPE, -EPIPE as isize)
+            };
+        }
+        // A short write is atomic.
+        let room = Some(pipe.borrow().room()).filter(|room| length > PIPE_BUF || *room >= length);
+        let data = call.memory.gather(buffers, call.progress, room.unwrap_or(0));
+        if !data.is_empty() {
+            call.progress += data.len();
+            pipe.borrow_mut().bytes.extend(data);
+            kernel.notify_all(pipe.borrow().readers.clone(), EPOLLIN);
+        }
+        if call.progress == length { Ok(length) } else { kernel.would_block(id, call, 0, None) }
+    }
+
+    fn ioctl(
+        kernel: &mut Descriptors,
+        id: Id,
+        call: &Call,
+        request: libc::Ioctl,
+        address: usize,
+    ) -> Option<Result> {
+        let unread = kernel.get::<Self>(id)?.pipe.borrow().bytes.len();
+        (request == libc::FIONREAD).then(|| call.reply(address, unread as i32))
+    }
+
+    fn release(kernel: &mut Descriptors, id: Id, _: bool) {
+        let Some(pipe) = kernel.get::<Self>(id).map(|end| end.pipe.clone()) else { return };
+        let Pipe { readers, writers, .. } = &mut *pipe.borrow_mut();
+        readers.retain(|other| *other != id);
+        writers.retain(|other| *other != id);
+        if readers.is_empty() || writers.is_empty() {
+            kernel.notify_all([&readers[..], writers].concat(), !0);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The few real files that a host can use: it can write to standard output and error, and read the description of its own
+//! program, from which backtraces take their function names.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+
+use super::{Descriptors, Id, Object};
+use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, unknown};
+use crate::kernel::interface::Event;
+
+pub(crate) const EXECUTABLE_LINK: &str = "/proc/self/exe";
+/// The path of the program on every host, which does not depend on where the test was built.
+pub(crate) const EXECUTABLE: &[u8] = b"/bin/program";
+const AUXILIARY_VECTOR: &str = "/proc/self/auxv";
+
+/// Standard output (1) or standard error (2).
+pub(crate) struct Output(pub i32);
+
+impl Object for Output {
+    type Subsystem = Descriptors;
+
+    fn mode(&self) -> u32 {
+        libc::S_IFIFO | 0o600
+    }
+
+    fn read(_: &mut Descriptors, _: Id, _: &mut Call, _: &[Buffer]) -> Result {
+        unknown(libc::EBADF, "standard output")
+    }
+
+    fn write(kernel: &mut Descriptors, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {
+        let (host, stream) = (kernel.host(), kernel.expect::<Self>(id)?.0);
+        let bytes = call.memory.gather(buffers, 0, capacity(buffers));
+        kernel.trace(Event::Output(host, stream, &bytes));
+        Ok(bytes.len())
+    }
+}
+
+/// A real file that is open for reading.
+pub(crate) struct RealFile(File);
+
+impl RealFile {
+    pub fn open(path: &[u8]) -> Option<Self> {
+        let path = if path == EXECUTABLE { EXECUTABLE_LINK.as_bytes() } else { path };
+        let real = [EXECUTABLE_LINK, AUXILIARY_VECTOR].into_iter().find(|real| real.as_bytes() == path)?;
+        File::open(real).ok().map(Self)
+    }
+
+    /// Lets the real kernel execute a call whose argument at `place` refers to this file.
+    pub fn forward(&self, call: &mut Call, place: usize) -> Result {
+        call.arguments[place] = self.0.as_raw_fd() as usize;
+        Err(Stop::Real)
+    }
+}
+
+impl Object for RealFile {
+    type Subsystem = Descriptors;
+
+    fn read(kernel: &mut Descriptors, id: Id, call: &mut Call, _: &[Buffer]) -> Result {
+        kernel.expect::<Self>(id)?.forward(call, 0)
+    }
+
+    fn write(kernel: &mut Descriptors, id: Id, call: &mut Call, _: &[Buffer]) -> Result {
+        kernel.expect::<Self>(id)?.forward(call, 0)
+    }
+}

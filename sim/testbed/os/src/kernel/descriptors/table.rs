@@ -1,0 +1,220 @@
+//! The table of descriptors of each process.
+
+use libc::{EBADF, EINVAL, O_CLOEXEC};
+
+use super::object::{Closed, Operations, operations};
+use super::{Descriptors, Id, Object};
+use crate::kernel::abi::{Fd, Result, errno, unknown};
+use crate::kernel::interface::Host;
+use crate::kernel::layer::Layer;
+use crate::kernel::waiting::{DRIVER, Process};
+
+/// Lower numbers of the shared table belong to the real process.
+pub(crate) const FIRST: usize = 100;
+pub(crate) const DESCRIPTORS_MAX: usize = 1 << 20;
+/// The descriptors of the standard streams, which have the descriptions with the same numbers.
+const STANDARD: usize = 3;
+
+/// A description, and the flag `FD_CLOEXEC`.
+type Entry = Option<(Id, bool)>;
+
+pub(super) struct Table {
+    /// The threads in this process use those of the driver's process.
+    entries: Vec<Entry>,
+    /// The descriptions with lower numbers belong to earlier processes.
+    first_description: Id,
+    /// The soft and the hard value of `RLIMIT_NOFILE`.
+    limits: [u64; 2],
+}
+
+impl Table {
+    pub fn new(first_description: Id) -> Self {
+        Self { entries: Vec::new(), first_description, limits: [DESCRIPTORS_MAX as u64; 2] }
+    }
+}
+
+impl Descriptors {
+    pub fn add_process(&mut self, process: Process, parent: Option<usize>) -> usize {
+        self.tables.push(Table::new(if process.real.is_some() { 0 } else { self.all.len() }));
+        let number = self.signals.add_process(process, parent);
+        if let Some(parent) = parent {
+            self.tables[number].limits = self.tables[parent].limits;
+            self.tables[parent]
+                .entries
+                .clone()
+                .into_iter()
+                .for_each(|entry| self.append_descriptor(number, entry));
+        }
+        number
+    }
+
+    /// Extends the table of a new process.
+    pub fn append_descriptor(&mut self, process: usize, entry: Entry) {
+        entry.inspect(|(id, _)| self.all[*id].references += 1);
+        self.tables[process].entries.push(entry);
+    }
+
+    pub fn descriptor_limits(&mut self, process: usize) -> &mut [u64; 2] {
+        &mut self.tables[process].limits
+    }
+
+    #[inline]
+    fn entries(&self) -> &[Entry] {
+        &self.tables[self.program().unwrap_or(DRIVER)].entries
+    }
+
+    /// The table of the calling thread, and the lowest descriptor in it that may change.
+    fn entries_mut(&mut self) -> (&mut Vec<Entry>, usize) {
+        let (table, first) = self.program().map_or((DRIVER, FIRST), |program| (program, 0));
+        (&mut self.tables[table].entries, first)
+    }
+
+    /// Fails once the process has reached a limit that it has set.
+    pub fn check_descriptor_limit(&self) -> Result<()> {
+        let (host, Table { first_description, limits: [limit, _], .. }) =
+            (self.host(), &self.tables[self.caller()]);
+        let is_own = |id: Id| id < STANDARD || (id >= *first_description && self.all[id].host == host);
+        let count = || self.entries().iter().flatten().filter(|(id, _)| is_own(*id)).count() as u64;
+        if *limit < DESCRIPTORS_MAX as u64 && count() >= *limit { errno(libc::EMFILE) } else { Ok(()) }
+    }
+
+    /// Returns the lowest free descriptor from `lowest` on, which now refers to `id`. `flags` may contain `O_CLOEXEC`.
+    fn add_descriptor(&mut self, id: Id, lowest: usize, flags: i32) -> Result {
+        let (entries, first) = self.entries_mut();
+        let mut place = lowest.max(first);
+        while entries.get(place).is_some_and(Option::is_some) {
+            place += 1;
+        }
+        entries.resize(entries.len().max(place + 1), None);
+        entries[place] = Some((id, flags & O_CLOEXEC != 0));
+        self.all[id].references += 1;
+        Ok(place)
+    }
+
+    /// Opens the first descriptor of a description. `O_NONBLOCK` and `O_CLOEXEC` have the same values for all kinds.
+    pub fn install(&mut self, id: Id, flags: i32) -> Result {
+        self.all[id].is_nonblocking = flags & libc::O_NONBLOCK != 0;
+        self.add_descriptor(id, 0, flags)
+    }
+
+    pub fn open(&mut self, object: impl Object, flags: i32) -> Result {
+        let id = self.describe(self.host(), object);
+        self.install(id, flags)
+    }
+
+    #[inline]
+    pub fn lookup(&self, fd: Fd) -> Result<Id> {
+        match self.entries().get(fd.index()) {
+            Some(Some((id, _))) => Ok(*id),
+            _ => errno(EBADF),
+        }
+    }
+
+    /// Like [`Self::lookup`], but rejects a descriptor that was opened with `O_PATH`.
+    #[inline]
+    pub fn lookup_usable(&self, fd: Fd) -> Result<Id> {
+        let id = self.lookup(fd)?;
+        if self.all[id].object.flags() & libc::O_PATH != 0 { errno(EBADF) } else { Ok(id) }
+    }
+
+    /// The entry of an open descriptor. The standard streams of the shared table cannot be changed, because all hosts use them.
+    fn entry(&mut self, fd: Fd) -> Result<&mut Entry> {
+        self.lookup(fd)?;
+        let (entries, first) = self.entries_mut();
+        if fd.index() < first { unknown(EBADF, "a standard stream") } else { Ok(&mut entries[fd.index()]) }
+    }
+
+    pub(super) fn closes_on_exec(&self, fd: Fd) -> bool {
+        matches!(self.entries().get(fd.index()), Some(Some((_, true))))
+    }
+
+    pub(super) fn set_close_on_exec(&mut self, fd: Fd, closes: bool) -> Result {
+        self.entry(fd)?.iter_mut().for_each(|entry| entry.1 = closes);
+        Ok(0)
+    }
+
+    pub fn duplicate(&mut self, fd: Fd, lowest: usize, flags: i32) -> Result {
+        let id = self.lookup(fd)?;
+        if lowest >= DESCRIPTORS_MAX { errno(EINVAL) } else { self.add_descriptor(id, lowest, flags) }
+    }
+}
+
+pub(crate) fn dup3(kernel: &mut dyn Layer, fd: Fd, target: Fd, flags: i32) -> Result {
+    let all = kernel.get::<Descriptors>();
+    let id = all.lookup(fd)?;
+    match target.index() {
+        _ if target == fd || flags & !O_CLOEXEC != 0 => errno(EINVAL),
+        ..FIRST if all.program().is_none() => unknown(EBADF, "a target below 100"),
+        DESCRIPTORS_MAX.. => errno(EBADF),
+        place => {
+            let _ = close(kernel, target);
+            kernel.get::<Descriptors>().add_descriptor(id, place, flags)
+        }
+    }
+}
+
+pub(crate) fn close(kernel: &mut dyn Layer, fd: Fd) -> Result {
+    let all = kernel.get::<Descriptors>();
+    let (id, process) = (all.lookup(fd)?, all.own_id());
+    *all.entry(fd)? = None;
+    drop_reference(kernel, id, process);
+    Ok(0)
+}
+
+pub(crate) fn close_range(kernel: &mut dyn Layer, first: u32, last: u32, flags: u32) -> Result {
+    let end = kernel.get::<Descriptors>().entries().len().min(last as usize + 1);
+    for fd in (first as usize..end).map(|place| Fd(place as i32)) {
+        let _ = match flags & libc::CLOSE_RANGE_CLOEXEC {
+            0 => close(kernel, fd),
+            _ => kernel.get::<Descriptors>().set_close_on_exec(fd, true),
+        };
+    }
+    Ok(0)
+}
+
+/// Closes the descriptors that `execve` closes.
+pub(crate) fn close_on_exec(kernel: &mut dyn Layer) {
+    for fd in (0..kernel.get::<Descriptors>().entries().len()).map(|place| Fd(place as i32)) {
+        if kernel.get::<Descriptors>().closes_on_exec(fd) {
+            let _ = close(kernel, fd);
+        }
+    }
+}
+
+/// Closes the descriptors of a program that has ended.
+pub(crate) fn close_table(kernel: &mut dyn Layer, program: usize) {
+    let all = kernel.get::<Descriptors>();
+    let process = all.process(program).id;
+    for (id, _) in std::mem::take(&mut all.tables[program].entries).into_iter().flatten() {
+        drop_reference(kernel, id, process);
+    }
+}
+
+/// Releases the network sockets and files of a host that has stopped.
+pub(crate) fn close_host(kernel: &mut dyn Layer, host: Host, is_silent: bool) {
+    for id in kernel.get::<Descriptors>().descriptions() {
+        let description = &kernel.get::<Descriptors>().all[id];
+        if description.host == host && description.object.ends_with_host() {
+            release(kernel, id, is_silent);
+        }
+    }
+}
+
+/// Handles the end of a descriptor of the process with an ID.
+fn drop_reference(kernel: &mut dyn Layer, id: Id, process: usize) {
+    (operations(kernel, id).flush)(kernel, id, process);
+    let all = kernel.get::<Descriptors>();
+    all.all[id].references -= 1;
+    if all.all[id].references == 0 {
+        all.unwatch_all(id);
+        release(kernel, id, false);
+    }
+}
+
+fn release(kernel: &mut dyn Layer, id: Id, is_silent: bool) {
+    (operations(kernel, id).release)(kernel, id, is_silent);
+    let description = &mut kernel.get::<Descriptors>().all[id];
+    if !description.object.outlives_release() {
+        (description.object, description.operations) = (Box::new(Closed), Operations::of::<Closed>());
+    }
+}

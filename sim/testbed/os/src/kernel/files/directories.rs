@@ -1,0 +1,218 @@
+//! The system calls that list directories, and that add, remove and change names.
+
+use super::Files;
+use super::disk::{Inode, Kind, ROOT};
+use super::paths::{Place, WRITE};
+use crate::kernel::abi::{Call, Fd, Result, Text, errno, unknown};
+use crate::kernel::descriptors::EXECUTABLE_LINK;
+use crate::kernel::interface::Host;
+
+impl Files {
+    /// Checks that the name of `place` can be added to its directory.
+    fn check_addition(&self, place: &Place, is_directory: bool) -> Result<()> {
+        let directory = place.name.0;
+        if place.inode.is_some() {
+            return errno(libc::EEXIST);
+        } else if (place.has_slash && !is_directory)
+            || (directory != ROOT && self.disks[place.disk].name_of(directory).is_none())
+        {
+            return errno(libc::ENOENT);
+        }
+        self.permit((place.disk, directory), WRITE)
+    }
+
+    /// Checks that an existing file can be removed or replaced by a call that expects a directory, or another file.
+    fn check_removal(&self, place: &Place, expects_directory: bool) -> Result<()> {
+        let (inode, disk) = (place.existing()?, &self.disks[place.disk]);
+        self.permit((place.disk, place.name.0), WRITE)?;
+        match (disk.files[inode].is_directory(), expects_directory) {
+            (true, false) => errno(libc::EISDIR),
+            (false, _) if expects_directory || place.has_slash => errno(libc::ENOTDIR),
+            (true, true) if disk.entries(inode).next().is_some() => errno(libc::ENOTEMPTY),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn create(&mut self, place: Place, kind: Kind, mode: u32) -> Result<Inode> {
+        self.check_addition(&place, kind == Kind::Directory)?;
+        self.check_disk(place.disk, true)?;
+        let mask = if let Kind::Link(_) = kind { 0 } else { self.context().umask };
+        let now = self.wall_time(place.disk);
+        self.trace_change(place.disk, "create");
+        Ok(self.disks[place.disk].create(place.name, kind, mode & 0o7777 & !mask, now))
+    }
+
+    fn change_names(&mut self, host: Host, changes: Vec<(Place, Option<Inode>)>) -> Result {
+        let operation = match changes[..] {
+            [(_, None)] => "remove",
+            [_] => "link",
+            _ => "rename",
+        };
+        self.trace_change(host, operation);
+        let (now, changes) =
+            (self.wall_time(host), changes.into_iter().map(|(place, inode)| (place.name, inode)));
+        self.disks[host].change_names(changes.collect(), now);
+        Ok(0)
+    }
+
+    pub fn mkdirat(&mut self, call: &Call, directory: Fd, path: Text, mode: u32) -> Result {
+        let place = self.resolve(directory, &call.text(path)?)?;
+        self.create(place, Kind::Directory, mode & 0o1777).map(|_| 0)
+    }
+
+    pub fn symlinkat(&mut self, call: &Call, target: Text, directory: Fd, path: Text) -> Result {
+        let target = call.text(target)?;
+        if target.is_empty() {
+            return errno(libc::ENOENT);
+        }
+        let place = self.resolve(directory, &call.text(path)?)?;
+        self.create(place, Kind::Link(target), 0o777).map(|_| 0)
+    }
+
+    pub fn readlinkat(
+        &mut self,
+        call: &Call,
+        directory: Fd,
+        path: Text,
+        buffer: usize,
+        capacity: i32,
+    ) -> Result {
+        let (path, buffers) = (call.text(path)?, [(buffer, capacity as usize)]);
+        if capacity <= 0 {
+            return errno(libc::EINVAL);
+        } else if path == EXECUTABLE_LINK.as_bytes() {
+            return Ok(call.memory.scatter(&buffers, &self.context().executable));
+        }
+        let found = self.find(directory, &path, libc::AT_SYMLINK_NOFOLLOW | libc::AT_EMPTY_PATH)?;
+        match &self.inode(found).kind {
+            Kind::Link(target) => Ok(call.memory.scatter(&buffers, target)),
+            _ => errno(if path.is_empty() { libc::ENOENT } else { libc::EINVAL }),
+        }
+    }
+
+    pub fn unlinkat(&mut self, call: &Call, directory: Fd, path: Text, flags: i32) -> Result {
+        if flags & !libc::AT_REMOVEDIR != 0 {
+            return errno(libc::EINVAL);
+        }
+        let (place, is_directory) = (self.resolve(directory, &call.text(path)?)?, flags != 0);
+        match &place.name.1[..] {
+            b"" if is_directory => return errno(libc::EBUSY),
+            b"." if is_directory => return errno(libc::EINVAL),
+            b".." if is_directory => return errno(libc::ENOTEMPTY),
+            _ => self.check_removal(&place, is_directory)?,
+        }
+        self.change_names(place.disk, vec![(place, None)])
+    }
+
+    pub fn linkat(
+        &mut self,
+        call: &Call,
+        (from_directory, from): (Fd, Text),
+        (to_directory, to): (Fd, Text),
+        flags: i32,
+    ) -> Result {
+        let lookup = match flags {
+            0 => libc::AT_SYMLINK_NOFOLLOW,
+            libc::AT_SYMLINK_FOLLOW => 0,
+            _ => return unknown(libc::EINVAL, format!("the flags {flags:#x}")),
+        };
+        let (host, inode) = self.find(from_directory, &call.text(from)?, lookup)?;
+        let to = self.resolve(to_directory, &call.text(to)?)?;
+        self.check_addition(&to, false)?;
+        if host != to.disk || self.inode((host, inode)).is_directory() {
+            return errno(if host != to.disk { libc::EXDEV } else { libc::EPERM });
+        }
+        self.change_names(host, vec![(to, Some(inode))])
+    }
+
+    pub fn renameat(
+        &mut self,
+        call: &Call,
+        (from_directory, from): (Fd, Text),
+        (to_directory, to): (Fd, Text),
+        flags: u32,
+    ) -> Result {
+        let (keeps, exchanges) = match flags {
+            0 => (false, false),
+            libc::RENAME_NOREPLACE => (true, false),
+            libc::RENAME_EXCHANGE => (false, true),
+            _ => return unknown(libc::EINVAL, format!("the flags {flags:#x}")),
+        };
+        let from = self.resolve(from_directory, &call.text(from)?)?;
+        let to = self.resolve(to_directory, &call.text(to)?)?;
+        if from.disk != to.disk {
+            return errno(libc::EXDEV);
+        } else if !from.is_entry() || !to.is_entry() {
+            return errno(if from.is_entry() && keeps { libc::EEXIST } else { libc::EBUSY });
+        }
+        let (inode, disk) = (from.existing()?, &self.disks[from.disk]);
+        let is_directory = |inode: Inode| disk.files[inode].is_directory();
+        let contains = |outer: Inode, place: &Place| {
+            std::iter::successors(Some(place.name.0), |it| (*it != ROOT).then(|| disk.parent(*it)))
+                .any(|it| it == outer)
+        };
+        match to.inode {
+            Some(_) if keeps => return errno(libc::EEXIST),
+            None if exchanges => return errno(libc::ENOENT),
+            _ if contains(inode, &to) => return errno(libc::EINVAL),
+            Some(other) if contains(other, &from) => {
+                return errno(if exchanges { libc::EINVAL } else { libc::ENOTEMPTY });
+            }
+            Some(other) if exchanges && to.has_slash && !is_directory(other) => return errno(libc::ENOTDIR),
+            _ if !is_directory(inode) && (from.has_slash || (to.has_slash && !exchanges)) => {
+                return errno(libc::ENOTDIR);
+            }
+            Some(other) if other == inode => return Ok(0),
+            Some(_) if exchanges => self.permit((to.disk, to.name.0), WRITE)?,
+            Some(_) => self.check_removal(&to, is_directory(inode))?,
+            None => self.check_addition(&to, true)?,
+        }
+        self.permit((from.disk, from.name.0), WRITE)?;
+        let left = to.inode.filter(|_| exchanges);
+        self.change_names(from.disk, vec![(from, left), (to, Some(inode))])
+    }
+
+    /// As on ext4, entries are ordered by a hash of their names.
+    pub fn getdents(&mut self, call: &Call, descriptor: Fd, buffer: usize, capacity: u32) -> Result {
+        let salt = self.random();
+        let id = self.lookup_usable(descriptor)?;
+        let found = self.find(descriptor, b"", libc::AT_EMPTY_PATH)?;
+        if !self.inode(found).is_directory() {
+            return errno(libc::ENOTDIR);
+        }
+        self.disks[found.0].import_entries(found.1);
+        let (position, disk, directory) = (self.file(id)?.0.position, &self.disks[found.0], found.1);
+        if disk.links(directory) == 0 {
+            return errno(libc::ENOENT);
+        }
+        // The key of an entry is the position after it.
+        let key = |name: &[u8]| {
+            3 + (name.iter().fold(salt, |hash, byte| hash.at(u64::from(*byte))).0 >> 2) as usize
+        };
+        let mut entries = vec![(1, &b"."[..], directory), (2, b"..", disk.parent(directory))];
+        entries.extend(disk.entries(directory).map(|(name, inode)| (key(name), name, inode)));
+        entries.retain(|(key, ..)| *key > position);
+        entries.sort_unstable();
+        let (mut records, mut position) = (Vec::new(), position);
+        for (key, name, inode) in entries {
+            // The header has the inode, the next position, the record's length and the type. The name ends with a zero.
+            let (start, length) = (records.len(), (8 + 8 + 2 + 1 + name.len() + 1).next_multiple_of(8));
+            if start + length > capacity as usize {
+                if start == 0 {
+                    return errno(libc::EINVAL);
+                }
+                break;
+            }
+            let kind = (disk.files[inode].mode() >> 12) as u8; // `IFTODT` of dirent.h
+            records.extend(
+                [&inode.to_ne_bytes()[..], &key.to_ne_bytes(), &(length as u16).to_ne_bytes(), &[kind], name]
+                    .concat(),
+            );
+            records.resize(start + length, 0);
+            position = key;
+        }
+        self.file(id)?.0.position = position;
+        call.memory.write_bytes(buffer, &records);
+        Ok(records.len())
+    }
+}

@@ -1,0 +1,321 @@
+//! The file system of one host: its files, its directories, and the journal of changes to those directories.
+//!
+//! `docs/testbed/DISK.md` states what a power loss leaves of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use super::contents::Contents;
+use super::locks::Locks;
+use super::losses;
+use crate::kernel::descriptors::Device;
+use crate::kernel::interface::{DiskModel, SECTOR_BYTES};
+use crate::kernel::waiting::Random;
+
+pub(crate) type Inode = usize;
+pub(super) const ROOT: Inode = 1;
+
+/// A directory and a name in it.
+pub(crate) type Name = (Inode, Vec<u8>);
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) enum Kind {
+    #[default]
+    Regular,
+    Directory,
+    /// A symbolic link with its target.
+    Link(Vec<u8>),
+    Socket,
+    Device(Device),
+}
+
+/// Wall-clock times, in nanoseconds.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Times {
+    pub created: u64,
+    pub accessed: u64,
+    pub modified: u64,
+    pub changed: u64,
+}
+
+#[derive(Default)]
+pub(super) struct File {
+    pub kind: Kind,
+    pub permissions: u32,
+    pub times: Times,
+    pub contents: Contents,
+    /// The real file or directory that this one shows. It is then read-only.
+    pub source: Option<PathBuf>,
+}
+
+impl File {
+    pub fn is_directory(&self) -> bool {
+        self.kind == Kind::Directory
+    }
+
+    /// The value of `st_mode`.
+    pub fn mode(&self) -> u32 {
+        self.permissions
+            | match self.kind {
+                Kind::Regular => libc::S_IFREG,
+                Kind::Directory => libc::S_IFDIR,
+                Kind::Link(_) => libc::S_IFLNK,
+                Kind::Socket => libc::S_IFSOCK,
+                Kind::Device(_) => libc::S_IFCHR,
+            }
+    }
+
+    pub fn mark_modified(&mut self, now: u64) {
+        (self.times.modified, self.times.changed) = (now, now);
+    }
+}
+
+/// Changes to directories that are atomic together. `None` removes a name.
+pub(super) type Transaction = Vec<(Name, Option<Inode>)>;
+
+pub(super) struct Disk {
+    pub files: Vec<File>,
+    pub names: BTreeMap<Name, Inode>,
+    pub locks: Locks,
+    pub model: DiskModel,
+    pub sector_bytes: usize,
+    /// Whether a full disk still accepts one short write.
+    pub has_space_left: bool,
+    /// The number of transactions so far.
+    pub transactions: u64,
+    durable_names: BTreeMap<Name, Inode>,
+    /// The transactions that are not durable yet, each with its number.
+    journal: Vec<(u64, Transaction)>,
+}
+
+pub(super) fn apply(names: &mut BTreeMap<Name, Inode>, transaction: Transaction) {
+    for (name, inode) in transaction {
+        match inode {
+            Some(inode) => names.insert(name, inode),
+            None => names.remove(&name),
+        };
+    }
+}
+
+impl Disk {
+    /// A file system with the empty directories `/data` and `/tmp`, and a few devices.
+    pub fn new(now: u64) -> Self {
+        let root = File { kind: Kind::Directory, permissions: 0o755, ..File::default() };
+        let (names, locks, model, durable_names, journal) = Default::default();
+        let (files, sector_bytes) = (vec![File::default(), root], SECTOR_BYTES);
+        let mut disk = Self {
+            files,
+            names,
+            locks,
+            model,
+            sector_bytes,
+            has_space_left: false,
+            transactions: 0,
+            durable_names,
+            journal,
+        };
+        let [.., devices] =
+            ["data", "tmp", "dev"].map(|name| disk.create((ROOT, name.into()), Kind::Directory, 0o755, now));
+        for (name, device) in [
+            ("null", Device::Null),
+            ("zero", Device::Zero),
+            ("random", Device::Random),
+            ("urandom", Device::Random),
+        ] {
+            disk.create((devices, name.into()), Kind::Device(device), 0o666, now);
+        }
+        disk.sync_names(None, disk.transactions);
+        disk
+    }
+
+    pub fn create(&mut self, name: Name, kind: Kind, permissions: u32, now: u64) -> Inode {
+        let times = Times { created: now, accessed: now, modified: now, changed: now };
+        self.files.push(File { kind, permissions, times, ..File::default() });
+        self.change_names(vec![(name, Some(self.files.len() - 1))], now);
+        self.files.len() - 1
+    }
+
+    /// Adds a file that is durable from the start, or replaces one.
+    pub fn add_durable(&mut self, name: Name, file: File) -> Inode {
+        let inode = self.files.len();
+        self.files.push(file);
+        self.durable_names.insert(name.clone(), inode);
+        self.names.insert(name, inode);
+        inode
+    }
+
+    /// Adds and removes names.
+    pub fn change_names(&mut self, transaction: Transaction, now: u64) {
+        for (name, inode) in &transaction {
+            self.files[name.0].mark_modified(now);
+            for inode in inode.iter().chain(self.names.get(name)) {
+                self.files[*inode].times.changed = now;
+            }
+        }
+        apply(&mut self.names, transaction.clone());
+        self.journal.push((self.transactions, transaction));
+        self.transactions += 1;
+    }
+
+    /// The entries of a directory, sorted by name.
+    pub fn entries(&self, directory: Inode) -> impl Iterator<Item = (&[u8], Inode)> {
+        self.names
+            .range((directory, Vec::new())..(directory + 1, Vec::new()))
+            .map(|((_, name), inode)| (name.as_slice(), *inode))
+    }
+
+    /// The name of a directory, unless it is the root or has been removed.
+    pub fn name_of(&self, directory: Inode) -> Option<&Name> {
+        self.names.iter().find(|(_, inode)| **inode == directory).map(|(name, _)| name)
+    }
+
+    pub fn parent(&self, directory: Inode) -> Inode {
+        self.name_of(directory).map_or(ROOT, |(parent, _)| *parent)
+    }
+
+    /// The value of `st_nlink`.
+    pub fn links(&self, inode: Inode) -> usize {
+        let names = self.names.values().filter(|other| **other == inode).count() + usize::from(inode == ROOT);
+        let subdirectories =
+            self.entries(inode).filter(|(_, child)| self.files[*child].is_directory()).count();
+        names + usize::from(names > 0 && self.files[inode].is_directory()) + subdirectories
+    }
+
+    /// Commits what a sync of a file, or of the whole disk, promises of the first `count` transactions.
+    pub fn sync_names(&mut self, inode: Option<Inode>, count: u64) {
+        let (mut is_committed, mut needed, mut rest) = (false, BTreeSet::new(), Vec::new());
+        let mut committed = Vec::new();
+        for (number, transaction) in std::mem::take(&mut self.journal).into_iter().rev() {
+            let changes =
+                transaction.iter().any(|((directory, _), _)| inode.is_none_or(|it| it == *directory));
+            let creates = matches!(transaction[..], [(_, created)] if created == inode);
+            is_committed = number < count
+                && match self.model {
+                    DiskModel::Linux => is_committed || changes || creates,
+                    DiskModel::Posix => changes || transaction.iter().any(|(name, _)| needed.contains(name)),
+                };
+            if is_committed {
+                needed.extend(transaction.iter().map(|(name, _)| name.clone()));
+                committed.push(transaction);
+            } else {
+                rest.push((number, transaction));
+            }
+        }
+        committed.into_iter().rev().for_each(|transaction| apply(&mut self.durable_names, transaction));
+        rest.reverse();
+        self.journal = rest;
+    }
+
+    /// Returns a description of each change that is undone.
+    pub fn lose_power(&mut self, random: &mut Random) -> Vec<String> {
+        let mut all_names = self.durable_names.clone();
+        all_names.extend(self.names.clone());
+        let history = losses::describe_journal(&self.durable_names, &self.journal);
+        if !random.percent(50) {
+            self.write_back_some(random);
+        }
+        let mut undone: Vec<String> =
+            self.journal.drain(..).map(|(number, _)| history[&number].clone()).collect();
+        self.names = self.durable_names.clone();
+        for (inode, file) in self.files.iter_mut().enumerate() {
+            if let Some(loss) = file.contents.lose_unsynced() {
+                let mut names = self.names.iter().chain(&all_names);
+                let name = names.find(|(_, other)| **other == inode);
+                undone.extend(name.map(|(name, _)| loss.describe(&losses::path(&all_names, name))));
+            }
+        }
+        undone
+    }
+
+    /// Leaves only the lost transactions in the journal.
+    fn write_back_some(&mut self, random: &mut Random) {
+        let (prefix, mut lost) = (random.below(self.journal.len() as u64 + 1) as usize, BTreeSet::new());
+        for (place, (number, transaction)) in std::mem::take(&mut self.journal).into_iter().enumerate() {
+            let is_kept = match self.model {
+                DiskModel::Linux => place < prefix,
+                DiskModel::Posix => {
+                    random.percent(60) && transaction.iter().all(|(name, _)| !lost.contains(name))
+                }
+            };
+            if is_kept {
+                apply(&mut self.durable_names, transaction);
+            } else {
+                lost.extend(transaction.iter().map(|(name, _)| name.clone()));
+                self.journal.push((number, transaction));
+            }
+        }
+        for file in &mut self.files {
+            file.contents.write_back_some(self.model, self.sector_bytes, random);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DATA: Inode = 2;
+    const TMP: Inode = 3;
+
+    /// All lists of names that a power loss can leave in `/data` and `/tmp` after `change`.
+    fn outcomes(model: DiskModel, change: impl Fn(&mut Disk)) -> Vec<String> {
+        let outcome = |seed| {
+            let mut disk = Disk { model, ..Disk::new(0) };
+            change(&mut disk);
+            disk.lose_power(&mut Random(seed));
+            disk.entries(DATA).chain(disk.entries(TMP)).map(|(name, _)| char::from(name[0])).collect()
+        };
+        (0..200).map(outcome).collect::<BTreeSet<String>>().into_iter().collect()
+    }
+
+    fn create(disk: &mut Disk, directory: Inode, name: &str) -> Inode {
+        disk.create((directory, name.into()), Kind::Regular, 0, 0)
+    }
+
+    #[test]
+    fn power_loss_keeps_directory_changes_in_order_only_in_the_linux_model() {
+        let change = |disk: &mut Disk| _ = ["a", "b"].map(|name| create(disk, DATA, name));
+        assert_eq!(outcomes(DiskModel::Linux, change), ["", "a", "ab"]);
+        assert_eq!(outcomes(DiskModel::Posix, change), ["", "a", "ab", "b"]);
+    }
+
+    #[test]
+    fn power_loss_names_the_changes_that_it_undoes() {
+        let undone = |seed| {
+            let mut disk = Disk::new(0);
+            let file = create(&mut disk, DATA, "new");
+            disk.sync_names(None, disk.transactions);
+            disk.files[file].contents.write(0, b"abc");
+            disk.change_names(vec![((DATA, "new".into()), None), ((DATA, "state".into()), Some(file))], 0);
+            disk.lose_power(&mut Random(seed)).join("; ")
+        };
+        let seen: BTreeSet<String> = (0..100).map(undone).collect();
+        let (rename, write) = ("rename of /data/new to /data/state", "(its length is 0 instead of 3)");
+        assert!(seen.contains("") && seen.contains(rename), "{seen:?}");
+        assert!(seen.contains(&format!("{rename}; write to bytes 0..3 of /data/new {write}")), "{seen:?}");
+    }
+
+    #[test]
+    fn file_sync_commits_the_creation_only_in_the_linux_model_and_never_a_rename() {
+        let change = |disk: &mut Disk| {
+            let file = create(disk, DATA, "a");
+            disk.change_names(vec![((DATA, "a".into()), None), ((DATA, "b".into()), Some(file))], 0);
+            disk.sync_names(Some(file), disk.transactions);
+        };
+        assert_eq!(outcomes(DiskModel::Linux, change), ["a", "b"]);
+        assert_eq!(outcomes(DiskModel::Posix, change), ["", "a", "b"]);
+    }
+
+    #[test]
+    fn directory_sync_commits_neither_later_changes_nor_those_of_other_directories() {
+        let change = |disk: &mut Disk| {
+            create(disk, DATA, "a");
+            create(disk, TMP, "t");
+            let count = disk.transactions;
+            create(disk, DATA, "b");
+            disk.sync_names(Some(DATA), count);
+        };
+        assert_eq!(outcomes(DiskModel::Linux, change), ["a", "abt", "at"]);
+        assert_eq!(outcomes(DiskModel::Posix, change), ["a", "ab", "abt", "at"]);
+    }
+}

@@ -1,0 +1,243 @@
+//! The system calls that read, write and resize files.
+
+use std::os::unix::fs::FileExt;
+
+use libc::O_APPEND;
+
+use super::disk::Kind;
+use super::open::OpenFile;
+use super::paths::WRITE;
+use super::{Files, Found};
+use crate::kernel::abi::{Buffer, Call, Fd, Memory, Result, Stop, Text, capacity, errno, unknown, when};
+use crate::kernel::descriptors::{self, Device, Id, Output, RealFile};
+use crate::kernel::layer::Layer;
+
+/// The limit of ext4.
+const FILE_BYTES_MAX: usize = (1 << 44) - 4_096;
+/// One call of `sendfile` or `copy_file_range` copies at most this much.
+const COPIED_BYTES_MAX: usize = 1 << 20;
+
+impl Files {
+    /// Returns up to `count` bytes, without moving the position.
+    fn peek(&mut self, id: Id, offset: Option<usize>, count: usize) -> Result<Vec<u8>> {
+        let (open, file) = self.file(id)?;
+        if !open.is_readable() || file.is_directory() {
+            return errno(if open.is_readable() { libc::EISDIR } else { libc::EBADF });
+        }
+        let (start, found) = (offset.unwrap_or(open.position), (open.disk, open.inode));
+        if file.source.is_none() {
+            return Ok(file.contents.read(start..start.saturating_add(count)));
+        }
+        let mut bytes = vec![0; count.min(file.contents.len().saturating_sub(start))];
+        let read = self.source(found)?.map(|source| source.read_exact_at(&mut bytes, start as u64));
+        if let Some(Ok(())) = read { Ok(bytes) } else { errno(libc::EIO) }
+    }
+
+    pub(super) fn read_file(
+        &mut self,
+        id: Id,
+        call: &Call,
+        buffers: &[Buffer],
+        offset: Option<usize>,
+    ) -> Result {
+        let bytes = self.peek(id, offset, capacity(buffers))?;
+        let (open, _) = self.file(id)?;
+        if !bytes.is_empty() {
+            open.check_alignment(offset.unwrap_or(open.position), buffers)?;
+        }
+        open.position += if offset.is_none() { bytes.len() } else { 0 };
+        Ok(call.memory.scatter(buffers, &bytes))
+    }
+
+    /// `flags` are open flags that apply to this write only.
+    pub(super) fn write_file(
+        &mut self,
+        id: Id,
+        call: &mut Call,
+        buffers: &[Buffer],
+        offset: Option<usize>,
+        flags: i32,
+    ) -> Result {
+        let ((open, file), wanted) = (self.file(id)?, capacity(buffers));
+        let (found, flags) = ((open.disk, open.inode), open.flags | flags);
+        let start = if flags & O_APPEND != 0 { file.contents.len() } else { offset.unwrap_or(open.position) };
+        // A synchronous write continues below after it has slept.
+        if call.kept.is_none() {
+            if !open.is_writable() || wanted == 0 {
+                return if open.is_writable() { Ok(0) } else { errno(libc::EBADF) };
+            } else if start >= FILE_BYTES_MAX {
+                return errno(libc::EFBIG);
+            }
+            open.check_alignment(start, buffers)?;
+            call.progress =
+                self.check_write(found.0, found.1, start..start.saturating_add(wanted).min(FILE_BYTES_MAX))?;
+            let (now, (open, file)) = (self.wall_time(found.0), self.file(id)?);
+            file.contents.write(start, &call.memory.gather(buffers, 0, call.progress));
+            file.mark_modified(now);
+            open.position = if offset.is_none() { start + call.progress } else { open.position };
+            self.trace_change(found.0, "write");
+        }
+        if flags & libc::O_DSYNC != 0 {
+            self.sync_file(id, call, start..start + call.progress)?;
+        }
+        Ok(call.progress)
+    }
+
+    pub fn resize(&mut self, found: Found, length: usize) -> Result {
+        if length > FILE_BYTES_MAX {
+            return errno(libc::EFBIG);
+        }
+        let (now, file) = (self.wall_time(found.0), self.inode(found));
+        file.contents.resize(length);
+        file.mark_modified(now);
+        self.trace_change(found.0, "resize");
+        Ok(0)
+    }
+
+    pub fn truncate(&mut self, call: &Call, path: Text, length: i64) -> Result {
+        let length = usize::try_from(length).or(errno(libc::EINVAL))?;
+        let found = self.find(Fd::CWD, &call.text(path)?, 0)?;
+        match self.inode(found).kind {
+            Kind::Regular => self.permit(found, WRITE).and_then(|()| self.resize(found, length)),
+            Kind::Directory => errno(libc::EISDIR),
+            _ => errno(libc::EINVAL),
+        }
+    }
+
+    pub fn ftruncate(&mut self, fd: Fd, length: i64) -> Result {
+        let length = usize::try_from(length).or(errno(libc::EINVAL))?;
+        let (open, _) = self.file(self.lookup_usable(fd)?)?;
+        let found = (open.disk, open.inode);
+        if open.is_writable() { self.resize(found, length) } else { errno(libc::EINVAL) }
+    }
+
+    pub fn fallocate(&mut self, descriptor: Fd, mode: i32, offset: usize, length: usize) -> Result {
+        let (open, file) = self.file(self.lookup_usable(descriptor)?)?;
+        let (found, range) = ((open.disk, open.inode), offset..offset.saturating_add(length));
+        let (keeps_size, mode) = (mode & libc::FALLOC_FL_KEEP_SIZE != 0, mode & !libc::FALLOC_FL_KEEP_SIZE);
+        match mode {
+            _ if (offset as isize) < 0 || length as isize <= 0 => return errno(libc::EINVAL),
+            libc::FALLOC_FL_PUNCH_HOLE if !keeps_size => return errno(libc::EOPNOTSUPP),
+            _ if !open.is_writable() => return errno(libc::EBADF),
+            _ if range.end > FILE_BYTES_MAX => return errno(libc::EFBIG),
+            0 | libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE => {}
+            _ => return unknown(libc::EOPNOTSUPP, format!("the mode {mode:#x}")),
+        }
+        let grows =
+            mode != libc::FALLOC_FL_PUNCH_HOLE && file.contents.allocated_prefix(range.clone()) < length;
+        self.check_disk(found.0, grows)?;
+        let contents = &mut self.inode(found).contents;
+        contents.reserved.extend(grows.then(|| range.clone()));
+        if mode != 0 {
+            contents.zero(range.clone());
+        }
+        if !keeps_size && range.end > contents.len() { self.resize(found, range.end) } else { Ok(0) }
+    }
+
+    pub fn lseek(&mut self, call: &mut Call, descriptor: Fd, offset: usize, whence: i32) -> Result {
+        let id = self.lookup_usable(descriptor)?;
+        if let Some(real) = self.get::<RealFile>(id) {
+            return real.forward(call, 0);
+        } else if !self.is_file(id) {
+            let is_stream = matches!(self.object(id).mode() & libc::S_IFMT, libc::S_IFIFO | libc::S_IFSOCK);
+            return if is_stream { errno(libc::ESPIPE) } else { Ok(0) };
+        }
+        let (open, file) = self.file(id)?;
+        let (base, offset) = match whence {
+            libc::SEEK_SET => (0, offset),
+            libc::SEEK_CUR => (open.position, offset),
+            libc::SEEK_END => (file.contents.len(), offset),
+            // A file system need not report holes.
+            libc::SEEK_DATA | libc::SEEK_HOLE if offset >= file.contents.len() => return errno(libc::ENXIO),
+            libc::SEEK_DATA => (0, offset),
+            libc::SEEK_HOLE => (file.contents.len(), 0),
+            _ => return errno(libc::EINVAL),
+        };
+        let position = base
+            .checked_add_signed(offset as isize)
+            .filter(|it| *it <= FILE_BYTES_MAX || file.is_directory());
+        open.position = position.ok_or(Stop::Errno(libc::EINVAL))?;
+        Ok(open.position)
+    }
+}
+
+/// The `pread` and `pwrite` families. `flags` is given for the calls that accept the offset -1.
+pub(crate) fn transfer_at(
+    kernel: &mut dyn Layer,
+    call: &mut Call,
+    fd: Fd,
+    buffers: &[Buffer],
+    (offset, flags): (i64, Option<i32>),
+    is_write: bool,
+) -> Result {
+    // All data is cached, so `RWF_NOWAIT` changes nothing.
+    const HINTS: i32 = libc::RWF_HIPRI | libc::RWF_NOWAIT;
+    const SYNCS: i32 = libc::RWF_DSYNC | libc::RWF_SYNC;
+    let offset = match offset {
+        -1 if flags.is_some() => None,
+        ..0 => return errno(libc::EINVAL),
+        _ => Some(offset as usize),
+    };
+    let (files, flags) = (kernel.get::<Files>(), flags.unwrap_or(0));
+    let id = files.lookup_usable(fd)?;
+    let open_flags = when(flags & SYNCS != 0, libc::O_DSYNC) | when(flags & libc::RWF_APPEND != 0, O_APPEND);
+    match files.is_file(id) {
+        _ if flags & !(SYNCS | libc::RWF_APPEND | HINTS) != 0 => {
+            unknown(libc::EOPNOTSUPP, format!("the flags {flags:#x}"))
+        }
+        true if is_write => files.write_file(id, call, buffers, offset, open_flags),
+        true => files.read_file(id, call, buffers, offset),
+        false
+            if offset.is_some()
+                && files.get::<Device>(id).is_none()
+                && files.get::<RealFile>(id).is_none() =>
+        {
+            errno(libc::ESPIPE)
+        }
+        false if flags != 0 => unknown(libc::EOPNOTSUPP, "flags for a descriptor that is not a file"),
+        false if is_write => descriptors::write(kernel, id, call, buffers),
+        false => descriptors::read(kernel, id, call, buffers),
+    }
+}
+
+/// `sendfile` and `copy_file_range`. Each descriptor comes with the address of its offset, or 0.
+pub(crate) fn copy(
+    kernel: &mut dyn Layer,
+    call: &mut Call,
+    from: (Fd, usize),
+    to: (Fd, usize),
+    count: usize,
+) -> Result {
+    let files = kernel.get::<Files>();
+    let (source, target) = (files.lookup_usable(from.0)?, files.lookup_usable(to.0)?);
+    let [from_offset, to_offset] =
+        [from.1, to.1].map(|at| call.memory.read::<u64>(at).ok().map(|it| it as usize));
+    let is_range = call.number == libc::SYS_copy_file_range;
+    match files.get::<OpenFile>(target) {
+        Some(open) if open.flags & O_APPEND != 0 => {
+            return errno(if is_range { libc::EBADF } else { libc::EINVAL });
+        }
+        None if is_range
+            || files.get::<Output>(target).is_some()
+            || files.get::<RealFile>(target).is_some() =>
+        {
+            return errno(libc::EINVAL);
+        }
+        _ => {}
+    }
+    let bytes = files.peek(source, from_offset, count.min(COPIED_BYTES_MAX))?;
+    let buffers = [(bytes.as_ptr() as usize, bytes.len())];
+    // SAFETY: Only the buffer above is read through this token.
+    let memory = std::mem::replace(&mut call.memory, unsafe { Memory::new() });
+    let count = match is_range {
+        true => files.write_file(target, call, &buffers, to_offset, 0),
+        false => descriptors::write(kernel, target, call, &buffers),
+    };
+    call.memory = memory;
+    let (Ok(count) | Err(Stop::Yield(count))) = count else { return count };
+    kernel.get::<Files>().file(source)?.0.position += if from_offset.is_none() { count } else { 0 };
+    for (address, offset) in [(from.1, from_offset), (to.1, to_offset)] {
+        call.memory.write(address, (offset.unwrap_or(0) + count) as u64);
+    }
+    Ok(count)
+}

@@ -1,0 +1,63 @@
+//! `mmap` and `msync` for files.
+
+use std::os::fd::AsRawFd;
+
+use super::Files;
+use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, errno, unknown};
+use crate::kernel::descriptors::{Device, RealFile};
+use crate::kernel::native::mirror;
+
+impl Files {
+    /// The real kernel makes the mapping, from a real descriptor that replaces `fd`.
+    pub fn mmap(&mut self, call: &mut Call, protection: i32, flags: i32, fd: Fd) -> Result {
+        let id = self.lookup_usable(fd)?;
+        if self.get::<Device>(id) == Some(&Device::Zero) {
+            call.arguments[3] |= libc::MAP_ANONYMOUS as usize;
+            return Err(Stop::Real);
+        } else if let Some(real) = self.get::<RealFile>(id) {
+            return real.forward(call, 4);
+        } else if !self.is_file(id) {
+            return errno(libc::ENODEV);
+        } else if flags & (libc::MAP_SYNC | libc::MAP_HUGETLB) != 0 {
+            return unknown(libc::EOPNOTSUPP, "the flag MAP_SYNC or MAP_HUGETLB");
+        }
+        let (open, file) = self.file(id)?;
+        let is_shared = flags & libc::MAP_SHARED != 0;
+        if !open.is_readable() || (is_shared && protection & libc::PROT_WRITE != 0 && !open.is_writable()) {
+            return errno(libc::EACCES);
+        } else if file.is_directory() {
+            return errno(libc::ENODEV);
+        }
+        if file.source.is_some() {
+            let found = (open.disk, open.inode);
+            call.arguments[4] = self.source(found)?.ok_or(Stop::Errno(libc::EIO))?.as_raw_fd() as usize;
+            return Err(Stop::Real);
+        }
+        let name = format!("{}.{}.{}", open.disk, open.generation, open.inode);
+        let mirror = file.contents.mirror(&name).ok_or(Stop::Errno(libc::ENOMEM))?;
+        // `mprotect` can make the mapping writable later.
+        mirror.is_writable |= is_shared && open.is_writable();
+        call.arguments[4] = mirror.descriptor();
+        Err(Stop::Real)
+    }
+
+    /// The real kernel checks the arguments of a call that has nothing to sync.
+    pub fn msync(&mut self, call: &mut Call, address: usize, length: usize, flags: i32) -> Result {
+        if flags & !libc::MS_INVALIDATE != libc::MS_SYNC || !address.is_multiple_of(PAGE) {
+            return Err(Stop::Real);
+        }
+        let addresses = address..address.saturating_add(length);
+        let mirrors = mirror::mapped_at(self.process(self.caller()).real, addresses)
+            .ok_or(Stop::Errno(libc::ENOMEM))?;
+        let (Some((name, first)), Some((_, last))) = (mirrors.first(), mirrors.last()) else {
+            return Err(Stop::Real);
+        };
+        let is_contiguous =
+            mirrors.windows(2).all(|pair| pair[0].0 == pair[1].0 && pair[0].1.end == pair[1].1.start);
+        match name.split('.').filter_map(|number| number.parse().ok()).collect::<Vec<usize>>()[..] {
+            [host, generation, _] if self.machine(host).generation != generation as u64 => errno(libc::EIO),
+            [host, _, inode] if is_contiguous => self.sync(call, host, Some(inode), first.start..last.end),
+            _ => unknown(libc::ENOMEM, "a range that spans several mappings"),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The disk of each host, and the system calls on its files.
+
+mod contents;
+mod directories;
+mod disk;
+mod io;
+mod locks;
+mod losses;
+mod mappings;
+mod metadata;
+mod mounts;
+mod open;
+mod paths;
+mod sync;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use disk::{Disk, ROOT};
+pub(super) use disk::{Inode, Kind};
+pub(super) use io::{copy, transfer_at};
+pub(super) use mounts::HOSTS_FILE;
+pub(super) use paths::{MOUNTS, SEARCH, WRITE};
+
+use super::abi::PAGE;
+use super::descriptors::{Descriptors, EXECUTABLE};
+use super::interface::{Conditions, DiskModel, Host};
+use super::layer::rests_on;
+use super::waiting::Process;
+
+/// A file on the disk of a host.
+pub(crate) type Found = (Host, Inode);
+
+/// The part of a process that concerns files.
+#[derive(Clone)]
+struct Context {
+    directory: Found,
+    umask: u32,
+    executable: Vec<u8>,
+}
+
+impl Context {
+    fn new(host: Host) -> Self {
+        Self { directory: (host, ROOT), umask: 0o022, executable: EXECUTABLE.to_vec() }
+    }
+}
+
+pub(crate) struct Files {
+    descriptors: Descriptors,
+    disks: Vec<Disk>,
+    contexts: Vec<Context>,
+    /// The real files that have been opened. They stay open, so their descriptors are never reused.
+    sources: BTreeMap<PathBuf, fs::File>,
+}
+
+rests_on!(Files, descriptors: Descriptors);
+
+impl Files {
+    pub fn new(descriptors: Descriptors) -> Self {
+        Self { descriptors, disks: Vec::new(), contexts: vec![Context::new(0)], sources: BTreeMap::new() }
+    }
+
+    pub fn add_host(&mut self, names: Vec<String>) -> Host {
+        let host = self.descriptors.add_host(names);
+        self.disks.push(Disk::new(self.wall_time(host)));
+        host
+    }
+
+    pub fn add_process(&mut self, process: Process, parent: Option<usize>) -> usize {
+        let context =
+            parent.map_or_else(|| Context::new(process.host), |parent| self.contexts[parent].clone());
+        self.contexts.push(context);
+        self.descriptors.add_process(process, parent)
+    }
+
+    fn context(&mut self) -> &mut Context {
+        &mut self.contexts[self.descriptors.caller()]
+    }
+
+    pub fn set_directory(&mut self, process: usize, directory: Found) {
+        self.contexts[process].directory = directory;
+    }
+
+    /// The path of a process's executable.
+    pub fn executable(&mut self, process: usize) -> &mut Vec<u8> {
+        &mut self.contexts[process].executable
+    }
+
+    pub fn umask(&mut self, mask: u32) -> usize {
+        std::mem::replace(&mut self.context().umask, mask & 0o777) as usize
+    }
+
+    pub fn set_disk(&mut self, host: Host, model: DiskModel, sector_bytes: usize) {
+        let disk = &mut self.disks[host];
+        (disk.model, disk.sector_bytes) = (model, sector_bytes.min(PAGE).next_power_of_two());
+    }
+
+    pub fn set_conditions(&mut self, host: Host, conditions: Conditions) {
+        self.disks[host].has_space_left |=
+            conditions.is_disk_full && !self.machine(host).conditions.is_disk_full;
+        if self.descriptors.set_conditions(host, conditions) {
+            self.reset_alarms(host);
+        }
+    }
+
+    /// Puts a durable file at an absolute path. It was last modified at `time`.
+    pub fn install_file(&mut self, host: Host, path: &Path, bytes: &[u8], time: u64) {
+        self.disks[host].install(path, bytes, time);
+    }
+
+    /// Releases the locks and mappings of a host whose files have been closed.
+    pub fn stop_disk(&mut self, host: Host) {
+        self.release_locks(host, |_, _| true);
+        self.disks[host].files.iter_mut().for_each(|file| file.contents.unmap());
+    }
+
+    /// Returns a description of each change that is undone.
+    pub fn lose_power(&mut self, host: Host) -> Vec<String> {
+        self.disks[host].lose_power(&mut self.descriptors.machine_mut(host).random)
+    }
+}

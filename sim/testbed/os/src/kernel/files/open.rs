@@ -1,0 +1,169 @@
+//! Open files.
+
+use libc::{
+    O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_PATH, O_RDONLY, O_TRUNC,
+};
+
+use super::Files;
+use super::disk::{File, Inode, Kind};
+use super::locks::Owner;
+use super::paths::{READ, WRITE};
+use crate::kernel::abi::{Buffer, Call, Fd, Result, Text, errno};
+use crate::kernel::descriptors::{Id, Object, RealFile};
+use crate::kernel::interface::Host;
+
+/// The alignment that `O_DIRECT` requires.
+const DIRECT_ALIGNMENT: usize = 512;
+/// The kernel's value, which it sets for every file. libc defines it as 0.
+const O_LARGEFILE: i32 = 0o100_000;
+
+pub(super) struct OpenFile {
+    /// The host that has the file, and its generation when the file was opened.
+    pub disk: Host,
+    pub generation: u64,
+    pub inode: Inode,
+    pub flags: i32,
+    pub position: usize,
+    /// The number of the file's failed syncs that need not be reported any more.
+    pub failures: u64,
+}
+
+impl OpenFile {
+    pub fn is_readable(&self) -> bool {
+        matches!(self.flags & (O_ACCMODE | O_PATH), O_RDONLY | libc::O_RDWR)
+    }
+
+    pub fn is_writable(&self) -> bool {
+        matches!(self.flags & (O_ACCMODE | O_PATH), libc::O_WRONLY | libc::O_RDWR)
+    }
+
+    pub fn check_alignment(&self, start: usize, buffers: &[Buffer]) -> Result<()> {
+        let bits = buffers.iter().fold(start, |bits, (address, length)| bits | address | length);
+        if self.flags & O_DIRECT != 0 && bits % DIRECT_ALIGNMENT != 0 { errno(libc::EINVAL) } else { Ok(()) }
+    }
+}
+
+impl Object for OpenFile {
+    type Subsystem = Files;
+
+    fn flags(&self) -> i32 {
+        self.flags
+    }
+
+    fn set_flags(&mut self, flags: i32) {
+        const CHANGEABLE: i32 = O_APPEND | O_DIRECT | libc::O_NOATIME;
+        self.flags = (self.flags & !CHANGEABLE) | (flags & CHANGEABLE);
+    }
+
+    fn can_wait(&self) -> bool {
+        false
+    }
+
+    fn ends_with_host(&self) -> bool {
+        true
+    }
+
+    fn read(kernel: &mut Files, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {
+        kernel.read_file(id, call, buffers, None)
+    }
+
+    fn write(kernel: &mut Files, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {
+        kernel.write_file(id, call, buffers, None, 0)
+    }
+
+    /// Closing any descriptor of a file releases the byte-range locks that the process holds on it.
+    fn flush(kernel: &mut Files, id: Id, process: usize) {
+        if let Ok((host, inode, 0)) =
+            kernel.file(id).map(|(open, _)| (open.disk, open.inode, open.flags & O_PATH))
+        {
+            kernel.release_locks(host, |locked, owner| (locked, owner) == (inode, Owner::Process(process)));
+        }
+    }
+
+    fn release(kernel: &mut Files, id: Id, _: bool) {
+        let Some(host) = kernel.get::<Self>(id).map(|open| open.disk) else { return };
+        kernel.release_locks(host, |_, owner| owner == Owner::Flock(id) || owner == Owner::Description(id));
+    }
+}
+
+impl Files {
+    /// Whether a description is a file, or may have been one until its host stopped.
+    pub(super) fn is_file(&self, id: Id) -> bool {
+        self.get::<OpenFile>(id).is_some() || self.is_closed(id)
+    }
+
+    /// Returns a description with its file. It fails if the file's host has been stopped since.
+    pub(super) fn file(&mut self, id: Id) -> Result<(&mut OpenFile, &mut File)> {
+        if self.get::<OpenFile>(id).is_none_or(|open| self.machine(open.disk).generation != open.generation) {
+            return errno(if self.is_file(id) { libc::EIO } else { libc::EINVAL });
+        }
+        let open = self.descriptors.expect::<OpenFile>(id)?;
+        let file = &mut self.disks[open.disk].files[open.inode];
+        Ok((open, file))
+    }
+
+    pub fn openat(
+        &mut self,
+        call: &mut Call,
+        directory: Fd,
+        path: Text,
+        mut flags: i32,
+        mode: u32,
+    ) -> Result {
+        self.check_descriptor_limit()?;
+        let mut path = call.text(path)?;
+        if self.program().is_some()
+            && let Some(descriptor) = self.open_special(call, &mut path)?
+        {
+            return self.duplicate(descriptor, 0, flags);
+        }
+        if flags & O_PATH != 0 {
+            flags &= O_PATH | O_DIRECTORY | O_NOFOLLOW | libc::O_CLOEXEC;
+        }
+        let has = |flag: i32| flags & flag == flag;
+        let wanted = [READ, WRITE, READ | WRITE, READ | WRITE][(flags & O_ACCMODE) as usize]
+            | if has(O_TRUNC) { WRITE } else { 0 };
+        if has(libc::O_TMPFILE) || has(O_CREAT | O_DIRECTORY) {
+            return errno(if has(O_CREAT) { libc::EINVAL } else { libc::EOPNOTSUPP });
+        } else if let Some(real) =
+            RealFile::open(&path).filter(|_| wanted == READ && self.program().is_none())
+        {
+            return self.open(real, flags);
+        }
+        let mut place = self.resolve(directory, &path)?;
+        if place.has_slash || !(has(O_NOFOLLOW) || has(O_CREAT | O_EXCL)) {
+            place = self.follow(place, 0, has(O_CREAT))?;
+        }
+        let (host, needs_directory) = (place.disk, has(O_DIRECTORY) || place.has_slash);
+        let inode = match place.inode {
+            Some(_) if has(O_CREAT | O_EXCL) => return errno(libc::EEXIST),
+            None if has(O_CREAT) => self.create(place, Kind::Regular, mode)?,
+            None => return errno(libc::ENOENT),
+            Some(inode) => {
+                match self.inode((host, inode)).kind {
+                    Kind::Directory if wanted != READ || has(O_CREAT) => return errno(libc::EISDIR),
+                    ref kind if needs_directory && *kind != Kind::Directory => return errno(libc::ENOTDIR),
+                    _ if has(O_PATH) => {}
+                    Kind::Link(_) => return errno(libc::ELOOP),
+                    Kind::Socket => return errno(libc::ENXIO),
+                    Kind::Device(device) => return self.open(device, flags),
+                    Kind::Regular | Kind::Directory => self.permit((host, inode), wanted)?,
+                }
+                if !has(O_PATH) && self.inode((host, inode)).kind == Kind::Regular {
+                    self.source((host, inode))?;
+                }
+                if has(O_TRUNC) {
+                    self.resize((host, inode), 0)?;
+                }
+                inode
+            }
+        };
+        let (generation, failures) =
+            (self.machine(host).generation, self.inode((host, inode)).contents.failures);
+        let kept =
+            flags & !(O_CREAT | O_EXCL | O_TRUNC | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NONBLOCK);
+        let kept = if has(O_PATH) { kept } else { kept | O_LARGEFILE };
+        let open = OpenFile { disk: host, generation, inode, flags: kept, position: 0, failures };
+        self.open(open, flags)
+    }
+}

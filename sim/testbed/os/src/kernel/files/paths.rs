@@ -1,0 +1,164 @@
+//! The resolution of paths, and the working directory.
+
+use super::disk::{File, Inode, Kind, Name, ROOT};
+use super::{Files, Found};
+use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
+use crate::kernel::interface::Host;
+
+/// `/hosts/3.1` is the root directory of host 3 in its generation 1.
+pub(crate) const MOUNTS: &str = "/hosts/";
+pub(super) const NAME_BYTES_MAX: usize = 255;
+/// The maximum depth of symbolic links, as on Linux.
+const LINKS_MAX: u32 = 40;
+/// The owner's permissions. One user owns all files.
+pub(super) const READ: u32 = 0o400;
+pub(crate) const WRITE: u32 = 0o200;
+pub(crate) const SEARCH: u32 = 0o100;
+
+/// A resolved path, whose last component may not exist.
+pub(crate) struct Place {
+    pub disk: Host,
+    pub name: Name,
+    pub inode: Option<Inode>,
+    /// Whether the path ends with a slash, which asks for a directory.
+    pub has_slash: bool,
+}
+
+impl Place {
+    pub fn existing(&self) -> Result<Inode> {
+        self.inode.ok_or(Stop::Errno(libc::ENOENT))
+    }
+
+    /// Whether the last component is a name that can be added or removed.
+    pub fn is_entry(&self) -> bool {
+        !matches!(&self.name.1[..], b"" | b"." | b"..")
+    }
+}
+
+impl Files {
+    pub(super) fn inode(&mut self, (host, inode): Found) -> &mut File {
+        &mut self.disks[host].files[inode]
+    }
+
+    pub fn permit(&self, (host, inode): Found, wanted: u32) -> Result<()> {
+        match &self.disks[host].files[inode] {
+            file if file.permissions & wanted == wanted => Ok(()),
+            file if file.source.is_some() && wanted & WRITE != 0 => errno(libc::EROFS),
+            _ => errno(libc::EACCES),
+        }
+    }
+
+    /// Finds an existing file. `flags` may contain `AT_SYMLINK_NOFOLLOW` and `AT_EMPTY_PATH`.
+    pub fn find(&mut self, directory: Fd, path: &[u8], flags: i32) -> Result<Found> {
+        if path.is_empty() && flags & libc::AT_EMPTY_PATH != 0 {
+            return self.start(directory);
+        }
+        let mut place = self.resolve(directory, path)?;
+        if place.has_slash || flags & libc::AT_SYMLINK_NOFOLLOW == 0 {
+            place = self.follow(place, 0, false)?;
+        }
+        let found = (place.disk, place.existing()?);
+        if place.has_slash && !self.inode(found).is_directory() { errno(libc::ENOTDIR) } else { Ok(found) }
+    }
+
+    /// The file of a descriptor, or the working directory.
+    fn start(&mut self, directory: Fd) -> Result<Found> {
+        if directory == Fd::CWD {
+            return Ok(self.context().directory);
+        }
+        let id = self.lookup(directory)?;
+        if self.is_file(id) {
+            self.file(id).map(|(open, _)| (open.disk, open.inode))
+        } else {
+            errno(libc::ENOTDIR)
+        }
+    }
+
+    /// Resolves a path that is relative to the descriptor `directory`. A symbolic link in the last component is not followed.
+    pub fn resolve(&mut self, directory: Fd, path: &[u8]) -> Result<Place> {
+        let start = match path.first() {
+            None => return errno(libc::ENOENT),
+            Some(_) if path.len() >= libc::PATH_MAX as usize => return errno(libc::ENAMETOOLONG),
+            Some(b'/') => (self.host(), ROOT),
+            Some(_) => self.start(directory)?,
+        };
+        if self.inode(start).is_directory() { self.walk(start, path, 0) } else { errno(libc::ENOTDIR) }
+    }
+
+    /// `depth` is the number of symbolic links that have led to `path`.
+    fn walk(&mut self, (mut host, mut inode): Found, mut path: &[u8], depth: u32) -> Result<Place> {
+        if path.starts_with(b"/") {
+            inode = ROOT;
+        }
+        if let Some(rest) = path.strip_prefix(MOUNTS.as_bytes()) {
+            let (mount, rest) =
+                rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
+            let is_mount =
+                |host: &Host| mount == format!("{host}.{}", self.machine(*host).generation).as_bytes();
+            (host, path) = (self.hosts().find(is_mount).ok_or(Stop::Errno(libc::EIO))?, rest);
+        } else if path == MOUNTS.trim_end_matches('/').as_bytes() {
+            // `realpath` visits each prefix of a path.
+            path = b"/";
+        }
+        let mut place = Place { disk: host, name: (inode, Vec::new()), inode: Some(inode), has_slash: false };
+        for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
+            place = self.follow(place, depth, false)?;
+            let directory = place.existing()?;
+            if !self.inode((place.disk, directory)).is_directory() {
+                return errno(libc::ENOTDIR);
+            }
+            self.permit((place.disk, directory), SEARCH)?;
+            let disk = &mut self.disks[place.disk];
+            place.name = (directory, component.to_vec());
+            place.inode = match component {
+                b"." => Some(directory),
+                b".." => Some(disk.parent(directory)),
+                _ if component.len() > NAME_BYTES_MAX => return errno(libc::ENAMETOOLONG),
+                _ => disk.child(&place.name),
+            };
+        }
+        Ok(Place { has_slash: path.ends_with(b"/"), ..place })
+    }
+
+    /// Follows `place` for as long as it is a symbolic link. A call that `creates` a file fails at a trailing slash.
+    pub(super) fn follow(&mut self, place: Place, depth: u32, creates: bool) -> Result<Place> {
+        match place.inode.map(|inode| &self.disks[place.disk].files[inode].kind) {
+            _ if creates && place.has_slash && place.is_entry() => errno(libc::EISDIR),
+            Some(Kind::Link(_)) if depth == LINKS_MAX => errno(libc::ELOOP),
+            Some(Kind::Link(target)) => {
+                let next = self.walk((place.disk, place.name.0), &target.clone(), depth + 1)?;
+                self.follow(
+                    Place { has_slash: place.has_slash || next.has_slash, ..next },
+                    depth + 1,
+                    creates,
+                )
+            }
+            _ => Ok(place),
+        }
+    }
+
+    /// `chdir`, or `fchdir` with an empty path.
+    pub fn chdir(&mut self, directory: Fd, path: &[u8], flags: i32) -> Result {
+        let found = self.find(directory, path, flags)?;
+        if !self.inode(found).is_directory() {
+            return errno(libc::ENOTDIR);
+        }
+        self.permit(found, SEARCH)?;
+        self.context().directory = found;
+        Ok(0)
+    }
+
+    pub fn getcwd(&mut self, call: &Call, buffer: usize, capacity: usize) -> Result {
+        let (host, mut inode) = self.context().directory;
+        let mut path = if inode == ROOT { b"/\0".to_vec() } else { vec![0] };
+        while inode != ROOT {
+            let (parent, name) = self.disks[host].name_of(inode).ok_or(Stop::Errno(libc::ENOENT))?;
+            (path, inode) = ([b"/", &name[..], &path].concat(), *parent);
+        }
+        if path.len() > capacity {
+            return errno(libc::ERANGE);
+        }
+        call.memory.write_bytes(buffer, &path);
+        Ok(path.len())
+    }
+}

@@ -1,0 +1,118 @@
+//! The system calls that make data durable, and the faults of a disk.
+
+use std::io::ErrorKind;
+use std::ops::Range;
+
+use super::Files;
+use super::contents::EVERYTHING;
+use super::disk::Inode;
+use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
+use crate::kernel::descriptors::Id;
+use crate::kernel::interface::{Event, Halt, Host};
+
+/// The shortest duration of a sync, and the largest addition to it, in nanoseconds.
+const SYNC_DURATION: (u64, u64) = (100_000, 2_000_000);
+
+/// The changes that existed when a sync began.
+struct Covered {
+    began: u64,
+    /// Each file with its number of changes.
+    files: Vec<(Inode, u64)>,
+    range: Range<usize>,
+    transactions: u64,
+}
+
+impl Files {
+    /// Fails if the disk is faulty. `grows` tells whether the operation needs space.
+    pub(super) fn check_disk(&mut self, host: Host, grows: bool) -> Result<()> {
+        let machine = self.descriptors.machine_mut(host);
+        let (code, kind) = match machine.random.percent(machine.conditions.disk_error_percent) {
+            true => (libc::EIO, ErrorKind::Other),
+            false if grows && machine.conditions.is_disk_full => (libc::ENOSPC, ErrorKind::StorageFull),
+            false => return Ok(()),
+        };
+        self.trace(Event::DiskError(host, kind));
+        errno(code)
+    }
+
+    /// Returns the number of bytes that a write to `range` can store. The write that fills the disk is short.
+    pub(super) fn check_write(&mut self, host: Host, inode: Inode, range: Range<usize>) -> Result {
+        let machine = self.descriptors.machine_mut(host);
+        if !machine.conditions.is_disk_full {
+            return self.check_disk(host, false).map(|()| range.len());
+        }
+        let mut count = self.disks[host].files[inode].contents.allocated_prefix(range.clone());
+        if range.len() - count > 1 && std::mem::take(&mut self.disks[host].has_space_left) {
+            count += 1 + machine.random.below((range.len() - count - 1) as u64) as usize;
+        }
+        self.check_disk(host, count == 0)?;
+        if count < range.len() {
+            self.trace(Event::DiskError(host, ErrorKind::StorageFull));
+        }
+        Ok(count)
+    }
+
+    pub fn fsync(&mut self, call: &mut Call, fd: Fd) -> Result {
+        self.sync_file(self.lookup_usable(fd)?, call, EVERYTHING)
+    }
+
+    /// Syncs a range of an open file. It also reports, once, that another sync has dropped data since the file was opened.
+    pub(super) fn sync_file(&mut self, id: Id, call: &mut Call, range: Range<usize>) -> Result {
+        let (open, _) = self.file(id)?;
+        let (host, inode) = (open.disk, open.inode);
+        let result = self.sync(call, host, Some(inode), range);
+        if let Ok(_) | Err(Stop::Errno(_)) = result {
+            let (open, file) = self.file(id)?;
+            if std::mem::replace(&mut open.failures, file.contents.failures) != file.contents.failures {
+                return errno(libc::EIO);
+            }
+        }
+        result
+    }
+
+    /// `syncfs` for a descriptor, or `sync`, which cannot report an error.
+    pub fn sync_disk(&mut self, call: &mut Call, descriptor: Option<Fd>) -> Result {
+        let host = descriptor.map_or(Ok(self.host()), |it| Ok(self.file(self.lookup(it)?)?.0.disk))?;
+        match self.sync(call, host, None, EVERYTHING) {
+            Err(Stop::Errno(_)) if descriptor.is_none() => Ok(0),
+            result => result,
+        }
+    }
+
+    /// Syncs a range of one file, or of all files. The arguments of the call's first attempt count.
+    pub(super) fn sync(
+        &mut self,
+        call: &mut Call,
+        host: Host,
+        inode: Option<Inode>,
+        range: Range<usize>,
+    ) -> Result {
+        // A thread that is shared with other hosts must not be lost with this one.
+        if call.kept.is_none() && self.machine(host).conditions.halts_at_sync && host == self.host() {
+            return Err(Stop::Halt(Box::new(Halt::AtSync(host))));
+        }
+        let (began, disk) = (self.now(), &mut self.disks[host]);
+        let covered = call.kept.take().and_then(|kept| kept.downcast().ok()).unwrap_or_else(|| {
+            let inodes = inode.map_or(0..disk.files.len(), |inode| inode..inode + 1);
+            let files = inodes.map(|it| (it, disk.files[it].contents.begin_sync(range.clone()))).collect();
+            Box::new(Covered { began, files, range, transactions: disk.transactions })
+        });
+        let machine = self.machine_mut(host);
+        let duration =
+            SYNC_DURATION.0 + machine.random.below(SYNC_DURATION.1 + machine.conditions.sync_delay);
+        if let Err(stop) = self.sleep(call, duration) {
+            call.kept = Some(covered);
+            return Err(stop);
+        }
+        let (result, disk) = (self.check_disk(host, false), &mut self.disks[host]);
+        for (inode, count) in covered.files {
+            let (contents, range) = (&mut disk.files[inode].contents, covered.range.clone());
+            if result.is_ok() { contents.finish_sync(count, range) } else { contents.fail_sync(count, range) }
+        }
+        result?;
+        disk.sync_names(inode, covered.transactions);
+        let duration = self.now() - covered.began;
+        self.trace(Event::Synced(host, duration));
+        Ok(0)
+    }
+}

@@ -1,0 +1,109 @@
+//! The types that the driver and the kernel exchange.
+
+use std::io;
+
+/// The position of a host, in the order in which hosts were added.
+pub type Host = usize;
+
+/// The default size of the unit that a disk writes atomically.
+pub const SECTOR_BYTES: usize = 512;
+
+/// The guarantees that a file system gives for unsynced changes at a power loss. `docs/testbed/DISK.md` has the rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiskModel {
+    /// What both ext4 and XFS guarantee with their default options. Overwrites persist in any order, while appends to a file
+    /// and changes to directories keep theirs.
+    #[default]
+    Linux,
+    /// Only what a sync promises. An unsynced append can leave zeros or garbage, changes to directories persist in any
+    /// order, and a new file needs a sync of its directory.
+    Posix,
+}
+
+/// The effect of [`Kernel::terminate`](super::Kernel::terminate).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Termination {
+    /// The signal has its default action, so the caller must [`kill`](super::Kernel::kill) the host.
+    Ends,
+    /// The signal is ignored.
+    Ignored,
+    /// A thread of the host will run the handler. All hosts share it and its statics, so any of them may notice.
+    Handled,
+    /// The signal has been sent to the programs that the host has started. No other host notices.
+    Sent,
+}
+
+/// The condition of one direction between two hosts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Link {
+    /// Packets are dropped silently. TCP delivers its data once the link is open again.
+    pub is_blocked: bool,
+    /// TCP connections are reset.
+    pub is_reset: bool,
+    /// The smallest latency and the largest addition to it, in nanoseconds.
+    pub latency: (u64, u64),
+    /// The share of lost packets. TCP retransmits them.
+    pub loss_percent: u64,
+    /// The share of duplicated UDP datagrams.
+    pub duplicate_percent: u64,
+}
+
+/// The faults of a running host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Conditions {
+    /// Its threads do not run.
+    pub is_paused: bool,
+    /// The rate of its clock in percent, and the offset of its wall clock in nanoseconds, unless they are normal.
+    pub clock: Option<(u64, i64)>,
+    /// The next `fsync` ends in [`Halt::AtSync`].
+    pub halts_at_sync: bool,
+    /// If the tracer asks to halt at a change of its disk, the thread stops in that system call and not when it next blocks.
+    pub halts_at_change: bool,
+    /// Files cannot grow. The first write that needs space is short.
+    pub is_disk_full: bool,
+    /// The share of writes and syncs that fail with `EIO`.
+    pub disk_error_percent: u64,
+    /// The largest additional duration of a sync, in nanoseconds.
+    pub sync_delay: u64,
+    /// The additional duration of a name lookup, in nanoseconds.
+    pub lookup_delay: u64,
+}
+
+/// An event that the kernel reports to its tracer.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// A host has sent data over TCP or UDP.
+    Sent(Host, &'a [u8]),
+    /// A packet has arrived or was lost, `age` nanoseconds after it was sent. Without `data`, it is a TCP reset.
+    #[allow(missing_docs, reason = "the fields explain themselves")]
+    Packet { from: Host, to: Host, age: u64, is_delivered: bool, data: Option<&'a [u8]> },
+    /// A sync has completed after this many nanoseconds.
+    Synced(Host, u64),
+    /// A host's disk has changed, by a `write`, `resize`, `create`, `rename`, `link` or `remove`.
+    Changed(Host, &'static str),
+    /// A host has written to standard output (1) or standard error (2).
+    Output(Host, i32, &'a [u8]),
+    /// A host's disk has returned an injected error.
+    DiskError(Host, io::ErrorKind),
+}
+
+/// Receives each event with its time. It returns true to end [`Kernel::run_until`](super::Kernel::run_until) early.
+pub type Tracer = Box<dyn FnMut(u64, Event<'_>) -> bool>;
+
+/// Why [`Kernel::run_until`](super::Kernel::run_until) has returned early.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// The tracer or [`interrupt`](super::interrupt) has asked for it.
+    Interrupted,
+    /// A host has begun a sync under [`Conditions::halts_at_sync`]. The sync never completes.
+    AtSync(Host),
+    /// A host has called `exit` with a status, or has aborted.
+    Exited(Host, Option<i32>),
+    /// A host has made a system call that is not simulated.
+    #[allow(missing_docs, reason = "the fields explain themselves")]
+    Unsupported { host: Host, call: String, backtrace: String },
+    /// A thread of a host's program has run for too long without a system call. The string is its backtrace.
+    Spinning(Host, String),
+}

@@ -1,0 +1,115 @@
+//! A real file in memory that holds a copy of a mapped file. Mappings of the simulated file are real mappings of this one,
+//! so they stay coherent, and `munmap`, `mprotect` and `mremap` need no simulation.
+
+use std::ffi::CString;
+use std::fs::File;
+use std::ops::Range;
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::unix::fs::FileExt;
+
+use crate::raw;
+
+const HAS_MEMORY: &str = "the machine has enough memory for a mapped file";
+
+pub(crate) struct Mirror {
+    file: File,
+    /// Whether a mapping may change it.
+    pub is_writable: bool,
+}
+
+impl Mirror {
+    /// Returns `None` if the real kernel refuses.
+    pub fn new(name: &str) -> Option<Self> {
+        let name = CString::new(name).ok()?;
+        // SAFETY: The name is a C string, and nothing else owns the new descriptor.
+        let file = unsafe {
+            let descriptor = raw::syscall(libc::SYS_memfd_create, [name.as_ptr() as usize, 0, 0, 0, 0, 0]);
+            (descriptor >= 0).then(|| File::from_raw_fd(descriptor as i32))?
+        };
+        Some(Self { file, is_writable: false })
+    }
+
+    pub fn descriptor(&self) -> usize {
+        self.file.as_raw_fd() as usize
+    }
+
+    pub fn write(&self, offset: usize, bytes: &[u8]) {
+        self.file.write_all_at(bytes, offset as u64).expect(HAS_MEMORY);
+    }
+
+    pub fn resize(&self, length: usize) {
+        self.file.set_len(length as u64).expect(HAS_MEMORY);
+    }
+
+    /// Reads the parts of `range` that are not holes, each with its offset.
+    pub fn extents(&self, mut range: Range<usize>) -> Vec<(usize, Vec<u8>)> {
+        let seek = |offset, whence: i32| {
+            // SAFETY: `lseek` takes no pointers.
+            let found = unsafe {
+                raw::syscall(libc::SYS_lseek, [self.descriptor(), offset, whence as usize, 0, 0, 0])
+            };
+            usize::try_from(found).map_or(range.end, |found| found.min(range.end))
+        };
+        let mut extents = Vec::new();
+        while range.start < range.end {
+            let start = seek(range.start, libc::SEEK_DATA);
+            range.start = seek(start, libc::SEEK_HOLE);
+            let mut bytes = vec![0; range.start - start];
+            self.file.read_exact_at(&mut bytes, start as u64).expect(HAS_MEMORY);
+            extents.push((start, bytes));
+        }
+        extents
+    }
+}
+
+/// Each mapped file needs a real descriptor until its host stops.
+pub(crate) fn raise_descriptor_limit() {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: Both pointers refer to a local variable.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
+            limit.rlim_cur = limit.rlim_max;
+            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
+        }
+    }
+}
+
+/// A part of a file in the memory of a real process.
+pub(crate) struct Mapping {
+    pub addresses: Range<usize>,
+    /// Such as `r-xp`.
+    pub permissions: String,
+    pub offset: usize,
+    pub path: String,
+}
+
+/// Lists the mappings of a program's process, or of this one.
+pub(crate) fn mappings(process: Option<i32>) -> Option<Vec<Mapping>> {
+    let hex = |text: &str| usize::from_str_radix(text, 16).ok();
+    let process = process.map_or_else(|| "self".to_owned(), |id| id.to_string());
+    let maps = std::fs::read(format!("/proc/{process}/maps")).ok()?;
+    let parse = |line: &str| {
+        let [span, permissions, offset, _, _, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let ((start, end), path) =
+            (span.split_once('-')?, path.trim().trim_end_matches(" (deleted)").to_owned());
+        Some(Mapping {
+            addresses: hex(start)?..hex(end)?,
+            permissions: permissions.to_owned(),
+            offset: hex(offset)?,
+            path,
+        })
+    };
+    Some(String::from_utf8_lossy(&maps).lines().filter_map(parse).collect())
+}
+
+/// Finds the mirrors that are shared at `wanted`. Returns the name and the range of each.
+pub(crate) fn mapped_at(process: Option<i32>, wanted: Range<usize>) -> Option<Vec<(String, Range<usize>)>> {
+    let mirror = |Mapping { addresses, permissions, offset, path }| {
+        let (start, end) = (addresses.start.max(wanted.start), addresses.end.min(wanted.end));
+        let name = path.strip_prefix("/memfd:").filter(|_| permissions.ends_with('s') && start < end)?;
+        Some((name.to_owned(), offset + (start - addresses.start)..offset + (end - addresses.start)))
+    };
+    Some(mappings(process)?.into_iter().filter_map(mirror).collect())
+}

@@ -1,0 +1,7 @@
+//! The mechanisms of the real machine on which the simulation rests.
+
+pub(super) mod context;
+pub(super) mod mirror;
+pub(super) mod stack;
+pub(super) mod tracee;
+pub(super) mod vdso;

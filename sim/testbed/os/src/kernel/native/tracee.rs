@@ -1,0 +1,236 @@
+//! A real thread under ptrace. It is stopped, except during the methods that wait for it.
+
+use libc::user_regs_struct;
+
+use crate::kernel::abi::{Memory, Plain, SECOND};
+use crate::raw;
+
+/// A thread whose process uses this much CPU time without a system call is spinning.
+pub(crate) const SPIN_SECONDS: u64 = 5;
+/// The length of the instruction `syscall`.
+const SYSCALL_BYTES: u64 = 2;
+const SYSCALL_CODE: u64 = 0x050f;
+
+/// Why a thread has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stopped {
+    /// The filter has trapped a system call.
+    Call,
+    /// A real system call has returned.
+    Returned,
+    /// A signal is about to be delivered, or another event has occurred.
+    Signal(i32),
+    /// The thread no longer exists. The number is its status for `wait4`.
+    Died(i32),
+    Spinning,
+}
+
+pub(crate) struct Tracee {
+    pub process: i32,
+    pub thread: i32,
+    /// The registers of the program at its current stop. The real ones differ after [`Self::execute`].
+    pub registers: user_regs_struct,
+    /// Whether it is stopped by the filter, where its system call can still be replaced.
+    is_at_entry: bool,
+    /// The CPU time of its process when the watchdog first saw it run since its last system call.
+    busy_since: Option<u64>,
+}
+
+/// Makes a real system call without pointers.
+pub(crate) fn plain_call(number: i64, [a, b, c]: [usize; 3]) -> isize {
+    // SAFETY: The callers pass no pointers, and change no resource that this process uses otherwise.
+    unsafe { raw::syscall(number, [a, b, c, 0, 0, 0]) }
+}
+
+pub(crate) fn arguments(registers: &user_regs_struct) -> [usize; 6] {
+    [registers.rdi, registers.rsi, registers.rdx, registers.r10, registers.r8, registers.r9]
+        .map(|it| it as usize)
+}
+
+/// Returns the next status of a thread, or `None` if the watchdog's timer has interrupted the wait.
+pub(crate) fn next_status(thread: i32) -> Option<i32> {
+    let mut status = libc::SIGKILL;
+    // SAFETY: The pointer refers to a local variable.
+    let result = unsafe {
+        raw::syscall(
+            libc::SYS_wait4,
+            [thread as usize, &raw mut status as usize, libc::__WALL as usize, 0, 0, 0],
+        )
+    };
+    (result != -libc::EINTR as isize).then_some(status)
+}
+
+/// Whether a process is a child of this one that has not been reaped.
+pub(crate) fn is_child(process: i32) -> bool {
+    let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT | libc::__WALL;
+    // SAFETY: The call gets no pointers.
+    unsafe {
+        raw::syscall(libc::SYS_waitid, [libc::P_PID as usize, process as usize, 0, options as usize, 0, 0])
+            == 0
+    }
+}
+
+/// Waits until a thread that has been killed is gone.
+pub(crate) fn reap(thread: i32) {
+    while next_status(thread).is_none_or(|status| libc::WIFSTOPPED(status)) {}
+}
+
+impl Tracee {
+    /// Waits for the first stop of a new thread.
+    pub fn attach(process: i32, thread: i32) -> (Self, Stopped) {
+        let registers = user_regs_struct::zero();
+        let mut tracee = Self { process, thread, registers, is_at_entry: false, busy_since: None };
+        let stopped = tracee.wait();
+        tracee.load_registers();
+        (tracee, stopped)
+    }
+
+    pub fn memory(&self) -> Memory {
+        Memory::remote(self.thread)
+    }
+
+    /// A request that takes no pointer into this process. It fails only if the thread has died, which the next wait reports.
+    pub fn request(&self, request: u32, address: usize, data: usize) {
+        // SAFETY: The arguments are numbers, or addresses in the other process.
+        unsafe {
+            raw::syscall(libc::SYS_ptrace, [request as usize, self.thread as usize, address, data, 0, 0])
+        };
+    }
+
+    /// A request that reads or writes a `T` through its last argument.
+    fn exchange<T: Plain>(&self, request: u32, address: usize, mut value: T) -> T {
+        let arguments = [request as usize, self.thread as usize, address, &raw mut value as usize, 0, 0];
+        // SAFETY: Each caller passes the type that its request expects.
+        unsafe { raw::syscall(libc::SYS_ptrace, arguments) };
+        value
+    }
+
+    pub fn load_registers(&mut self) {
+        self.registers = self.exchange(libc::PTRACE_GETREGS, 0, self.registers);
+    }
+
+    pub fn store_registers(&self) {
+        self.exchange(libc::PTRACE_SETREGS, 0, self.registers);
+    }
+
+    /// The `siginfo_t` of the signal that is about to be delivered.
+    pub fn signal_information(&self) -> [i32; 32] {
+        self.exchange(libc::PTRACE_GETSIGINFO, 0, [0; 32])
+    }
+
+    pub fn set_signal_information(&self, information: [i32; 32]) {
+        self.exchange(libc::PTRACE_SETSIGINFO, 0, information);
+    }
+
+    /// Sends a real signal, which stops the thread again before it runs any code.
+    pub fn send(&self, signal: i32) {
+        plain_call(libc::SYS_tgkill, [self.process as usize, self.thread as usize, signal as usize]);
+    }
+
+    /// Makes the current system call return `result`.
+    pub fn set_result(&mut self, result: isize) {
+        (self.registers.rax, self.registers.orig_rax) = (result as u64, u64::MAX);
+        self.store_registers();
+    }
+
+    /// Makes the thread repeat the current system call.
+    pub fn restart(&mut self) {
+        self.registers.rip -= SYSCALL_BYTES;
+        self.set_result(self.registers.orig_rax as isize);
+    }
+
+    /// Runs the thread to its next stop. `signal` is that of the current stop if it is to be delivered, and 0 otherwise.
+    pub fn resume(&mut self, signal: i32) -> Stopped {
+        self.request(libc::PTRACE_CONT, 0, signal as usize);
+        self.wait()
+    }
+
+    fn wait(&mut self) -> Stopped {
+        let stopped = loop {
+            match next_status(self.thread) {
+                Some(status) if !libc::WIFSTOPPED(status) => break Stopped::Died(status),
+                Some(status) if status >> 16 == libc::PTRACE_EVENT_SECCOMP => break Stopped::Call,
+                Some(status) if libc::WSTOPSIG(status) == libc::SIGTRAP | 0x80 => break Stopped::Returned,
+                Some(status) => break Stopped::Signal(libc::WSTOPSIG(status)),
+                None if self.is_spinning() => {
+                    self.send(libc::SIGSTOP);
+                    while next_status(self.thread).is_none() {}
+                    break Stopped::Spinning;
+                }
+                None => {}
+            }
+        };
+        self.is_at_entry = stopped == Stopped::Call;
+        self.busy_since = self.busy_since.filter(|_| !self.is_at_entry);
+        stopped
+    }
+
+    /// CPU time does not depend on the load of the machine.
+    fn is_spinning(&mut self) -> bool {
+        // The encoding of `clock_getcpuclockid`.
+        let (clock, mut time) = (!self.process << 3 | 2, [0u64; 2]);
+        // SAFETY: The array has the layout of a `timespec`.
+        unsafe {
+            raw::syscall(libc::SYS_clock_gettime, [clock as usize, &raw mut time as usize, 0, 0, 0, 0])
+        };
+        let now = time[0] * SECOND + time[1];
+        now.saturating_sub(*self.busy_since.get_or_insert(now)) >= SPIN_SECONDS * SECOND
+    }
+
+    /// Makes the thread execute a real system call, and returns the result. Its own registers must follow a `syscall`.
+    pub fn execute(&mut self, number: i64, arguments: [usize; 6]) -> isize {
+        let mut it = self.registers;
+        if !self.is_at_entry {
+            let (rip, rax) = (it.rip - SYSCALL_BYTES, libc::SYS_getpid as u64);
+            self.exchange(libc::PTRACE_SETREGS, 0, user_regs_struct { rip, rax, orig_rax: u64::MAX, ..it });
+            while let Stopped::Signal(_) = self.resume(0) {}
+        }
+        it.orig_rax = number as u64;
+        [it.rdi, it.rsi, it.rdx, it.r10, it.r8, it.r9] = arguments.map(|argument| argument as u64);
+        self.exchange(libc::PTRACE_SETREGS, 0, it);
+        loop {
+            self.request(libc::PTRACE_SYSCALL, 0, 0);
+            match self.wait() {
+                Stopped::Returned => return self.exchange(libc::PTRACE_GETREGS, 0, it).rax as isize,
+                Stopped::Died(_) | Stopped::Spinning => return -libc::ESRCH as isize,
+                Stopped::Call | Stopped::Signal(_) => {}
+            }
+        }
+    }
+
+    /// Like [`Self::execute`], for a thread that is at the first instruction of a new executable.
+    pub fn execute_at_start(&mut self, number: i64, arguments: [usize; 6]) -> isize {
+        let start = self.registers.rip as usize;
+        let code = self.exchange(libc::PTRACE_PEEKTEXT, start, 0u64);
+        self.request(libc::PTRACE_POKETEXT, start, SYSCALL_CODE as usize);
+        self.registers.rip += SYSCALL_BYTES;
+        let result = self.execute(number, arguments);
+        self.registers.rip -= SYSCALL_BYTES;
+        self.request(libc::PTRACE_POKETEXT, start, code as usize);
+        result
+    }
+
+    /// Executes `clone`, and returns the new thread or an error code. A new process becomes a child of this one.
+    pub fn fork(&mut self, flags: i32, stack: usize, pointer: usize) -> Result<Self, i32> {
+        let is_thread = flags & libc::CLONE_THREAD != 0;
+        let flags = if is_thread { flags } else { flags | libc::CLONE_PARENT | libc::SIGCHLD };
+        let thread = self.execute(libc::SYS_clone, [flags as usize, stack, 0, 0, pointer, 0]) as i32;
+        if thread < 0 {
+            return Err(-thread);
+        }
+        let (mut child, _) = Self::attach(if is_thread { self.process } else { thread }, thread);
+        let user_regs_struct { rsp, fs_base, .. } = child.registers;
+        child.registers = user_regs_struct { rsp, fs_base, ..self.registers };
+        Ok(child)
+    }
+}
+
+/// The signals that a stopped thread blocks.
+pub(crate) fn mask(thread: i32) -> u64 {
+    let mut mask = 0u64;
+    let arguments =
+        [libc::PTRACE_GETSIGMASK as usize, thread as usize, size_of_val(&mask), &raw mut mask as usize, 0, 0];
+    // SAFETY: The pointer refers to a local variable of the given size.
+    unsafe { raw::syscall(libc::SYS_ptrace, arguments) };
+    mask
+}

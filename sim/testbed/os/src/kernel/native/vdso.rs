@@ -1,0 +1,186 @@
+//! The memory that all programs share with this process. It has a copy of the vDSO whose functions read the simulated time
+//! without a system call. Only one thread runs at a time, so one copy serves all hosts.
+
+use std::ffi::CStr;
+use std::io;
+
+use super::mirror::Mirror;
+use crate::clock::Clock;
+use crate::kernel::abi::{MONOTONIC_CLOCKS, PAGE, Plain, SECOND, WALL_CLOCKS};
+
+/// The address in each program. The image of the vDSO comes first.
+pub(crate) const BASE: usize = 0x6000_0000_0000;
+/// The offsets of [`functions`], of their data, and of the path for a real system call.
+const CODE: usize = 8 * PAGE;
+const DATA: usize = CODE + PAGE;
+const PATH: usize = DATA + PAGE;
+const LENGTH: usize = PATH + PAGE;
+/// The system calls that [`functions`] replaces, and the space for each of them.
+const REPLACED: [i64; 4] =
+    [libc::SYS_clock_gettime, libc::SYS_gettimeofday, libc::SYS_time, libc::SYS_getrandom];
+const FUNCTION_BYTES: usize = 128;
+/// The address of `clock_gettime`.
+pub(crate) const CLOCK_FUNCTION: usize = BASE + CODE;
+/// After this many reads of a clock without a system call, the functions make one, so that time can pass.
+const READS_MAX: u64 = 1_000;
+/// The real descriptor under which a program has the memory's file.
+pub(crate) const DESCRIPTOR: usize = 0;
+/// The arguments of the `mmap` that a program needs.
+pub(crate) const MAPPING: [usize; 6] = [
+    BASE,
+    LENGTH,
+    (libc::PROT_READ | libc::PROT_WRITE | libc::PROT_EXEC) as usize,
+    (libc::MAP_SHARED | libc::MAP_FIXED_NOREPLACE) as usize,
+    DESCRIPTOR,
+    0,
+];
+/// `rdtsc` and `rdtscp`.
+pub(crate) const COUNTER_INSTRUCTIONS: [&[u8]; 2] = [&[0x0f, 0x31], &[0x0f, 0x01, 0xf9]];
+const VDSO_FUNCTIONS: [(&CStr, i64); 6] = [
+    (c"__vdso_clock_gettime", libc::SYS_clock_gettime),
+    (c"__vdso_clock_getres", libc::SYS_clock_getres),
+    (c"__vdso_gettimeofday", libc::SYS_gettimeofday),
+    (c"__vdso_time", libc::SYS_time),
+    (c"__vdso_getcpu", libc::SYS_getcpu),
+    (c"__vdso_getrandom", libc::SYS_getrandom),
+];
+
+/// The address of each function of this process's vDSO, with its system call.
+pub(crate) fn vdso_functions() -> Vec<(usize, i64)> {
+    // SAFETY: The name is a C string, and `RTLD_NOLOAD` runs no code.
+    let vdso = unsafe { libc::dlopen(c"linux-vdso.so.1".as_ptr(), libc::RTLD_LAZY | libc::RTLD_NOLOAD) };
+    let functions = VDSO_FUNCTIONS.into_iter().filter(|_| !vdso.is_null());
+    // SAFETY: The handle is valid, and the name is a C string.
+    let addresses =
+        functions.map(|(name, number)| (unsafe { libc::dlsym(vdso, name.as_ptr()) } as usize, number));
+    addresses.filter(|(address, _)| *address != 0).collect()
+}
+
+/// The code of a function that makes a system call. Its first three arguments are already in the right registers.
+pub(crate) fn system_call_code(number: i64) -> Vec<u8> {
+    // `mov eax, number`, `syscall` and `ret`.
+    [&[0xb8][..], &(number as u32).to_le_bytes(), &[0x0f, 0x05, 0xc3]].concat()
+}
+
+const fn bits(clocks: &[i32]) -> u32 {
+    match clocks {
+        [] => 0,
+        [first, rest @ ..] => 1 << *first | bits(rest),
+    }
+}
+
+/// This code only runs as a copy. Its data has the remaining reads, the monotonic time and the wall-clock time as `timespec`,
+/// and the microseconds of the wall clock.
+#[unsafe(naked)]
+unsafe extern "C" fn functions() {
+    std::arch::naked_asm!(
+        "2:",
+        "movabs rcx, {data}",
+        "cmp edi, 31", "ja 4f",
+        "mov eax, {ordinary}", "bt eax, edi", "jnc 4f",
+        "dec qword ptr [rcx]", "js 4f",
+        "mov eax, {wall}", "bt eax, edi", "jnc 3f",
+        "add rcx, 16",
+        "3:", "mov rax, [rcx + 8]", "mov [rsi], rax", "mov rax, [rcx + 16]", "mov [rsi + 8], rax",
+        "xor eax, eax", "ret",
+        "4:", "mov eax, {clock_gettime}", "syscall", "ret",
+
+        ".org 2b + {size}, 0xcc",
+        "movabs rcx, {data}",
+        "dec qword ptr [rcx]", "js 4f",
+        "test rsi, rsi", "jz 3f", "mov qword ptr [rsi], 0",
+        "3:", "test rdi, rdi", "jz 3f",
+        "mov rax, [rcx + 24]", "mov [rdi], rax", "mov rax, [rcx + 40]", "mov [rdi + 8], rax",
+        "3:", "xor eax, eax", "ret",
+        "4:", "mov eax, {gettimeofday}", "syscall", "ret",
+
+        ".org 2b + 2 * {size}, 0xcc",
+        "movabs rcx, {data}",
+        "dec qword ptr [rcx]", "js 4f",
+        "mov rax, [rcx + 24]", "test rdi, rdi", "jz 3f", "mov [rdi], rax",
+        "3:", "ret",
+        "4:", "mov eax, {time}", "syscall", "ret",
+
+        // libc then makes the system call `getrandom`.
+        ".org 2b + 3 * {size}, 0xcc",
+        "mov rax, -{unavailable}", "ret",
+        ".org 2b + 4 * {size}, 0xcc",
+        data = const BASE + DATA,
+        size = const FUNCTION_BYTES,
+        ordinary = const bits(&MONOTONIC_CLOCKS) | bits(&WALL_CLOCKS),
+        wall = const bits(&WALL_CLOCKS),
+        clock_gettime = const libc::SYS_clock_gettime,
+        gettimeofday = const libc::SYS_gettimeofday,
+        time = const libc::SYS_time,
+        unavailable = const libc::ENOSYS,
+    )
+}
+
+/// The image of the real vDSO, with its address.
+fn real_image() -> Option<(usize, &'static [u8])> {
+    // SAFETY: The kernel maps the whole ELF file at this address, and its section headers are its last part.
+    unsafe {
+        let start = Some(libc::getauxval(libc::AT_SYSINFO_EHDR) as usize).filter(|start| *start != 0)?;
+        let header = libc::Elf64_Ehdr::at(std::slice::from_raw_parts(start as *const u8, PAGE), 0)?;
+        let length = header.e_shoff as usize + usize::from(header.e_shnum) * usize::from(header.e_shentsize);
+        (length <= CODE).then(|| (start, std::slice::from_raw_parts(start as *const u8, length)))
+    }
+}
+
+pub(crate) struct Vdso {
+    pub file: Mirror,
+    /// This process's mapping of the file.
+    start: *mut u8,
+}
+
+impl Vdso {
+    pub fn new() -> io::Result<Self> {
+        let (real, image) = real_image().ok_or_else(|| io::Error::other("the kernel has no usable vDSO"))?;
+        let file = Mirror::new("vdso").ok_or_else(|| io::Error::other("the system forbids memfd_create"))?;
+        file.resize(LENGTH);
+        file.write(0, image);
+        // SAFETY: The function has this length, and is never changed.
+        file.write(CODE, unsafe {
+            std::slice::from_raw_parts(functions as *const u8, REPLACED.len() * FUNCTION_BYTES)
+        });
+        for (address, number) in vdso_functions() {
+            let offset = address - real;
+            // `jmp`, whose distance counts from its end.
+            let jump = |place: usize| {
+                [&[0xe9][..], &((CODE + place * FUNCTION_BYTES - offset - 5) as u32).to_le_bytes()].concat()
+            };
+            let place = REPLACED.iter().position(|replaced| *replaced == number);
+            file.write(offset, &place.map_or_else(|| system_call_code(number), jump));
+        }
+        let (protection, descriptor) = (libc::PROT_READ | libc::PROT_WRITE, file.descriptor() as i32);
+        // SAFETY: The kernel chooses a free address.
+        let start =
+            unsafe { libc::mmap(std::ptr::null_mut(), LENGTH, protection, libc::MAP_SHARED, descriptor, 0) };
+        if start == libc::MAP_FAILED {
+            Err(io::Error::last_os_error())
+        } else {
+            Ok(Self { file, start: start.cast() })
+        }
+    }
+
+    /// Shows a host's clock to the thread that runs next.
+    pub fn show(&self, clock: &Clock, now: u64) {
+        let (monotonic, wall) = (clock.monotonic(now), clock.wall(now));
+        let data = [
+            READS_MAX,
+            monotonic / SECOND,
+            monotonic % SECOND,
+            wall / SECOND,
+            wall % SECOND,
+            wall % SECOND / 1_000,
+        ];
+        // SAFETY: The data lies within the mapping, and is aligned.
+        unsafe { self.start.add(DATA).cast::<[u64; 6]>().write_volatile(data) };
+    }
+
+    /// Stores the path for a real system call, and returns its address in a program.
+    pub fn path(&self, path: &[u8]) -> usize {
+        self.file.write(PATH, &[&path[..path.len().min(PAGE - 1)], &[0]].concat());
+        BASE + PATH
+    }
+}

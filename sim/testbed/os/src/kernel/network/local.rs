@@ -1,0 +1,398 @@
+//! Unix sockets, which connect the threads of one host without a network in between.
+
+use std::collections::VecDeque;
+
+use libc::{EPOLLHUP, EPOLLIN, EPOLLOUT};
+
+use super::Network;
+use super::endpoint::{Endpoint, Socket, Transport};
+use super::message::Envelope;
+use super::options::SEND_BUFFER;
+use super::udp::DATAGRAM_OVERHEAD;
+use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, capacity, errno, unknown, when};
+use crate::kernel::descriptors::{Descriptors, Id};
+use crate::kernel::files::{Inode, Kind, WRITE};
+
+/// A socket with more unread datagrams than this takes no more, except from its own peer.
+const DATAGRAMS_MAX: usize = 10;
+const FAMILY: [u8; 2] = (libc::AF_UNIX as u16).to_ne_bytes();
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Shape {
+    #[default]
+    Stream,
+    Datagram,
+}
+
+/// What a socket is bound to. Each type of socket has its own abstract names.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Binding {
+    File(Inode),
+    Abstract(i32, Vec<u8>),
+}
+
+#[derive(Default)]
+pub(super) struct Local {
+    pub shape: Shape,
+    peer: Option<Id>,
+    /// The value of `sun_path`, including the final zero of a path.
+    name: Vec<u8>,
+    bytes: VecDeque<u8>,
+    /// Each datagram with its sender.
+    datagrams: VecDeque<(Id, Vec<u8>)>,
+    /// The space that this socket's unread datagrams occupy.
+    sent_bytes: usize,
+    /// The connections that have not been accepted yet, if it is listening.
+    backlog: Option<VecDeque<Id>>,
+    is_closed: bool,
+}
+
+fn local_of(all: &Descriptors, id: Id) -> Option<&Local> {
+    if let Transport::Local(local) = &all.get::<Endpoint>(id)?.transport { Some(local) } else { None }
+}
+
+/// Whether `receiver` has too many datagrams to take one from `sender`.
+fn refuses(all: &Descriptors, receiver: Id, sender: Id) -> bool {
+    let is_full = |it: &Local| it.datagrams.len() > DATAGRAMS_MAX && it.peer != Some(sender);
+    receiver != sender && local_of(all, receiver).is_some_and(is_full)
+}
+
+impl Local {
+    pub fn new(kind: i32) -> Self {
+        Self {
+            shape: if kind == libc::SOCK_DGRAM { Shape::Datagram } else { Shape::Stream },
+            ..Self::default()
+        }
+    }
+
+    /// The number of bytes that can be written without blocking.
+    fn room(&self, socket: &Socket, all: &Descriptors) -> usize {
+        let unread = self.peer.and_then(|peer| local_of(all, peer)).map_or(0, |peer| peer.bytes.len());
+        (socket.option(SEND_BUFFER) as usize).saturating_sub(unread + self.sent_bytes)
+    }
+
+    pub fn readiness(&self, socket: &Socket, all: &Descriptors, id: Id) -> i32 {
+        let has_input = !self.bytes.is_empty()
+            || !self.datagrams.is_empty()
+            || self.backlog.iter().any(|it| !it.is_empty());
+        let has_room = self.room(socket, all) > 0 && !self.peer.is_some_and(|peer| refuses(all, peer, id));
+        let is_idle = self.shape == Shape::Stream && self.peer.is_none();
+        when(has_input, EPOLLIN)
+            | socket.readiness()
+            | when(!self.is_listening(), when(has_room, EPOLLOUT) | when(is_idle, EPOLLHUP))
+    }
+
+    pub fn is_listening(&self) -> bool {
+        self.backlog.is_some()
+    }
+
+    pub fn accept(&mut self) -> Result<Option<Id>> {
+        let code = if self.shape == Shape::Datagram { libc::EOPNOTSUPP } else { libc::EINVAL };
+        self.backlog.as_mut().map(VecDeque::pop_front).ok_or(Stop::Errno(code))
+    }
+
+    pub fn readable(&self) -> Result {
+        let count = self.datagrams.front().map_or(self.bytes.len(), |(_, data)| data.len());
+        if self.is_listening() { errno(libc::EINVAL) } else { Ok(count) }
+    }
+}
+
+/// Extracts `sun_path` from a `sockaddr_un`.
+fn decode(name: &[u8]) -> Result<Vec<u8>> {
+    match name.strip_prefix(&FAMILY) {
+        Some([]) => errno(libc::EINVAL),
+        None if name.starts_with(&[0, 0]) => unknown(libc::EINVAL, "the address family AF_UNSPEC"),
+        Some(path @ [0, ..]) if name.len() <= size_of::<libc::sockaddr_un>() => Ok(path.to_vec()),
+        Some(path) if name.len() <= size_of::<libc::sockaddr_un>() => {
+            Ok(path.iter().copied().take_while(|byte| *byte != 0).chain([0]).collect())
+        }
+        _ => errno(libc::EINVAL),
+    }
+}
+
+impl Network {
+    fn local(&mut self, id: Id) -> &mut Local {
+        match &mut self.endpoint(id).transport {
+            Transport::Local(local) => local,
+            _ => unreachable!("a Unix socket keeps its description after it is closed"),
+        }
+    }
+
+    fn room_of(&self, id: Id) -> usize {
+        local_of(self, id).map_or(0, |local| local.room(self.socket_of(id), self))
+    }
+
+    pub fn socketpair(
+        &mut self,
+        call: &Call,
+        family: i32,
+        flags: i32,
+        protocol: i32,
+        address: usize,
+    ) -> Result {
+        if family != libc::AF_UNIX {
+            return errno(libc::EOPNOTSUPP);
+        }
+        let [first, second] =
+            [self.describe_socket(family, flags, protocol)?, self.describe_socket(family, flags, protocol)?];
+        (self.local(first).peer, self.local(second).peer) = (Some(second), Some(first));
+        self.install_pair(call, [first, second], address, flags)
+    }
+
+    /// The `sockaddr_un` of a socket, or of its peer.
+    pub(super) fn local_name(&mut self, id: Id, is_peer: bool) -> Option<Vec<u8>> {
+        let id = if is_peer { self.local(id).peer? } else { id };
+        Some([&FAMILY[..], &self.local(id).name].concat())
+    }
+
+    pub(super) fn bind_local(&mut self, id: Id, name: &[u8]) -> Result {
+        // An empty name asks for an abstract one that is free.
+        let name = if name == FAMILY { format!("\0{id:05x}").into_bytes() } else { decode(name)? };
+        let is_bound = !self.local(id).name.is_empty();
+        let binding = if name[0] == 0 {
+            let binding = Binding::Abstract(self.socket(id).kind, name.clone());
+            if is_bound || self.interface().bindings.contains_key(&binding) {
+                return errno(if is_bound { libc::EINVAL } else { libc::EADDRINUSE });
+            }
+            binding
+        } else {
+            let place = self.resolve(Fd::CWD, &name[..name.len() - 1])?;
+            if is_bound || place.inode.is_some() {
+                return errno(if place.inode.is_some() { libc::EADDRINUSE } else { libc::EINVAL });
+            }
+            Binding::File(self.create(place, Kind::Socket, 0o777)?)
+        };
+        self.interface().bindings.insert(binding, id);
+        self.local(id).name = name;
+        Ok(0)
+    }
+
+    /// Finds the socket that `id` reaches at a `sockaddr_un`.
+    fn find_local(&mut self, id: Id, name: &[u8]) -> Result<Id> {
+        let (name, kind) = (decode(name)?, self.socket(id).kind);
+        let binding = if name[0] == 0 {
+            Binding::Abstract(kind, name)
+        } else {
+            let found = self.find(Fd::CWD, &name[..name.len() - 1], 0)?;
+            self.permit(found, WRITE)?;
+            Binding::File(found.1)
+        };
+        let other = *self.interface().bindings.get(&binding).ok_or(Stop::Errno(libc::ECONNREFUSED))?;
+        if self.socket(other).kind == kind { Ok(other) } else { errno(libc::EPROTOTYPE) }
+    }
+
+    pub(super) fn listen_local(&mut self, id: Id) -> Result {
+        let local = self.local(id);
+        if local.name.is_empty() || local.peer.is_some() {
+            return errno(libc::EINVAL);
+        }
+        local.backlog.get_or_insert_default();
+        Ok(0)
+    }
+
+    pub(super) fn connect_local(&mut self, id: Id, name: &[u8]) -> Result {
+        let other = self.find_local(id, name)?;
+        if self.local(id).shape == Shape::Datagram {
+            if self.local(other).peer.is_some_and(|peer| peer != id) {
+                return errno(libc::EPERM);
+            }
+            self.set_datagram_peer(id, Some(other));
+            return Ok(0);
+        }
+        if !self.local(other).is_listening() || self.socket(other).is_read_shut {
+            return errno(libc::ECONNREFUSED);
+        } else if self.local(id).is_listening() || self.local(id).peer.is_some() {
+            return errno(if self.local(id).is_listening() { libc::EINVAL } else { libc::EISCONN });
+        }
+        let server = self.describe_socket(libc::AF_UNIX, libc::SOCK_STREAM, 0)?;
+        (self.local(server).name, self.local(server).peer) = (self.local(other).name.clone(), Some(id));
+        self.local(id).peer = Some(server);
+        self.local(other).backlog.get_or_insert_default().push_back(server);
+        self.notify(other, EPOLLIN);
+        Ok(0)
+    }
+
+    /// A datagram socket that leaves its peer drops what it has not read, and resets that peer if it is connected to it.
+    fn set_datagram_peer(&mut self, id: Id, peer: Option<Id>) {
+        if let Some(old) = std::mem::replace(&mut self.local(id).peer, peer).filter(|old| Some(*old) != peer)
+        {
+            if !self.local(id).datagrams.is_empty() && self.local(old).peer == Some(id) {
+                self.socket(old).error = libc::ECONNRESET;
+                self.notify(old, libc::EPOLLERR);
+            }
+            while self.pop_datagram(id) {}
+        }
+    }
+
+    fn pop_datagram(&mut self, id: Id) -> bool {
+        let Some((sender, data)) = self.local(id).datagrams.pop_front() else { return false };
+        self.local(sender).sent_bytes -= data.len() + DATAGRAM_OVERHEAD;
+        self.notify(sender, EPOLLOUT);
+        if self.local(id).datagrams.len() == DATAGRAMS_MAX {
+            // Any datagram socket may be waiting to send.
+            for other in self.descriptions() {
+                if local_of(self, other).is_some_and(|it| it.shape == Shape::Datagram) {
+                    self.notify(other, EPOLLOUT);
+                }
+            }
+        }
+        true
+    }
+
+    pub(super) fn send_local(
+        &mut self,
+        id: Id,
+        call: &mut Call,
+        buffers: &[Buffer],
+        flags: i32,
+        name: &[u8],
+    ) -> Result {
+        let (Local { shape, peer, .. }, length) = (&*self.local(id), capacity(buffers));
+        let (shape, peer) = (*shape, *peer);
+        let peer = match peer {
+            _ if shape == Shape::Datagram => return self.send_local_datagram(id, call, buffers, flags, name),
+            _ if !name.is_empty() => {
+                return errno(if peer.is_some() { libc::EISCONN } else { libc::EOPNOTSUPP });
+            }
+            None => return errno(libc::ENOTCONN),
+            Some(peer) => peer,
+        };
+        if self.socket(id).is_write_shut {
+            return if call.progress > 0 { Ok(call.progress) } else { errno(libc::EPIPE) };
+        }
+        let data = call.memory.gather(buffers, call.progress, self.room_of(id));
+        if !data.is_empty() {
+            call.progress += data.len();
+            self.local(peer).bytes.extend(data);
+            self.notify(peer, EPOLLIN);
+        }
+        if call.progress == length {
+            Ok(length)
+        } else {
+            self.socket_would_block(id, call, flags, libc::SO_SNDTIMEO)
+        }
+    }
+
+    fn send_local_datagram(
+        &mut self,
+        id: Id,
+        call: &mut Call,
+        buffers: &[Buffer],
+        flags: i32,
+        name: &[u8],
+    ) -> Result {
+        let length = capacity(buffers);
+        if length > self.socket(id).option(SEND_BUFFER) as usize - 32 {
+            return errno(libc::EMSGSIZE);
+        }
+        self.socket(id).take_error()?;
+        if self.socket(id).is_write_shut {
+            return errno(libc::EPIPE);
+        } else if self.room_of(id) == 0 {
+            return self.socket_would_block(id, call, flags, libc::SO_SNDTIMEO);
+        }
+        let other = if name.is_empty() {
+            self.local(id).peer.ok_or(Stop::Errno(libc::ENOTCONN))?
+        } else {
+            self.find_local(id, name)?
+        };
+        if self.local(other).is_closed {
+            self.set_datagram_peer(id, None);
+            return errno(libc::ECONNREFUSED);
+        } else if self.local(other).peer.is_some_and(|peer| peer != id) {
+            return errno(libc::EPERM);
+        } else if self.socket(other).is_read_shut {
+            return errno(libc::EPIPE);
+        } else if refuses(self, other, id) {
+            return self.socket_would_block(id, call, flags, libc::SO_SNDTIMEO);
+        }
+        self.local(id).sent_bytes += length + DATAGRAM_OVERHEAD;
+        self.local(other).datagrams.push_back((id, call.memory.gather(buffers, 0, length)));
+        self.notify(other, EPOLLIN);
+        Ok(length)
+    }
+
+    pub(super) fn receive_local(
+        &mut self,
+        id: Id,
+        call: &mut Call,
+        buffers: &[Buffer],
+        flags: i32,
+        envelope: &mut Envelope,
+    ) -> Result {
+        if self.local(id).shape == Shape::Datagram {
+            return self.receive_local_datagram(id, call, buffers, flags, envelope);
+        }
+        let peer = self.local(id).peer.ok_or(Stop::Errno(libc::EINVAL))?;
+        let was_full = self.room_of(peer) < libc::PIPE_BUF;
+        if call.receive_stream(&mut self.local(id).bytes, buffers, flags) > 0 && was_full {
+            self.notify(peer, EPOLLOUT);
+        }
+        if call.progress > 0 {
+            envelope.name = self.local_name(peer, false).filter(|name| *name != FAMILY).unwrap_or_default();
+        }
+        if call.has_received(buffers, flags) {
+            return Ok(call.progress);
+        }
+        match self.socket(id).take_error() {
+            Err(stop) if call.progress == 0 => Err(stop),
+            _ if self.socket(id).is_read_shut => Ok(call.progress),
+            _ => self.socket_would_block(id, call, flags, libc::SO_RCVTIMEO),
+        }
+    }
+
+    fn receive_local_datagram(
+        &mut self,
+        id: Id,
+        call: &mut Call,
+        buffers: &[Buffer],
+        flags: i32,
+        envelope: &mut Envelope,
+    ) -> Result {
+        let blocks = self.may_block(id, flags);
+        self.socket(id).take_error()?;
+        let Some((sender, data)) = self.local(id).datagrams.front() else {
+            let has_ended = self.socket(id).is_read_shut && blocks;
+            return if has_ended {
+                Ok(0)
+            } else {
+                self.socket_would_block(id, call, flags, libc::SO_RCVTIMEO)
+            };
+        };
+        let (sender, count) = (*sender, envelope.unpack(call, buffers, flags, data));
+        envelope.name = self.local_name(sender, false).filter(|name| *name != FAMILY).unwrap_or_default();
+        if flags & libc::MSG_PEEK == 0 {
+            self.pop_datagram(id);
+        }
+        Ok(count)
+    }
+
+    pub(super) fn shutdown_local(&mut self, id: Id, how: i32) -> Result {
+        self.socket(id).shut(how);
+        self.notify(id, !0);
+        if let Local { shape: Shape::Stream, peer: Some(peer), .. } = *self.local(id) {
+            self.socket(peer).shut([libc::SHUT_WR, libc::SHUT_RD, libc::SHUT_RDWR][how as usize]);
+            self.notify(peer, !0);
+        }
+        Ok(0)
+    }
+
+    pub(super) fn close_local(&mut self, id: Id) {
+        self.interfaces[self.files.host_of(id)].bindings.retain(|_, bound| *bound != id);
+        while self.pop_datagram(id) {}
+        let local = self.local(id);
+        local.is_closed = true;
+        let is_reset = local.shape == Shape::Stream && !std::mem::take(&mut local.bytes).is_empty();
+        let peer = local.peer.filter(|_| local.shape != Shape::Datagram);
+        let pending = local.backlog.take().unwrap_or_default();
+        let clients: Vec<Id> = pending.into_iter().filter_map(|server| self.local(server).peer).collect();
+        for (other, is_reset) in
+            peer.map(|peer| (peer, is_reset)).into_iter().chain(clients.into_iter().map(|it| (it, true)))
+        {
+            let socket = self.socket(other);
+            socket.shut(libc::SHUT_RDWR);
+            socket.error = when(is_reset, libc::ECONNRESET);
+            self.notify(other, !0);
+        }
+    }
+}

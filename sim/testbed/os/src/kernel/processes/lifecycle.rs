@@ -1,0 +1,232 @@
+//! The start and the end of programs and of threads.
+
+use std::io;
+use std::os::fd::RawFd;
+
+use libc::*;
+
+use super::{Next, Processes, Task, Traced};
+use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
+use crate::kernel::descriptors;
+use crate::kernel::interface::Host;
+use crate::kernel::native::context;
+use crate::kernel::native::tracee::{self, Tracee, plain_call};
+use crate::kernel::signals::Signal;
+use crate::kernel::waiting::Process;
+
+/// The flags of `clone` that the real kernel gets for a thread, which must have all of them.
+const THREAD: i32 = CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD;
+/// The flags that are simulated, or that have no effect.
+const SIMULATED: i32 = CSIGNAL
+    | CLONE_VFORK
+    | CLONE_PARENT_SETTID
+    | CLONE_CHILD_SETTID
+    | CLONE_CHILD_CLEARTID
+    | CLONE_SYSVSEM
+    | CLONE_DETACHED;
+
+/// The arguments of `clone`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Cloning {
+    pub flags: i32,
+    pub stack: usize,
+    /// The addresses that get the new ID.
+    pub parent_id: usize,
+    pub child_id: usize,
+    pub thread_pointer: usize,
+}
+
+impl Processes {
+    /// The ID 1 is that of `init`.
+    fn next_id(&mut self) -> usize {
+        let population = &mut self.populations[self.network.host()];
+        population.ids += 1;
+        population.ids + 1
+    }
+
+    /// Adds a thread that is about to return from `clone`.
+    fn add_thread(&mut self, program: usize, id: usize, tracee: Tracee, clears: usize) {
+        let thread = self.add_traced(program, id, tracee.thread, clears);
+        self.traced.resize_with(thread, || None);
+        self.traced.push(Some(Box::new(Traced {
+            tracee,
+            next: Some(Next::Return(0)),
+            sent: Default::default(),
+            polls: 0,
+        })));
+    }
+
+    /// Adds a program with its first thread, and returns its number.
+    fn add_program(&mut self, id: usize, task: Task, tracee: Tracee, clears: usize) -> usize {
+        let (host, busy) = (self.host(), task.parent.map_or(0, |parent| self.process(parent).busy));
+        let number = self
+            .add_process(Process { id, host, real: Some(tracee.process), threads: Vec::new(), busy }, task);
+        self.populations[host].programs.push(number);
+        self.add_thread(number, id, tracee, clears);
+        number
+    }
+
+    /// Forks the template for a thread in this process. Returns the number of the program.
+    pub fn spawn(&mut self, descriptors: &[RawFd]) -> io::Result<usize> {
+        let (id, template) = (self.next_id(), self.template.as_mut().ok_or(io::ErrorKind::Unsupported)?);
+        let tracee = template.tracee.fork(0, 0, 0).map_err(io::Error::from_raw_os_error)?;
+        let (executable, auxiliary_vector) = (template.executable.clone(), template.auxiliary_vector.clone());
+        let number = self.add_program(
+            id,
+            Task { group: id, session: id, auxiliary_vector, ..Task::default() },
+            tracee,
+            0,
+        );
+        for (place, descriptor) in descriptors.iter().enumerate() {
+            let entry = self.lookup(Fd(*descriptor)).ok().map(|id| (id, place > 2));
+            self.append_descriptor(number, entry);
+        }
+        *self.executable(number) = executable;
+        if let Ok(directory) = self.find(Fd::CWD, b"/data", 0) {
+            self.set_directory(number, directory);
+        }
+        Ok(number)
+    }
+
+    pub fn clone_task(&mut self, call: &mut Call, cloning: Cloning) -> Result {
+        if self.program().is_none() {
+            return self.clone_coroutine(call, cloning);
+        } else if call.attempts == 0 {
+            call.kept = Some(Box::new(self.start_clone(call, cloning)?));
+        }
+        let (id, program) = call.kept.as_ref().and_then(|it| it.downcast_ref().copied()).unwrap_or((0, 0));
+        if program != self.caller() && self.tasks[program].suspends_parent {
+            return self.wait(call);
+        }
+        self.yield_with(id)
+    }
+
+    fn clone_coroutine(&mut self, call: &Call, cloning: Cloning) -> Result {
+        let required = CLONE_VM | CLONE_THREAD | CLONE_SETTLS | CLONE_PARENT_SETTID;
+        if cloning.flags & required != required || call.resume == 0 {
+            return unknown(ENOSYS, "a new process");
+        }
+        // SAFETY: The caller of `clone` has provided this stack for the new thread.
+        let stack = unsafe { context::prepare(cloning.stack, call.resume) };
+        let thread = self.add_coroutine(stack, cloning.thread_pointer, cloning.child_id);
+        self.inherit_mask(thread);
+        call.memory.write(cloning.parent_id, self.thread(thread).id as u32);
+        Ok(self.thread(thread).id)
+    }
+
+    /// Returns the ID of the new thread, and the number of its program.
+    fn start_clone(&mut self, call: &Call, cloning: Cloning) -> Result<(usize, usize)> {
+        let (Cloning { flags, stack, parent_id, child_id, thread_pointer }, mut program) =
+            (cloning, self.caller());
+        let (real, when) =
+            (flags & !SIMULATED, |flag: i32, address: usize| if flags & flag != 0 { address } else { 0 });
+        if !matches!(real & !CLONE_SETTLS, 0 | CLONE_VM | THREAD) {
+            return unknown(EINVAL, format!("the flags {}", names::flags(names::CLONE_FLAGS, real)));
+        }
+        let (tracee, id) =
+            (self.traced().tracee.fork(real, stack, thread_pointer).map_err(Stop::Errno)?, self.next_id());
+        call.memory.write(when(CLONE_PARENT_SETTID, parent_id), id as u32);
+        tracee.memory().write(when(CLONE_CHILD_SETTID, child_id), id as u32);
+        let clears = when(CLONE_CHILD_CLEARTID, child_id);
+        if flags & CLONE_THREAD != 0 {
+            self.add_thread(program, id, tracee, clears);
+        } else {
+            let child = Task {
+                parent: Some(program),
+                suspends_parent: flags & CLONE_VFORK != 0,
+                ..self.task().clone()
+            };
+            program = self.add_program(id, child, tracee, clears);
+        }
+        Ok((id, program))
+    }
+
+    /// Ends one thread.
+    pub fn exit(&mut self, call: &Call, status: i32) -> Result {
+        let (current, clears) = (self.current(), self.own_thread().clears);
+        if self.process(self.caller()).threads == [current] {
+            return self.exit_group(status);
+        }
+        call.memory.write(clears, 0u32);
+        self.wake_futex(clears, usize::MAX);
+        self.end_thread(current);
+        // The first thread stays stopped, because Linux reports its end only after all others.
+        if self.program().is_some()
+            && let tracee = &mut self.traced().tracee
+            && tracee.thread != tracee.process
+        {
+            tracee.execute(SYS_exit, [0; 6]);
+        }
+        Err(Stop::Retry)
+    }
+
+    pub fn exit_group(&mut self, status: i32) -> Result {
+        let Some(program) = self.program() else {
+            self.exit_status = Some(status);
+            return self.exit_host(self.exit_status);
+        };
+        self.end_program(program, W_EXITCODE(status & 0xff, 0));
+        Ok(0)
+    }
+
+    pub fn pause(&mut self, call: &Call) -> Result {
+        match (self.program(), self.exit_status) {
+            (Some(_), _) => self.wait(call),
+            // `std::process::exit` remembers its first caller in a static, and makes all later ones pause forever.
+            (None, Some(_)) => self.exit_host(self.exit_status),
+            (None, None) => unknown(ENOSYS, ""),
+        }
+    }
+
+    /// Ends the real process of a program, and its threads.
+    fn destroy(&mut self, number: usize, status: i32) {
+        let Process { real: Some(real), threads, .. } = self.process(number).clone() else { return };
+        self.tasks[number].status = Some(status);
+        // A process that has died without this signal has been reaped, so its ID may belong to another one by now.
+        if tracee::is_child(real) {
+            plain_call(SYS_kill, [real as usize, SIGKILL as usize, 0]);
+        }
+        for thread in threads {
+            self.end_thread(thread);
+            self.thread(thread).real.filter(|it| *it != real).into_iter().for_each(tracee::reap);
+        }
+        tracee::reap(real);
+    }
+
+    /// Ends the programs of a host that stops. The caller closes their sockets and files.
+    pub fn discard_programs(&mut self, host: Host) {
+        for number in std::mem::take(&mut self.populations[host].programs) {
+            if self.tasks[number].status.is_none() {
+                self.destroy(number, SIGKILL);
+            }
+        }
+    }
+
+    /// Ends a program with a status for `wait4`, and informs its parent.
+    pub(super) fn end_program(&mut self, number: usize, status: i32) {
+        self.destroy(number, status);
+        let Process { id, host, .. } = *self.process(number);
+        self.tasks[number].suspends_parent = false;
+        descriptors::close_table(self, number);
+        let Some(parent) = self.tasks[number].parent else { return self.wake_host(host) };
+        if self.parent(number).is_none() || self.actions_of(parent).discards_children() {
+            self.reap(number);
+        }
+        self.signal_program(parent, Signal::of_child(id, status));
+        self.wake_program(parent);
+    }
+
+    /// Makes the threads of the host's other programs check the futexes that they may share with the calling one.
+    pub fn wake_shared_futexes(&mut self) {
+        for program in self.programs_of(self.host(), |program| program != self.caller()) {
+            for thread in self.process(program).threads.clone() {
+                if let Some(Next::Execute(Call { number: libc::SYS_futex, arguments, .. })) =
+                    self.traced_thread(thread).next
+                    && arguments[1] as i32 & FUTEX_PRIVATE_FLAG == 0
+                {
+                    self.wake_thread(thread);
+                }
+            }
+        }
+    }
+}

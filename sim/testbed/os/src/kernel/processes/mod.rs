@@ -1,0 +1,164 @@
+//! The highest subsystem: the life of hosts and processes.
+//!
+//! A *program* is a real process whose system calls the simulated kernel answers through ptrace. A seccomp filter stops its
+//! threads at each call that does not manage anonymous memory. The scheduler treats such a *traced* thread like any other.
+//! When it chooses one, the driver resumes the real thread and executes its calls until one blocks, so only one thread ever
+//! runs. Linux still creates threads and processes, loads executables, maps files, and builds the frames of signal handlers,
+//! each at the moment that the simulated kernel chooses. No other call reaches it.
+
+mod attributes;
+mod children;
+mod delivery;
+mod execution;
+mod hosts;
+mod kill;
+mod lifecycle;
+mod running;
+mod system;
+mod template;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+
+pub(super) use attributes::STACK_BYTES;
+pub(super) use delivery::Interruption;
+pub(super) use lifecycle::Cloning;
+pub(super) use running::{Ending, Next};
+pub(crate) use template::is_forked;
+
+use super::descriptors::Descriptors;
+use super::files::Files;
+use super::interface::Host;
+use super::layer::rests_on;
+use super::native::tracee::Tracee;
+use super::network::Network;
+use super::signals::{Signal, Signals};
+use super::waiting::{Process, Scheduler};
+
+/// What the kernel needs to run programs.
+#[allow(missing_debug_implementations, reason = "it contains a closure")]
+pub struct ProgramSetup<'a> {
+    /// The real files and directories that each host sees under the same absolute paths, read-only.
+    pub mounts: Vec<PathBuf>,
+    /// The function that each [`Child`](super::Child) runs, in a copy of this process as it is at boot. The child exits when it
+    /// returns.
+    pub main: &'a dyn Fn(),
+}
+
+/// This subsystem's part of a process. Only programs use more than the attributes.
+#[derive(Clone, Default)]
+struct Task {
+    attributes: attributes::Attributes,
+    /// The program that has started it, unless a thread in this process has.
+    parent: Option<usize>,
+    group: usize,
+    session: usize,
+    /// The status for `wait4`, once it has ended.
+    status: Option<i32>,
+    /// Whether its parent waits in `vfork`.
+    suspends_parent: bool,
+    auxiliary_vector: Vec<u8>,
+    /// For each real descriptor of this process that it has mapped, its own real descriptor of that file.
+    mapped: BTreeMap<usize, usize>,
+}
+
+/// A thread of a program.
+struct Traced {
+    tracee: Tracee,
+    next: Option<Next>,
+    /// The signals that have been sent to the real thread, which has not stopped for them yet.
+    sent: VecDeque<Signal>,
+    /// The number of consecutive system calls that have only read a clock or found nothing ready.
+    polls: u64,
+}
+
+/// The programs of a host.
+#[derive(Default)]
+struct Population {
+    /// Those that have not been reaped, in the order of their creation.
+    programs: Vec<usize>,
+    /// The number of process and thread IDs that have been assigned.
+    ids: usize,
+    /// The last value that one has read with `rdtsc`.
+    cycles: u64,
+}
+
+pub(crate) struct Processes {
+    network: Network,
+    tasks: Vec<Task>,
+    /// The traced threads, by their numbers.
+    traced: Vec<Option<Box<Traced>>>,
+    populations: Vec<Population>,
+    mounts: Vec<PathBuf>,
+    template: Option<template::Template>,
+    /// The status with which a host has called `exit`.
+    exit_status: Option<i32>,
+}
+
+rests_on!(Processes, network: Network);
+
+impl Processes {
+    pub fn new(scheduler: Scheduler) -> Self {
+        let network = Network::new(Files::new(Descriptors::new(Signals::new(scheduler))));
+        let (traced, populations, mounts, template, exit_status) = Default::default();
+        Self { network, tasks: vec![Task::default()], traced, populations, mounts, template, exit_status }
+    }
+
+    /// `apply_filter` installs the seccomp filter of a program.
+    pub fn enable_programs(
+        &mut self,
+        setup: ProgramSetup<'_>,
+        apply_filter: fn() -> bool,
+    ) -> std::io::Result<()> {
+        (self.template, self.mounts) =
+            (Some(template::Template::start(setup.main, apply_filter)?), setup.mounts);
+        Ok(())
+    }
+
+    pub fn has_programs(&self) -> bool {
+        self.template.is_some()
+    }
+
+    fn template(&mut self) -> &mut template::Template {
+        self.template.as_mut().expect("programs are enabled")
+    }
+
+    fn add_process(&mut self, process: Process, task: Task) -> usize {
+        let number = self.network.add_process(process, task.parent);
+        self.tasks.push(task);
+        number
+    }
+
+    /// The task of the calling process.
+    fn task(&mut self) -> &mut Task {
+        &mut self.tasks[self.network.caller()]
+    }
+
+    fn traced_thread(&mut self, number: usize) -> &mut Traced {
+        self.traced[number].as_mut().expect("the thread belongs to a program")
+    }
+
+    fn traced(&mut self) -> &mut Traced {
+        self.traced_thread(self.current())
+    }
+
+    /// The programs of a host that have not been reaped.
+    fn programs_of(&self, host: Host, is_wanted: impl Fn(usize) -> bool) -> Vec<usize> {
+        self.populations[host].programs.iter().copied().filter(|number| is_wanted(*number)).collect()
+    }
+
+    /// Whether the first argument of `kill` or `wait4` selects a program.
+    fn is_selected(&self, number: usize, wanted: i32) -> bool {
+        match wanted {
+            -1 => true,
+            0 => self.tasks[number].group == self.tasks[self.caller()].group,
+            ..0 => self.tasks[number].group == wanted.unsigned_abs() as usize,
+            _ => self.process(number).id == wanted as usize,
+        }
+    }
+
+    /// The program's parent, unless that has ended.
+    fn parent(&self, number: usize) -> Option<usize> {
+        self.tasks[number].parent.filter(|parent| self.tasks[*parent].status.is_none())
+    }
+}

@@ -1,0 +1,173 @@
+//! Runs a traced thread from one system call to the next.
+
+use super::Processes;
+use crate::kernel::abi::Call;
+use crate::kernel::interface::Halt;
+use crate::kernel::native::stack;
+use crate::kernel::native::tracee::{self, Stopped};
+use crate::kernel::native::vdso::COUNTER_INSTRUCTIONS;
+use crate::kernel::signals::Reaction;
+use crate::kernel::waiting::SPIN_SLEEP;
+
+/// The time-stamp counter advances at least this much with each read, so that a loop that waits for it ends.
+const CYCLES_PER_READ: u64 = 100;
+/// A thread is polling after this many consecutive calls that read a clock or find nothing ready.
+const IDLE_CALLS_MAX: u64 = 50;
+/// Each of its further calls takes this many nanoseconds longer, so that a short wait does not overshoot.
+const POLLING_STEP: u64 = 10_000;
+
+/// What a suspended thread does when it is chosen.
+pub(crate) enum Next {
+    Execute(Call),
+    Return(isize),
+}
+
+/// How a system call ends.
+pub(crate) enum Ending {
+    Returns(isize),
+    /// The real kernel executes it as it is.
+    IsReal,
+    /// The thread makes it again after a signal handler.
+    Restarts,
+}
+
+impl Processes {
+    /// What the calling thread does when it is next chosen.
+    pub fn next_step(&mut self) -> &mut Option<Next> {
+        &mut self.traced().next
+    }
+
+    pub fn backtrace(&mut self) -> String {
+        stack::describe(&self.traced().tracee)
+    }
+
+    /// Counts a call. Returns true if the thread has been suspended, because too many in a row were idle.
+    pub fn limit_polling(&mut self, is_idle: bool) -> bool {
+        let polls = &mut self.traced().polls;
+        *polls = if is_idle { *polls + 1 } else { 0 };
+        let excess = polls.saturating_sub(IDLE_CALLS_MAX);
+        if excess > 0 {
+            self.suspend_poller(SPIN_SLEEP.min(excess * POLLING_STEP));
+        }
+        excess > 0
+    }
+
+    /// Makes the real kernel execute a call of the calling thread now.
+    pub(super) fn execute_real(&mut self, call: &Call) -> isize {
+        self.traced().tracee.execute(call.number, call.arguments)
+    }
+
+    /// Ends a call that its handler leaves to the real kernel.
+    pub fn finish_real(&mut self, call: &Call) -> Ending {
+        match call.number {
+            libc::SYS_mmap => Ending::Returns(self.map_real(call.arguments)),
+            // The call may unblock a signal, which is then delivered before it returns.
+            _ if self.pending() != 0 => Ending::Returns(self.execute_real(call)),
+            _ => Ending::IsReal,
+        }
+    }
+
+    /// Runs the thread to its next system call. Returns `None` if it ends before that.
+    pub fn resume(&mut self, ending: Ending) -> Option<Call> {
+        if self.traced().sent.is_empty()
+            && let Some(signal) = self.take_signal(None)
+        {
+            self.deliver_signal(signal);
+        }
+        if self.has_ended() {
+            return None;
+        }
+        match ending {
+            Ending::Returns(result) => self.traced().tracee.set_result(result),
+            Ending::Restarts => self.traced().tracee.restart(),
+            Ending::IsReal => {}
+        }
+        let (clock, now, mut signal) = (self.machine(self.host()).clock, self.now(), 0);
+        self.template().vdso.show(&clock, now);
+        loop {
+            let tracee = &mut self.traced().tracee;
+            let stopped = tracee.resume(signal);
+            tracee.load_registers();
+            match stopped {
+                Stopped::Call => {
+                    let (number, arguments) =
+                        (tracee.registers.orig_rax as i64, tracee::arguments(&tracee.registers));
+                    return Some(Call::new(number, arguments, 0, tracee.memory()));
+                }
+                Stopped::Signal(number) => signal = self.filter_signal(number),
+                Stopped::Returned => signal = 0,
+                Stopped::Died(status) => self.end_program(self.caller(), status),
+                Stopped::Spinning => {
+                    let backtrace = stack::describe(tracee);
+                    let halt = Halt::Spinning(self.host(), backtrace);
+                    self.halt_thread(halt);
+                }
+            }
+            if self.has_ended() {
+                return None;
+            }
+        }
+    }
+
+    /// Returns `number` if the thread may get that real signal, and 0 otherwise.
+    fn filter_signal(&mut self, number: i32) -> i32 {
+        let traced = self.traced();
+        if let Some(place) = traced.sent.iter().position(|signal| signal.number == number) {
+            traced
+                .sent
+                .remove(place)
+                .inspect(|signal| traced.tracee.set_signal_information(signal.information()));
+            return number;
+        }
+        // Another process on the real machine has sent it, unless it is a fault.
+        let code = traced.tracee.signal_information()[2];
+        if code <= 0 || (number == libc::SIGSEGV && code == libc::SI_KERNEL && self.read_cycles()) {
+            return 0;
+        }
+        if !matches!(self.actions().deliver(number), Reaction::Calls(_)) {
+            self.end_program(self.caller(), number);
+        }
+        number
+    }
+
+    /// Executes `rdtsc` or `rdtscp`, if that is the instruction that has faulted.
+    fn read_cycles(&mut self) -> bool {
+        let (memory, address) = (self.traced().tracee.memory(), self.traced().tracee.registers.rip as usize);
+        let Some(code) =
+            COUNTER_INSTRUCTIONS.into_iter().find(|code| *memory.bytes(address, code.len()) == **code)
+        else {
+            return false;
+        };
+        let (now, population) = (self.time(self.host(), false), &mut self.populations[self.network.host()]);
+        population.cycles = now.max(population.cycles + CYCLES_PER_READ);
+        let (cycles, tracee) = (population.cycles, &mut self.traced().tracee);
+        let registers = &mut tracee.registers;
+        (registers.rax, registers.rdx) = (u64::from(cycles as u32), cycles >> 32);
+        // `rdtscp` also returns the number of the CPU.
+        registers.rcx = if code.len() == 3 { 0 } else { registers.rcx };
+        registers.rip += code.len() as u64;
+        tracee.store_registers();
+        true
+    }
+
+    /// Executes an `mmap` whose descriptor is a real one of this process.
+    fn map_real(&mut self, mut arguments: [usize; 6]) -> isize {
+        let theirs = self.task().mapped.get(&arguments[4]).copied();
+        if arguments[3] as i32 & libc::MAP_ANONYMOUS == 0 {
+            let theirs = theirs.map_or_else(|| self.reopen(arguments[4]), |theirs| theirs as isize);
+            if theirs < 0 {
+                return theirs;
+            }
+            self.task().mapped.insert(std::mem::replace(&mut arguments[4], theirs as usize), theirs as usize);
+        }
+        self.traced().tracee.execute(libc::SYS_mmap, arguments)
+    }
+
+    /// Makes the program open a file of this process with the same access. Real files are thus only readable.
+    fn reopen(&mut self, descriptor: usize) -> isize {
+        let access = tracee::plain_call(libc::SYS_fcntl, [descriptor, libc::F_GETFL as usize, 0]) as i32;
+        let (template, flags) = (self.template(), (access & libc::O_ACCMODE) | libc::O_CLOEXEC);
+        let path = template.vdso.path(format!("/proc/{}/fd/{descriptor}", template.supervisor).as_bytes());
+        self.traced().tracee.execute(libc::SYS_open, [path, flags as usize, 0, 0, 0, 0])
+    }
+}

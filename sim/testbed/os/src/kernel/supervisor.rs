@@ -1,0 +1,69 @@
+//! Executes the system calls of a traced thread.
+
+use super::abi::{Call, Result, Stop};
+use super::calls;
+use super::interface::Halt;
+use super::processes::{Ending, Interruption, Next, Processes};
+
+/// Runs the chosen thread until it blocks or ends. Returns false if the scheduler has not chosen a traced one.
+pub(super) fn run_traced(kernel: &mut Processes) -> bool {
+    if kernel.program().is_none() {
+        return false;
+    }
+    let mut next = kernel.next_step().take();
+    while let Some(step) = next {
+        let ending = match step {
+            Next::Return(result) => Some(Ending::Returns(result)),
+            Next::Execute(call) => attempt(kernel, call),
+        };
+        next = ending.and_then(|ending| kernel.resume(ending)).map(Next::Execute);
+    }
+    true
+}
+
+/// Lets time pass for a thread whose calls keep reading a clock or finding nothing ready.
+fn limit_polling(kernel: &mut Processes, call: &Call, result: Result) -> Result {
+    let idle = match (&result, call.number) {
+        _ if call.attempts > 0 => None,
+        (Ok(time), libc::SYS_clock_gettime | libc::SYS_gettimeofday | libc::SYS_time) => Some(*time),
+        (Ok(0), number) if calls::declaration(number).interruption == Interruption::Polls => Some(0),
+        (Err(Stop::Errno(libc::EAGAIN)), _) => Some(-libc::EAGAIN as usize),
+        _ => None,
+    };
+    if kernel.limit_polling(idle.is_some()) { Err(Stop::Yield(idle.unwrap_or(0))) } else { result }
+}
+
+/// Returns `None` if the thread is suspended or has ended.
+fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
+    let halt = match calls::execute(kernel, &mut call, limit_polling) {
+        _ if kernel.has_ended() => return None,
+        _ if call.memory.has_faulted() => {
+            kernel.cancel_wait();
+            return Some(Ending::Returns(-libc::EFAULT as isize));
+        }
+        Ok(result) => return Some(Ending::Returns(result as isize)),
+        Err(Stop::Errno(code)) => return Some(Ending::Returns(-code as isize)),
+        Err(Stop::Absent(gap)) => return Some(Ending::Returns(-gap.errno as isize)),
+        Err(Stop::Yield(result)) => {
+            *kernel.next_step() = Some(Next::Return(result as isize));
+            return None;
+        }
+        Err(Stop::Retry) => {
+            let ending = kernel.interrupt(&call, calls::declaration(call.number).interruption);
+            if ending.is_none() {
+                *kernel.next_step() = Some(Next::Execute(call));
+            }
+            return ending;
+        }
+        Err(Stop::Real) => return Some(kernel.finish_real(&call)),
+        Err(Stop::Signal(_)) => unreachable!("the signals of a program become pending"),
+        Err(Stop::Halt(halt)) => *halt,
+        Err(Stop::Unknown(gap)) => Halt::Unsupported {
+            host: kernel.host(),
+            call: calls::describe(&call, &gap),
+            backtrace: kernel.backtrace(),
+        },
+    };
+    kernel.halt_thread(halt);
+    None
+}
