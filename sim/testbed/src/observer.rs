@@ -15,13 +15,15 @@ use crate::coverage::{self, Coverage};
 use crate::drawing::Drawing;
 use crate::durability::Durability;
 use crate::events::{self, Class};
-use crate::outcome::{Events, Hit, Outcome, Setting, violation};
+use crate::outcome::{Events, Hit, Outcome, Remark, Setting, violation};
 use crate::plan::{Fault, MS, Plan};
 use crate::triggers::Triggers;
 use crate::{NodeId, Rng};
 
 /// The lane of events that belong to no node.
 pub(crate) const WORLD: NodeId = 0;
+/// The maximum number of different remarks of a run.
+const REMARKS_MAX: usize = 100;
 const SECOND: u64 = 1_000_000_000;
 
 #[derive(Default)]
@@ -53,6 +55,8 @@ pub(crate) struct Observer {
     pub wants_events: bool,
     /// Whether the output of the tested code is collected.
     pub wants_output: bool,
+    /// Whether that output includes the system calls.
+    pub wants_calls: bool,
     coverage: Option<Coverage>,
     /// The fault phase in nanoseconds, once the plan has begun.
     fault_phase: Range<u64>,
@@ -89,6 +93,7 @@ impl Observer {
             unavailable: Vec::new(),
             wants_events,
             wants_output: false,
+            wants_calls: false,
             coverage: None,
             fault_phase: 0..0,
             durability: config.durable_copies.map(|copies| Durability::new(copies.unwrap_or(majority))),
@@ -167,6 +172,13 @@ impl Observer {
         self.outcome.notes.push((self.now / 1_000, format!("{} {text}", self.name(node))));
         if let Some(drawing) = &mut self.drawing {
             drawing.event(self.now, node, kind, text);
+        }
+    }
+
+    #[cfg_attr(not(feature = "tokio"), expect(dead_code, reason = "only the simulated kernel has remarks"))]
+    pub fn remark(&mut self, remark: Remark, text: String) {
+        if self.outcome.remarks.len() < REMARKS_MAX {
+            self.outcome.remarks.insert((remark, text));
         }
     }
 

@@ -1,6 +1,6 @@
 //! The result of a run, which its process sends to the campaign.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eraft_testbed_core::RunResult;
 use eraft_testbed_core::comparison::Recorded;
@@ -35,10 +35,31 @@ pub(crate) struct Outcome {
     pub assertions: Vec<(u64, u64)>,
     /// In a failed or replayed run of programs, the real files that it has used.
     pub files: Vec<String>,
+    /// What the user should know about the run, whatever its verdict.
+    pub remarks: BTreeSet<(Remark, String)>,
     pub sim_seconds: f64,
     pub core_seconds: f64,
     /// The whole trace or the HTML timeline, if one was requested.
     pub attachment: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Remark {
+    /// A system call has asked for a feature that real kernels may lack too.
+    Absent,
+    /// A system call that is not simulated has returned an error.
+    Unknown,
+    Warning,
+}
+
+impl Remark {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Absent => "absent",
+            Self::Unknown => "unknown",
+            Self::Warning => "warning",
+        }
+    }
 }
 
 /// A fault as it has happened. Times are in microseconds.

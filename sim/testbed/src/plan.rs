@@ -38,6 +38,9 @@ pub(crate) struct Plan {
     pub faults: Vec<Fault>,
     pub operations: Vec<Operation>,
     pub actions: Vec<Action>,
+    /// Whether a system call that is not simulated returns an error, and does not fail the run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continues_on_unknown: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

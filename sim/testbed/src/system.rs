@@ -49,8 +49,10 @@ pub(crate) enum Attachment {
     Coverage,
     /// The trace and the coverage.
     Trace,
-    /// The trace. The output of the tested code is printed with its hosts.
-    Replay,
+    /// The trace. The output of the tested code is printed with its hosts, and perhaps its system calls.
+    Replay {
+        strace: bool,
+    },
     /// The timeline, with the commands that reproduce the run.
     Timeline(Vec<String>),
 }
@@ -151,15 +153,17 @@ impl Test {
 
     fn simulate(&self, case: &Case<Plan>, attachment: Attachment) -> Result<Outcome, String> {
         let trace = SharedBuffer::default();
-        let sink = matches!(attachment, Attachment::Trace | Attachment::Replay)
+        let sink = matches!(attachment, Attachment::Trace | Attachment::Replay { .. })
             .then(|| Box::new(trace.clone()) as Sink);
         let drawing = matches!(attachment, Attachment::Timeline(_)).then(|| Drawing::new(&case.plan));
         let mut observer = Observer::new(&self.config, case, sink, drawing);
         if matches!(attachment, Attachment::Coverage | Attachment::Trace) {
             observer.collect_coverage(case.seed);
-        } else if matches!(attachment, Attachment::Replay | Attachment::Timeline(_)) {
-            output::capture(matches!(attachment, Attachment::Replay)).map_err(|error| error.to_string())?;
+        } else if matches!(attachment, Attachment::Replay { .. } | Attachment::Timeline(_)) {
+            output::capture(matches!(attachment, Attachment::Replay { .. }))
+                .map_err(|error| error.to_string())?;
             observer.wants_output = true;
+            observer.wants_calls = matches!(attachment, Attachment::Replay { strace: true });
         }
         let mut observer = (self.engine)(&self.config, case, observer)?;
         let lines = output::finish();

@@ -31,6 +31,9 @@ pub(super) struct Replay {
     /// Print every event of the run.
     #[arg(long)]
     trace: bool,
+    /// Print every system call.
+    #[arg(long)]
+    strace: bool,
     /// Run it in gdb, which stops at the violation.
     #[arg(long, conflicts_with = "trace")]
     gdb: bool,
@@ -80,6 +83,12 @@ pub(super) fn read<'a>(path: &Path, tests: &'a [Test]) -> Result<(Artifact, &'a 
 
 pub(super) fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) -> Result<(), Failure> {
     story::of(plan, outcome).iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
+    for (remark, text) in &outcome.remarks {
+        output::line(out, format!("{}: {}", remark.word(), eraft_checker::text::message(text)))?;
+    }
+    if let (started @ 1.., succeeded) = outcome.operations {
+        output::line(out, format!("{succeeded} of {} succeeded", count(started, "operation")))?;
+    }
     match &outcome.violation {
         Some(found) => {
             output::line(out, format!("{}: {}", found.oracle, eraft_checker::text::message(&found.message)))
@@ -111,9 +120,10 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         return Err(start_gdb(&arguments.artifact));
     }
     test.show_output();
+    let attachment = Attachment::Replay { strace: arguments.strace };
     let outcome = match arguments.in_process {
-        true => test.run_here(&artifact.case, Attachment::Replay).map_err(Failure::internal)?,
-        false => test.execute(&artifact.case, &Attachment::Replay)?,
+        true => test.run_here(&artifact.case, attachment).map_err(Failure::internal)?,
+        false => test.execute(&artifact.case, &attachment)?,
     };
     let mut reader = Reader::new(outcome.attachment.as_slice()).ok();
     let records: Vec<_> = std::iter::from_fn(|| reader.as_mut()?.read().ok()?).collect();

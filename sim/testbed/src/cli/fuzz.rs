@@ -68,6 +68,9 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "PERCENT", default_value_t = CHECK_DETERMINISM_PERCENT)]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=100))]
     check_determinism: u8,
+    /// Let a system call that is not simulated return the usual error, and list all such calls at the end.
+    #[arg(long)]
+    continue_on_unknown: bool,
     /// The directory for artifacts. The default is target/testbed.
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
@@ -140,7 +143,8 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
     let work = |position: u64| {
         let seed = seed_at(position)?;
         let proposal = if guides { proposals.take(position)? } else { None };
-        let (is_guided, case) = (proposal.is_some(), proposal.unwrap_or_else(|| test.case(seed)));
+        let (is_guided, mut case) = (proposal.is_some(), proposal.unwrap_or_else(|| test.case(seed)));
+        case.plan.continues_on_unknown = arguments.continue_on_unknown;
         // The first seed always runs twice, so that even a short campaign notices nondeterminism.
         let percent = u64::from(arguments.check_determinism);
         let twice = (position == 0 && percent > 0) || Rng::new(seed, "determinism").percent(percent);
@@ -160,7 +164,7 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
         Grouper { test, jobs, limit: if arguments.keep_going { arguments.groups } else { 0 }, runs: 0 };
     let is_stopped = || limit.is_some_and(|limit| begun.elapsed() >= limit);
     campaign::run(jobs, 0, is_stopped, work, |run: Run| {
-        tally.add(&run.case.plan, &run.outcome);
+        tally.add(run.seed, &run.case.plan, &run.outcome);
         tally.guided.0 += u64::from(run.is_guided);
         failure = report(arguments, &run, &mut tally, out)
             .and_then(|()| group(arguments, &run, &mut grouper, &mut tally))
@@ -236,8 +240,9 @@ fn report(arguments: &Arguments, run: &Run, tally: &mut Tally, out: &mut impl Wr
             true => format!("{first}..={seed} --shard {part}/{parts} --keep-going"),
             false => seed.to_string(),
         };
+        let option = if arguments.continue_on_unknown { " --continue-on-unknown" } else { "" };
         failed.commands.push(format!(
-            "{} fuzz {} --seeds {seeds}",
+            "{} fuzz {} --seeds {seeds}{option}",
             paths::invocation(),
             files::shell_word(&tally.test)
         ));

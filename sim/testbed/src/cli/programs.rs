@@ -22,6 +22,12 @@ struct Run {
     /// The seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
+    /// Print every system call.
+    #[arg(long)]
+    strace: bool,
+    /// Let a system call that is not simulated return the usual error, and list all such calls at the end.
+    #[arg(long)]
+    continue_on_unknown: bool,
     /// The directory for the artifact. The default is target/testbed.
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
@@ -30,9 +36,10 @@ struct Run {
 impl Run {
     fn execute(self) -> Result<ExitCode, Failure> {
         let (test, out) = (load(&self.file)?, &mut Stream(std::io::stdout()));
-        let case = test.case(self.seed);
+        let mut case = test.case(self.seed);
+        case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
-        let outcome = test.execute(&case, &Attachment::Replay)?;
+        let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace })?;
         artifacts::print_run(out, &case.plan, &outcome)?;
         let artifact = Artifact::new(&self.file, self.seed, &case, &outcome);
         let path = self.out.unwrap_or_else(paths::artifacts).join(artifact.file_name());

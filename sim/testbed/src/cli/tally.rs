@@ -13,7 +13,7 @@ use eraft_testbed_core::verdict::{Verdict, Violation};
 use eraft_testbed_core::{RunResult, output};
 use serde::{Deserialize, Serialize};
 
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Remark};
 use crate::plan::Plan;
 
 #[derive(Serialize, Deserialize)]
@@ -34,6 +34,9 @@ pub(super) struct Tally {
     operations: (u64, u64),
     faults: BTreeMap<String, u64>,
     assertions: Vec<Assertion>,
+    /// The number of runs with each remark, and the seed of the first one.
+    #[serde(default)]
+    remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
     sim_seconds: f64,
     core_seconds: f64,
 }
@@ -105,12 +108,13 @@ impl Tally {
             operations: (0, 0),
             faults: BTreeMap::new(),
             assertions: registry::sites().map(assertion).collect(),
+            remarks: BTreeMap::new(),
             sim_seconds: 0.0,
             core_seconds: 0.0,
         }
     }
 
-    pub fn add(&mut self, plan: &Plan, outcome: &Outcome) {
+    pub fn add(&mut self, seed: u64, plan: &Plan, outcome: &Outcome) {
         self.runs += 1;
         self.add_totals(outcome.digest(), outcome.events.records, outcome.operations);
         self.sim_seconds += outcome.sim_seconds;
@@ -118,9 +122,15 @@ impl Tally {
         for fault in outcome.hits.keys().filter_map(|place| plan.faults.get(*place)) {
             *self.faults.entry(fault.kind.id().to_owned()).or_default() += 1;
         }
+        outcome.remarks.iter().for_each(|(remark, text)| self.add_remark(*remark, text.clone(), (1, seed)));
         for (total, run) in self.assertions.iter_mut().zip(&outcome.assertions) {
             (total.reached, total.held) = (total.reached + run.0, total.held + run.1);
         }
+    }
+
+    fn add_remark(&mut self, remark: Remark, text: String, (runs, seed): (u64, u64)) {
+        let total = self.remarks.entry(remark).or_default().entry(text).or_insert((0, seed));
+        *total = (total.0.saturating_add(runs), total.1.min(seed));
     }
 
     fn add_totals(&mut self, digest: u64, events: u64, operations: (u64, u64)) {
@@ -149,6 +159,9 @@ impl Tally {
         for (kind, count) in other.faults {
             let total = self.faults.entry(kind).or_default();
             *total = total.saturating_add(count);
+        }
+        for (remark, texts) in other.remarks {
+            texts.into_iter().for_each(|(text, runs)| self.add_remark(remark, text, runs));
         }
         for theirs in other.assertions {
             match self.assertions.iter_mut().find(|it| (&it.file, it.line) == (&theirs.file, theirs.line)) {
@@ -198,6 +211,12 @@ impl Tally {
         }
         if started > 0 {
             facts.push(("clients", format!("{succeeded} of {} succeeded", count(started, "operation"))));
+        }
+        for (remark, texts) in &self.remarks {
+            facts.extend(texts.iter().map(|(text, (runs, seed))| {
+                let text = eraft_checker::text::message(text);
+                (remark.word(), format!("{text} ({}, first seed {seed})", count(*runs, "run")))
+            }));
         }
         let is_missed = |it: &&Assertion| it.held == 0 && (!it.is_always || it.reached == 0);
         let mut missed: Vec<_> = self.assertions.iter().filter(is_missed).collect();

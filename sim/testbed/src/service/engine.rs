@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use eraft_testbed_core::Case;
 use eraft_testbed_core::panics::Panic;
 use eraft_testbed_os::kernel::{
-    self, Conditions, Event, Halt, Hold, Host, Kernel, Link, ProgramSetup, Termination,
+    self, Conditions, Event, Halt, Hold, Host, Kernel, Link, Options, ProgramSetup, Termination,
 };
 use tokio::sync::mpsc;
 
@@ -119,6 +119,8 @@ pub(super) fn run<W: Workload>(
     let scripted = script.map(|_| config.clients.min(1));
     let count =
         plan.operations.iter().map(|operation| operation.client).chain(scripted).max().unwrap_or(0) as usize;
+    let options =
+        Options { continues_at_unknown: plan.continues_on_unknown, traces_calls: observer.wants_calls };
     let shared = Arc::new(Shared {
         clients: count,
         wants_fields: observer.wants_fields(),
@@ -149,7 +151,8 @@ pub(super) fn run<W: Workload>(
         }
     });
     let kernel = Kernel::boot(Rng::new(case.seed, "kernel").bits(), tracer, setup);
-    let kernel = kernel.map_err(|error| format!("cannot start the simulated kernel: {error}"))?;
+    let mut kernel = kernel.map_err(|error| format!("cannot start the simulated kernel: {error}"))?;
+    kernel.set_options(options);
     let processes = shared.nodes.iter().map(|_| Process::default()).collect();
     let faults = Faults::new(config, plan, case.seed);
     let mut driver = Driver { kernel, shared: shared.clone(), config, plan, faults, programs, processes };
@@ -346,7 +349,8 @@ impl Driver<'_> {
                 Some(Halt::Unsupported { host, call, backtrace }) => {
                     eprintln!("{backtrace}");
                     let text = format!(
-                        "makes the system call {call}, which is not simulated; from {}",
+                        "makes the system call {call}, which is not simulated; from {}; \
+                         with --continue-on-unknown, such calls return an error",
                         callers(&backtrace)
                     );
                     self.violate(host, "unsupported", &call, &text);

@@ -9,6 +9,7 @@ use eraft_testbed_os::kernel::{self, Event, Host};
 use super::{External, wire};
 use crate::events::Class;
 use crate::observer::{Observer, WORLD};
+use crate::outcome::Remark;
 use crate::plan::Plan;
 use crate::system::lock;
 use crate::{NodeId, output};
@@ -18,6 +19,9 @@ pub(super) const STATICS_HINT: &str = "; if something is already initialized or 
     pools once in `Sim::setup`, and open files below `Node::data_dir`";
 /// A message quotes at most this much of a program's output.
 const QUOTED_BYTES_MAX: usize = 300;
+
+/// The stream of output for system calls, whose lines must not join an incomplete one of the program.
+const CALLS: i32 = 3;
 
 /// The run of this process.
 pub(super) static RUN: OnceLock<Arc<Shared>> = OnceLock::new();
@@ -112,6 +116,9 @@ impl Shared {
                     self.read_output(external, host, &String::from_utf8_lossy(bytes), observer);
                 }
             }
+            Event::Call(host, line) => output::write(&self.lane(host), now, CALLS, (line + "\n").as_bytes()),
+            Event::Absent(call) => observer.remark(Remark::Absent, call),
+            Event::Unknown(call) => observer.remark(Remark::Unknown, call),
             Event::Changed(host, operation) => observer.notice(self.node(host), Class::Disk, operation),
             // The setup host is not part of the run.
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)

@@ -187,8 +187,7 @@ unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
                 return signal.2;
             }
             Err(Stop::Halt(reason)) => halt(*reason),
-            Err(Stop::Absent(gap)) => return -gap.errno as isize,
-            Err(Stop::Unknown(gap)) => {
+            Err(Stop::Absent(gap) | Stop::Unknown(gap)) => {
                 let backtrace = unsimulated(|| Backtrace::force_capture().to_string());
                 halt(Halt::Unsupported {
                     host: with(|state| state.host()),

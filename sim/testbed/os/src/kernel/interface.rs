@@ -71,6 +71,15 @@ pub struct Conditions {
     pub lookup_delay: u64,
 }
 
+/// How the kernel treats system calls.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// A call that is not simulated returns the usual error, and does not end in [`Halt::Unsupported`].
+    pub continues_at_unknown: bool,
+    /// Each call is reported as an [`Event::Call`].
+    pub traces_calls: bool,
+}
+
 /// An event that the kernel reports to its tracer.
 #[derive(Debug)]
 pub enum Event<'a> {
@@ -87,6 +96,12 @@ pub enum Event<'a> {
     Output(Host, i32, &'a [u8]),
     /// A host's disk has returned an injected error.
     DiskError(Host, io::ErrorKind),
+    /// A call has failed because it asks for a feature that real kernels may lack too.
+    Absent(String),
+    /// A call that is not simulated has failed, under [`Options::continues_at_unknown`].
+    Unknown(String),
+    /// A line that describes a system call, under [`Options::traces_calls`].
+    Call(Host, String),
 }
 
 /// Receives each event with its time. It returns true to end [`Kernel::run_until`](super::Kernel::run_until) early.

@@ -90,6 +90,11 @@ impl Kernel {
         trap::install().map(|()| Self(PhantomData))
     }
 
+    /// Sets how system calls are treated.
+    pub fn set_options(&mut self, options: Options) {
+        entry::with(|state| state.options = options);
+    }
+
     /// Adds a host whose names resolve to its address. The first one is its host name.
     pub fn add_host(&mut self, names: Vec<String>) -> Host {
         entry::with(|state| state.add_host(names))

@@ -43,7 +43,6 @@ fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
         }
         Ok(result) => return Some(Ending::Returns(result as isize)),
         Err(Stop::Errno(code)) => return Some(Ending::Returns(-code as isize)),
-        Err(Stop::Absent(gap)) => return Some(Ending::Returns(-gap.errno as isize)),
         Err(Stop::Yield(result)) => {
             *kernel.next_step() = Some(Next::Return(result as isize));
             return None;
@@ -58,7 +57,7 @@ fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
         Err(Stop::Real) => return Some(kernel.finish_real(&call)),
         Err(Stop::Signal(_)) => unreachable!("the signals of a program become pending"),
         Err(Stop::Halt(halt)) => *halt,
-        Err(Stop::Unknown(gap)) => Halt::Unsupported {
+        Err(Stop::Absent(gap) | Stop::Unknown(gap)) => Halt::Unsupported {
             host: kernel.host(),
             call: calls::describe(&call, &gap),
             backtrace: kernel.backtrace(),

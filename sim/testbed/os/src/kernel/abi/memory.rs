@@ -28,7 +28,20 @@ pub(crate) trait Plain: Copy {
 macro_rules! plain {
     ($($type:ty),*) => { $(impl Plain for $type {})* };
 }
-plain!(i32, u32, i64, u64, libc::timespec, libc::iovec, libc::msghdr, libc::epoll_event, libc::pollfd);
+plain!(
+    u8,
+    u16,
+    i16,
+    i32,
+    u32,
+    i64,
+    u64,
+    libc::timespec,
+    libc::iovec,
+    libc::msghdr,
+    libc::epoll_event,
+    libc::pollfd
+);
 plain!(libc::stat, libc::statx, libc::statfs, libc::flock, libc::stack_t, libc::rusage, libc::sysinfo);
 plain!(libc::siginfo_t, libc::ucontext_t, libc::user_regs_struct, libc::Elf64_Ehdr, libc::Elf64_Shdr);
 plain!(libc::Elf64_Phdr, libc::Elf64_Sym);

@@ -1,10 +1,15 @@
-//! The declarations of the system calls. Dispatch, the seccomp filters and messages all derive from them.
+//! The declarations of the system calls. Dispatch, the seccomp filters, messages, traces and the manual's list all
+//! derive from them.
 
 mod arguments;
+#[cfg(test)]
+mod manual;
+mod strace;
 mod table;
 
-use super::abi::{Call, Fd, Gap, Result, Stop, unknown};
+use super::abi::{Call, Fd, Gap, Result, Stop, absent, unknown};
 use super::descriptors;
+use super::interface::Event;
 use super::processes::{Interruption, Processes};
 
 /// Who answers a call.
@@ -28,11 +33,13 @@ pub(crate) struct Declaration {
     constant: &'static str,
     status: Status,
     pub interruption: Interruption,
+    /// The functions that show the arguments.
+    arguments: &'static [fn(&Call, usize) -> String],
     handler: fn(&mut Processes, &mut Call) -> Result,
 }
 
 /// Declares calls in rows of the form `SYS_name(argument: Type, …): Status, Interruption => handler;`. The types are those of
-/// [`arguments`]. Without an interruption rule, it is `Never`. A call without a handler is unknown.
+/// [`arguments`]. Without an interruption rule, it is `Never`. Without a handler, the error is `ENOSYS`.
 macro_rules! calls {
     (|$kernel:ident, $call:ident| $($number:ident($($argument:ident: $type:ty),*): $status:ident $(, $rule:ident)? $(=> $handler:expr)?;)*) => {
         pub(super) const CALLS: &[Declaration] = &[$(Declaration {
@@ -40,16 +47,18 @@ macro_rules! calls {
             constant: stringify!($number),
             status: Status::$status,
             interruption: [$(Interruption::$rule,)? Interruption::Never][0],
+            arguments: &[$(<$type as Argument>::show),*],
             #[allow(unused_variables, reason = "a row names all arguments, for traces")]
             handler: |$kernel, $call| {
                 let [$($argument,)* ..] = $call.arguments;
                 $(let $argument = <$type as Argument>::decode($argument);)*
-                calls!(@body $($handler)?)
+                calls!(@body $status $($handler)?)
             },
         }),*];
     };
-    (@body $handler:expr) => { $handler };
-    (@body) => { unknown(ENOSYS, "") };
+    (@body $status:ident $handler:expr) => { $handler };
+    (@body Absent) => { absent(ENOSYS, "") };
+    (@body $status:ident) => { unknown(ENOSYS, "") };
 }
 use calls;
 
@@ -57,9 +66,10 @@ use calls;
 const UNDECLARED: Declaration = Declaration {
     number: -1,
     constant: "",
-    status: Status::Unknown,
+    status: Status::Absent,
     interruption: Interruption::Never,
-    handler: |_, _| unknown(libc::ENOSYS, ""),
+    arguments: &[],
+    handler: |_, _| absent(libc::ENOSYS, ""),
 };
 
 static BY_NUMBER: [&Declaration; 512] = {
@@ -91,6 +101,19 @@ pub(crate) fn is_native(number: i64, arguments: [usize; 6]) -> bool {
         || (number == libc::SYS_mmap && arguments[3] as i32 & libc::MAP_ANONYMOUS != 0)
 }
 
+#[inline]
+fn handle(kernel: &mut Processes, call: &mut Call) -> Result {
+    let declaration = declaration(call.number);
+    let result = match declaration.status {
+        Status::Programs if kernel.program().is_none() => unknown(libc::ENOSYS, ""),
+        _ => (declaration.handler)(kernel, call),
+    };
+    match result {
+        Err(stop @ (Stop::Absent(_) | Stop::Unknown(_))) => Err(report(kernel, call, stop)),
+        result => result,
+    }
+}
+
 /// Makes one attempt of a call. `review` may replace the result of its handler.
 #[inline]
 pub(crate) fn execute(
@@ -115,11 +138,8 @@ pub(crate) fn execute(
     } else if call.attempts == 0 {
         kernel.limit_spinning()?;
     }
-    let declaration = declaration(call.number);
-    let result = match declaration.status {
-        Status::Programs if kernel.program().is_none() => unknown(libc::ENOSYS, ""),
-        _ => (declaration.handler)(kernel, call),
-    };
+    let result =
+        if kernel.options.traces_calls { strace::handle(kernel, call) } else { handle(kernel, call) };
     let result = review(kernel, call, result);
     call.attempts += 1;
     kernel.finish_attempt(result)
@@ -127,9 +147,29 @@ pub(crate) fn execute(
 
 /// Names a call, with what it has asked for in vain.
 pub(crate) fn describe(call: &Call, gap: &Gap) -> String {
-    match (declaration(call.number).constant.trim_start_matches("SYS_"), &gap.what[..]) {
-        ("", _) => format!("number {}", call.number),
-        (name, "") => format!("`{name}`"),
-        (name, what) => format!("`{name}` with {what}"),
+    match &gap.what[..] {
+        "" => format!("`{}`", name(call.number)),
+        what => format!("`{}` with {what}", name(call.number)),
     }
+}
+
+fn name(number: i64) -> String {
+    declaration(number)
+        .constant
+        .strip_prefix("SYS_")
+        .map_or_else(|| format!("syscall_{number}"), str::to_owned)
+}
+
+/// Reports a feature that is missing, and turns it into its error unless the run must stop.
+#[cold]
+fn report(kernel: &mut Processes, call: &Call, stop: Stop) -> Stop {
+    let (event, gap) = match stop {
+        Stop::Absent(gap) => (Event::Absent(describe(call, &gap)), gap),
+        Stop::Unknown(gap) if kernel.options.continues_at_unknown => {
+            (Event::Unknown(describe(call, &gap)), gap)
+        }
+        stop => return stop,
+    };
+    kernel.trace(event);
+    Stop::Errno(gap.errno)
 }

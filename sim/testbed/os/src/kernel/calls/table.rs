@@ -30,7 +30,7 @@ fn buffers(call: &Call, vector: usize, count: u32) -> Result<Vec<Buffer>> {
 calls! { |k, call|
     // Descriptors.
     SYS_read(fd: Fd, buffer: Address, length: usize): Simulated, Restarts => read(k, call, fd, &[(buffer, length)]);
-    SYS_write(fd: Fd, buffer: Address, length: usize): Simulated, Restarts => write(k, call, fd, &[(buffer, length)]);
+    SYS_write(fd: Fd, buffer: Data, length: usize): Simulated, Restarts => write(k, call, fd, &[(buffer, length)]);
     SYS_readv(fd: Fd, vector: Address, count: u32): Simulated, Restarts => read(k, call, fd, &buffers(call, vector, count)?);
     SYS_writev(fd: Fd, vector: Address, count: u32): Simulated, Restarts => write(k, call, fd, &buffers(call, vector, count)?);
     SYS_close(fd: Fd): Simulated => descriptors::close(k, fd);
@@ -38,13 +38,13 @@ calls! { |k, call|
     SYS_dup(fd: Fd): Simulated => k.check_descriptor_limit().and_then(|()| k.duplicate(fd, 0, 0));
     SYS_dup2(fd: Fd, target: Fd): Simulated =>
         if fd == target { k.lookup(fd).and(Ok(fd.index())) } else { descriptors::dup3(k, fd, target, 0) };
-    SYS_dup3(fd: Fd, target: Fd, flags: Flags): Simulated => descriptors::dup3(k, fd, target, flags);
-    SYS_fcntl(fd: Fd, command: i32, argument: Address): Simulated, Restarts => k.fcntl(call, fd, command, argument);
-    SYS_ioctl(fd: Fd, request: i32, argument: Address): Simulated => descriptors::ioctl(k, call, fd, request, argument);
+    SYS_dup3(fd: Fd, target: Fd, flags: OpenFlags): Simulated => descriptors::dup3(k, fd, target, flags);
+    SYS_fcntl(fd: Fd, command: Command, argument: Address): Simulated, Restarts => k.fcntl(call, fd, command, argument);
+    SYS_ioctl(fd: Fd, request: Request, argument: Address): Simulated => descriptors::ioctl(k, call, fd, request, argument);
     SYS_pipe(ends: Address): Simulated => k.pipe2(call, ends, 0);
-    SYS_pipe2(ends: Address, flags: Flags): Simulated => k.check_descriptor_limit().and_then(|()| k.pipe2(call, ends, flags));
+    SYS_pipe2(ends: Address, flags: OpenFlags): Simulated => k.check_descriptor_limit().and_then(|()| k.pipe2(call, ends, flags));
     SYS_eventfd2(count: u32, flags: Flags): Simulated => k.eventfd(count, flags);
-    SYS_timerfd_create(clock: i32, flags: Flags): Simulated => k.timerfd_create(clock, flags);
+    SYS_timerfd_create(clock: Clock, flags: Flags): Simulated => k.timerfd_create(clock, flags);
     SYS_timerfd_settime(fd: Fd, flags: Flags, new: Address, old: Address): Simulated =>
         k.timerfd_settime(call, fd, Some((flags, new)), old);
     SYS_timerfd_gettime(fd: Fd, old: Address): Simulated => k.timerfd_settime(call, fd, None, old);
@@ -66,24 +66,24 @@ calls! { |k, call|
         k.select(call, limit, [read, write, except], (timeout, 1_000), 0);
     SYS_pselect6(limit: i32, read: Address, write: Address, except: Address, timeout: Address, mask: Address): Simulated, Polls =>
         k.select(call, limit, [read, write, except], (timeout, 1), call.memory.read::<u64>(mask).unwrap_or(0) as usize);
-    SYS_futex(address: Address, operation: i32, value: u32, timeout: Address, other: Address, bits: u32): Simulated, Restarts => {
+    SYS_futex(address: Address, operation: Operation, value: u32, timeout: Address, other: Address, bits: u32): Simulated, Restarts => {
         if k.program().is_some() && matches!(operation, FUTEX_WAKE | FUTEX_WAKE_BITSET) {
             k.wake_shared_futexes();
         }
         k.futex(call, address, operation, value, timeout, bits)
     };
     SYS_nanosleep(time: Address, left: Address): Simulated, Fails => k.clock_nanosleep(call, CLOCK_MONOTONIC, 0, time, left);
-    SYS_clock_nanosleep(clock: i32, flags: Flags, time: Address, left: Address): Simulated, Fails =>
+    SYS_clock_nanosleep(clock: Clock, flags: Flags, time: Address, left: Address): Simulated, Fails =>
         k.clock_nanosleep(call, clock, flags, time, left);
     SYS_sched_yield(): Simulated => k.sched_yield(call);
     SYS_set_robust_list(head: Address, size: usize): Simulated => Ok(0);
 
     // Sockets.
-    SYS_socket(family: i32, kind: i32, protocol: i32): Simulated => match family {
+    SYS_socket(family: Family, kind: Type, protocol: i32): Simulated => match family {
         AF_NETLINK if k.program().is_some() => absent(EAFNOSUPPORT, "AF_NETLINK"),
         _ => k.open_socket(family, kind, protocol),
     };
-    SYS_socketpair(family: i32, kind: i32, protocol: i32, ends: Address): Simulated => k.socketpair(call, family, kind, protocol, ends);
+    SYS_socketpair(family: Family, kind: Type, protocol: i32, ends: Address): Simulated => k.socketpair(call, family, kind, protocol, ends);
     SYS_bind(fd: Fd, address: Address, length: usize): Simulated => k.bind(call, fd, address, length);
     SYS_connect(fd: Fd, address: Address, length: usize): Simulated, Restarts => k.connect(call, fd, address, length);
     SYS_listen(fd: Fd, backlog: i32): Simulated => k.listen(fd);
@@ -91,30 +91,30 @@ calls! { |k, call|
     SYS_accept4(fd: Fd, address: Address, length: Address, flags: Flags): Simulated, Restarts =>
         k.accept(call, fd, address, length, flags);
     SYS_shutdown(fd: Fd, how: i32): Simulated => k.shutdown(fd, how);
-    SYS_sendto(fd: Fd, buffer: Address, size: usize, flags: Flags, address: Address, length: usize): Simulated, Restarts =>
+    SYS_sendto(fd: Fd, buffer: Data, size: usize, flags: MessageFlags, address: Address, length: usize): Simulated, Restarts =>
         k.sendto(call, fd, (buffer, size), flags, (address, length));
-    SYS_recvfrom(fd: Fd, buffer: Address, size: usize, flags: Flags, address: Address, length: Address): Simulated, Restarts =>
+    SYS_recvfrom(fd: Fd, buffer: Address, size: usize, flags: MessageFlags, address: Address, length: Address): Simulated, Restarts =>
         k.recvfrom(call, fd, (buffer, size), flags, (address, length));
-    SYS_sendmsg(fd: Fd, message: Address, flags: Flags): Simulated, Restarts => k.transfer_message(call, fd, message, flags, true);
-    SYS_recvmsg(fd: Fd, message: Address, flags: Flags): Simulated, Restarts => k.transfer_message(call, fd, message, flags, false);
-    SYS_sendmmsg(fd: Fd, array: Address, count: u32, flags: Flags): Simulated, Restarts =>
+    SYS_sendmsg(fd: Fd, message: Address, flags: MessageFlags): Simulated, Restarts => k.transfer_message(call, fd, message, flags, true);
+    SYS_recvmsg(fd: Fd, message: Address, flags: MessageFlags): Simulated, Restarts => k.transfer_message(call, fd, message, flags, false);
+    SYS_sendmmsg(fd: Fd, array: Address, count: u32, flags: MessageFlags): Simulated, Restarts =>
         k.transfer_messages(call, fd, (array, count), flags, 0, true);
-    SYS_recvmmsg(fd: Fd, array: Address, count: u32, flags: Flags, timeout: Address): Simulated, Restarts =>
+    SYS_recvmmsg(fd: Fd, array: Address, count: u32, flags: MessageFlags, timeout: Address): Simulated, Restarts =>
         k.transfer_messages(call, fd, (array, count), flags, timeout, false);
     SYS_getsockname(fd: Fd, address: Address, length: Address): Simulated => k.socket_name(call, fd, address, length, false);
     SYS_getpeername(fd: Fd, address: Address, length: Address): Simulated => k.socket_name(call, fd, address, length, true);
-    SYS_setsockopt(fd: Fd, level: i32, option: i32, value: Address, length: i32): Simulated =>
+    SYS_setsockopt(fd: Fd, level: Level, option: SocketOption, value: Address, length: i32): Simulated =>
         k.setsockopt(call, fd, (level, option), value, length);
-    SYS_getsockopt(fd: Fd, level: i32, option: i32, value: Address, length: Address): Simulated =>
+    SYS_getsockopt(fd: Fd, level: Level, option: SocketOption, value: Address, length: Address): Simulated =>
         k.getsockopt(call, fd, (level, option), value, length);
 
     // The contents of files.
-    SYS_open(path: Text, flags: Flags, mode: Mode): Simulated, Restarts => k.openat(call, CWD, path, flags, mode);
-    SYS_openat(at: Fd, path: Text, flags: Flags, mode: Mode): Simulated, Restarts => k.openat(call, at, path, flags, mode);
+    SYS_open(path: Text, flags: OpenFlags, mode: Mode): Simulated, Restarts => k.openat(call, CWD, path, flags, mode);
+    SYS_openat(at: Fd, path: Text, flags: OpenFlags, mode: Mode): Simulated, Restarts => k.openat(call, at, path, flags, mode);
     SYS_creat(path: Text, mode: Mode): Simulated, Restarts => k.openat(call, CWD, path, O_CREAT | O_WRONLY | O_TRUNC, mode);
     SYS_pread64(fd: Fd, buffer: Address, length: usize, offset: i64): Simulated =>
         transfer_at(k, call, fd, &[(buffer, length)], (offset, None), false);
-    SYS_pwrite64(fd: Fd, buffer: Address, length: usize, offset: i64): Simulated =>
+    SYS_pwrite64(fd: Fd, buffer: Data, length: usize, offset: i64): Simulated =>
         transfer_at(k, call, fd, &[(buffer, length)], (offset, None), true);
     SYS_preadv(fd: Fd, vector: Address, count: u32, offset: i64): Simulated =>
         transfer_at(k, call, fd, &buffers(call, vector, count)?, (offset, None), false);
@@ -201,7 +201,7 @@ calls! { |k, call|
     SYS_membarrier(command: i32): Simulated => k.membarrier(command);
 
     // Processes and threads.
-    SYS_clone(flags: Flags, stack: Address, parent_id: Address, child_id: Address, thread_pointer: Address): Simulated =>
+    SYS_clone(flags: CloneFlags, stack: Address, parent_id: Address, child_id: Address, thread_pointer: Address): Simulated =>
         k.clone_task(call, Cloning { flags, stack, parent_id, child_id, thread_pointer });
     SYS_fork(): Programs => k.clone_task(call, Cloning { flags: SIGCHLD, ..Cloning::default() });
     SYS_vfork(): Programs => k.clone_task(call, Cloning { flags: CLONE_VM | CLONE_VFORK | SIGCHLD, ..Cloning::default() });
@@ -218,7 +218,7 @@ calls! { |k, call|
     // glibc needs this in further threads if the first one has it, as that of the template does.
     SYS_rseq(): Simulated => if k.own_thread().id == k.own_id() { errno(ENOSYS) } else { Ok(0) };
     SYS_arch_prctl(): NativeInPrograms;
-    SYS_prctl(option: i32, first: Address, second: Address): Simulated => k.prctl(call, option, first, second);
+    SYS_prctl(option: Setting, first: Address, second: Address): Simulated => k.prctl(call, option, first, second);
     SYS_getpid(): Simulated => Ok(k.own_id());
     SYS_gettid(): Simulated => Ok(k.own_thread().id);
     SYS_getppid(): Simulated => k.getppid();
@@ -227,9 +227,9 @@ calls! { |k, call|
     SYS_getsid(id: i32): Programs => k.getsid(id);
     SYS_setpgid(id: i32, group: i32): Programs => k.setpgid(id, group);
     SYS_setsid(): Programs => k.setsid();
-    SYS_prlimit64(id: i32, resource: u32, new: Address, old: Address): Simulated => k.prlimit(call, resource, new, old);
-    SYS_getrlimit(resource: u32, old: Address): Simulated => k.prlimit(call, resource, 0, old);
-    SYS_setrlimit(resource: u32, new: Address): Simulated => k.prlimit(call, resource, new, 0);
+    SYS_prlimit64(id: i32, resource: Resource, new: Address, old: Address): Simulated => k.prlimit(call, resource, new, old);
+    SYS_getrlimit(resource: Resource, old: Address): Simulated => k.prlimit(call, resource, 0, old);
+    SYS_setrlimit(resource: Resource, new: Address): Simulated => k.prlimit(call, resource, new, 0);
     SYS_getrusage(who: i32, usage: Address): Simulated => k.getrusage(call, who, usage);
     SYS_getpriority(which: i32, who: i32): Simulated => k.getpriority();
     SYS_setpriority(which: i32, who: i32, niceness: i32): Simulated => k.setpriority(niceness);
@@ -255,14 +255,14 @@ calls! { |k, call|
     SYS_setgroups(size: i32, list: Address): Simulated => errno(EPERM);
 
     // Signals.
-    SYS_rt_sigaction(signal: i32, new: Address, old: Address): Simulated => k.sigaction(call, signal, new, old);
+    SYS_rt_sigaction(signal: Signal, new: Address, old: Address): Simulated => k.sigaction(call, signal, new, old);
     SYS_rt_sigprocmask(how: i32, new: Address, old: Address): Simulated => k.sigprocmask(call, how, new, old);
     SYS_rt_sigreturn(): Native;
     // In this process, handlers run on ordinary stacks. Reporting a stack keeps Rust's runtime from allocating one for each thread.
     SYS_sigaltstack(new: Address, old: Address): NativeInPrograms => call.reply(old, stack_t::zero());
-    SYS_kill(id: i32, signal: i32): Simulated => k.kill(id, signal);
-    SYS_tkill(thread: i32, signal: i32): Simulated => k.kill_thread(thread, signal);
-    SYS_tgkill(id: i32, thread: i32, signal: i32): Simulated => k.kill_thread(thread, signal);
+    SYS_kill(id: i32, signal: Signal): Simulated => k.kill(id, signal);
+    SYS_tkill(thread: i32, signal: Signal): Simulated => k.kill_thread(thread, signal);
+    SYS_tgkill(id: i32, thread: i32, signal: Signal): Simulated => k.kill_thread(thread, signal);
     SYS_pause(): Simulated, Fails => k.pause(call);
     SYS_rt_sigsuspend(mask: Address): Programs, Fails => k.sigsuspend(call, mask);
     SYS_rt_sigtimedwait(set: Address, information: Address, timeout: Address): Programs, Fails =>
@@ -273,8 +273,8 @@ calls! { |k, call|
     SYS_getitimer(which: i32, old: Address): Programs => k.setitimer(call, which, None, old);
 
     // Clocks and the machine.
-    SYS_clock_gettime(clock: i32, time: Address): Simulated => k.clock_gettime(call, clock, time);
-    SYS_clock_getres(clock: i32, time: Address): Simulated => k.clock_getres(call, clock, time);
+    SYS_clock_gettime(clock: Clock, time: Address): Simulated => k.clock_gettime(call, clock, time);
+    SYS_clock_getres(clock: Clock, time: Address): Simulated => k.clock_getres(call, clock, time);
     SYS_gettimeofday(time: Address, zone: Address): Simulated => k.gettimeofday(call, time, zone);
     SYS_time(time: Address): Simulated => k.seconds(call, time);
     SYS_times(times: Address): Simulated => k.times(call, times);
@@ -283,41 +283,56 @@ calls! { |k, call|
     SYS_uname(names: Address): Simulated => k.uname(call, names);
     SYS_sysinfo(information: Address): Simulated => k.sysinfo(call, information);
 
-    // The standard libraries of C and Rust try these calls, and have a fallback for kernels without them.
-    SYS_clone3(): Absent => absent(ENOSYS, "");
-    SYS_splice(): Absent => absent(ENOSYS, "");
-    // Programs probe for these features, and run on kernels and file systems without them.
-    SYS_timer_create(): Absent => absent(ENOSYS, "");
-    SYS_pidfd_open(): Absent => absent(ENOSYS, "");
-    SYS_io_uring_setup(): Absent => absent(ENOSYS, "");
-    SYS_get_mempolicy(): Absent => absent(ENOSYS, "");
-    SYS_pkey_alloc(): Absent => absent(ENOSYS, "");
-    SYS_capget(): Absent => absent(ENOSYS, "");
-    SYS_setxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_lsetxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_fsetxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_getxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_lgetxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_fgetxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_listxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_llistxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_flistxattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_removexattr(): Absent => absent(EOPNOTSUPP, "");
+    // Only root may do this.
+    SYS_mount(): Simulated => errno(EPERM); SYS_umount2(): Simulated => errno(EPERM);
+    SYS_pivot_root(): Simulated => errno(EPERM); SYS_chroot(): Simulated => errno(EPERM);
+    SYS_swapon(): Simulated => errno(EPERM); SYS_swapoff(): Simulated => errno(EPERM);
+    SYS_reboot(): Simulated => errno(EPERM); SYS_sethostname(): Simulated => errno(EPERM);
+    SYS_setdomainname(): Simulated => errno(EPERM); SYS_settimeofday(): Simulated => errno(EPERM);
+    SYS_clock_settime(): Simulated => errno(EPERM); SYS_acct(): Simulated => errno(EPERM);
+    SYS_iopl(): Simulated => errno(EPERM); SYS_ioperm(): Simulated => errno(EPERM);
+    SYS_init_module(): Simulated => errno(EPERM); SYS_finit_module(): Simulated => errno(EPERM);
+    SYS_delete_module(): Simulated => errno(EPERM); SYS_kexec_load(): Simulated => errno(EPERM);
+    SYS_kexec_file_load(): Simulated => errno(EPERM); SYS_vhangup(): Simulated => errno(EPERM);
+    SYS_syslog(): Simulated => errno(EPERM); SYS_setns(): Simulated => errno(EPERM);
+    SYS_unshare(): Simulated => errno(EPERM); SYS_open_tree(): Simulated => errno(EPERM);
+    SYS_move_mount(): Simulated => errno(EPERM); SYS_fsopen(): Simulated => errno(EPERM);
+    SYS_fsconfig(): Simulated => errno(EPERM); SYS_fsmount(): Simulated => errno(EPERM);
+    SYS_fspick(): Simulated => errno(EPERM); SYS_mount_setattr(): Simulated => errno(EPERM);
+    SYS_open_by_handle_at(): Simulated => errno(EPERM);
+
+    // Kernels and file systems without these features exist, so programs probe for them. libc tries `clone3` for every
+    // thread, which is not worth a report.
+    SYS_clone3(): Absent => errno(ENOSYS);
+    SYS_io_uring_setup(): Absent; SYS_io_uring_enter(): Absent; SYS_io_uring_register(): Absent;
+    SYS_io_setup(): Absent; SYS_io_destroy(): Absent; SYS_io_getevents(): Absent; SYS_io_submit(): Absent;
+    SYS_io_cancel(): Absent; SYS_pidfd_open(): Absent; SYS_pidfd_send_signal(): Absent;
+    SYS_pidfd_getfd(): Absent; SYS_process_madvise(): Absent; SYS_process_mrelease(): Absent;
+    SYS_get_mempolicy(): Absent; SYS_set_mempolicy(): Absent; SYS_set_mempolicy_home_node(): Absent;
+    SYS_mbind(): Absent; SYS_migrate_pages(): Absent; SYS_move_pages(): Absent; SYS_pkey_alloc(): Absent;
+    SYS_pkey_free(): Absent; SYS_pkey_mprotect(): Absent; SYS_bpf(): Absent; SYS_perf_event_open(): Absent;
+    SYS_userfaultfd(): Absent; SYS_seccomp(): Absent; SYS_landlock_create_ruleset(): Absent;
+    SYS_landlock_add_rule(): Absent; SYS_landlock_restrict_self(): Absent; SYS_add_key(): Absent;
+    SYS_request_key(): Absent; SYS_keyctl(): Absent; SYS_fanotify_init(): Absent; SYS_fanotify_mark(): Absent;
+    SYS_name_to_handle_at(): Absent; SYS_openat2(): Absent; SYS_futex_waitv(): Absent;
+    SYS_memfd_secret(): Absent; SYS_kcmp(): Absent; SYS_quotactl(): Absent; SYS_quotactl_fd(): Absent;
+    SYS_lookup_dcookie(): Absent; SYS_mq_open(): Absent; SYS_mq_unlink(): Absent; SYS_mq_timedsend(): Absent;
+    SYS_mq_timedreceive(): Absent; SYS_mq_notify(): Absent; SYS_mq_getsetattr(): Absent; SYS_msgget(): Absent;
+    SYS_msgsnd(): Absent; SYS_msgrcv(): Absent; SYS_msgctl(): Absent; SYS_process_vm_readv(): Absent;
+    SYS_process_vm_writev(): Absent; SYS_modify_ldt(): Absent; SYS_uselib(): Absent; SYS_sysfs(): Absent;
+    SYS_setxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_lsetxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_fsetxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_getxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_lgetxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_fgetxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_listxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_llistxattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_flistxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_removexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_lremovexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_fremovexattr(): Absent => absent(EOPNOTSUPP, "");
+    SYS_timer_create(): Absent; SYS_capget(): Absent; SYS_splice(): Absent;
 
-    SYS_signalfd4(): Unknown;
-    SYS_mknodat(): Unknown;
-    SYS_memfd_create(): Unknown;
-    SYS_inotify_init(): Unknown;
-    SYS_inotify_init1(): Unknown;
-    SYS_io_setup(): Unknown;
-    SYS_openat2(): Unknown;
-    SYS_execveat(): Unknown;
-    SYS_shmget(): Unknown;
-    SYS_semget(): Unknown;
-    SYS_mount(): Unknown;
-    SYS_unshare(): Unknown;
-    SYS_ptrace(): Unknown;
-    SYS_sched_setscheduler(): Unknown;
+    SYS_ptrace(): Unknown; SYS_tee(): Unknown; SYS_vmsplice(): Unknown; SYS_getdents(): Unknown;
+    SYS_ustat(): Unknown; SYS_remap_file_pages(): Unknown; SYS_restart_syscall(): Unknown;
+    SYS_set_thread_area(): Unknown; SYS_get_thread_area(): Unknown;
+    SYS_signalfd4(): Unknown; SYS_mknodat(): Unknown; SYS_memfd_create(): Unknown;
+    SYS_inotify_init(): Unknown; SYS_inotify_init1(): Unknown; SYS_execveat(): Unknown; SYS_shmget(): Unknown;
+    SYS_semget(): Unknown; SYS_sched_setscheduler(): Unknown;
 }

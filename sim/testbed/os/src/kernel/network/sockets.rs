@@ -163,7 +163,7 @@ impl Network {
         Ok(0)
     }
 
-    pub(super) fn send(
+    pub fn send(
         &mut self,
         id: Id,
         call: &mut Call,

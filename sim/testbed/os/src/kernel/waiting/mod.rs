@@ -16,7 +16,7 @@ use threads::Thread;
 pub(super) use timers::Due;
 
 use super::abi::{Result, Stop};
-use super::interface::{Conditions, Event, Halt, Host, Tracer};
+use super::interface::{Conditions, Event, Halt, Host, Options, Tracer};
 use crate::clock::Clock;
 
 /// The number of the driver's thread, and that of its process.
@@ -63,6 +63,7 @@ pub(crate) struct Scheduler {
     limit: u64,
     halt: Option<Halt>,
     tracer: Tracer,
+    pub options: Options,
     random: Random,
     hosts: Vec<Machine>,
     processes: Vec<Process>,
@@ -97,6 +98,7 @@ impl Scheduler {
             limit: 0,
             halt: None,
             tracer,
+            options: Options::default(),
             random: Random(seed),
             hosts: Vec::new(),
             processes: vec![Process::default()],
