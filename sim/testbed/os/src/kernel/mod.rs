@@ -118,7 +118,7 @@ impl Kernel {
     /// Powers a host on, and starts a thread on it.
     pub fn start(&mut self, host: Host, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
         entry::with(|state| state.start_host(host));
-        std::thread::Builder::new().stack_size(processes::STACK_BYTES).spawn(main).map(drop)
+        std::thread::Builder::new().stack_size(waiting::STACK_BYTES).spawn(main).map(drop)
     }
 
     /// Sends `SIGTERM` to a running host.

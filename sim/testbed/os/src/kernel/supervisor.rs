@@ -13,7 +13,11 @@ pub(super) fn run_traced(kernel: &mut Processes) -> bool {
     let mut next = kernel.next_step().take();
     while let Some(step) = next {
         let ending = match step {
-            Next::Return(result) => Some(Ending::Returns(result)),
+            _ if kernel.is_stopped() => {
+                kernel.suspend_stopped(step);
+                break;
+            }
+            Next::End(ending) => Some(ending),
             Next::Execute(call) => attempt(kernel, call),
         };
         next = ending.and_then(|ending| kernel.resume(ending)).map(Next::Execute);
@@ -23,6 +27,9 @@ pub(super) fn run_traced(kernel: &mut Processes) -> bool {
 
 /// Lets time pass for a thread whose calls keep reading a clock or finding nothing ready.
 fn limit_polling(kernel: &mut Processes, call: &Call, result: Result) -> Result {
+    if call.number == libc::SYS_rt_sigreturn {
+        return result;
+    }
     let idle = match (&result, call.number) {
         _ if call.attempts > 0 => None,
         (Ok(time), libc::SYS_clock_gettime | libc::SYS_gettimeofday | libc::SYS_time) => Some(*time),
@@ -35,6 +42,7 @@ fn limit_polling(kernel: &mut Processes, call: &Call, result: Result) -> Result 
 
 /// Returns `None` if the thread is suspended or has ended.
 fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
+    kernel.announce_signals();
     let halt = match calls::execute(kernel, &mut call, limit_polling) {
         _ if kernel.has_ended() => return None,
         _ if call.memory.has_faulted() => {
@@ -44,7 +52,7 @@ fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
         Ok(result) => return Some(Ending::Returns(result as isize)),
         Err(Stop::Errno(code)) => return Some(Ending::Returns(-code as isize)),
         Err(Stop::Yield(result)) => {
-            *kernel.next_step() = Some(Next::Return(result as isize));
+            *kernel.next_step() = Some(Next::End(Ending::Returns(result as isize)));
             return None;
         }
         Err(Stop::Retry) => {

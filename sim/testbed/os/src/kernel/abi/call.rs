@@ -22,6 +22,8 @@ pub(crate) struct Call {
     pub messages: usize,
     /// What the handler keeps for its next attempt. No signal interrupts a call that has kept something.
     pub kept: Option<Box<dyn Any>>,
+    /// Whether it is made again after every signal handler.
+    pub always_restarts: bool,
     /// The address of the signal mask that applies while the call waits, or 0.
     pub mask: usize,
     /// The address at which an interrupted call stores its remaining time, or 0, and the nanoseconds per unit.
@@ -33,7 +35,7 @@ pub(crate) struct Call {
 impl Call {
     #[inline]
     pub fn new(number: i64, arguments: [usize; 6], resume: usize, memory: Memory) -> Self {
-        let (deadline, progress, messages, kept, mask, attempts) = Default::default();
+        let (deadline, progress, messages, kept, always_restarts, mask, attempts) = Default::default();
         let remainder = (0, 1);
         Self {
             number,
@@ -44,6 +46,7 @@ impl Call {
             progress,
             messages,
             kept,
+            always_restarts,
             mask,
             remainder,
             attempts,

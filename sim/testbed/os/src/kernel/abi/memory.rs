@@ -17,6 +17,12 @@ pub(crate) trait Plain: Copy {
         unsafe { std::mem::zeroed() }
     }
 
+    /// The bytes of a value whose type has no implicit padding.
+    fn bytes(self) -> Vec<u8> {
+        // SAFETY: The slice covers the value, all of whose bytes are initialized.
+        unsafe { std::slice::from_raw_parts((&raw const self).cast(), size_of::<Self>()) }.to_vec()
+    }
+
     /// Reads a value from the bytes at `offset`.
     fn at(bytes: &[u8], offset: usize) -> Option<Self> {
         let bytes = bytes.get(offset..)?.get(..size_of::<Self>())?;
@@ -44,7 +50,7 @@ plain!(
 );
 plain!(libc::stat, libc::statx, libc::statfs, libc::flock, libc::stack_t, libc::rusage, libc::sysinfo);
 plain!(libc::siginfo_t, libc::ucontext_t, libc::user_regs_struct, libc::Elf64_Ehdr, libc::Elf64_Shdr);
-plain!(libc::Elf64_Phdr, libc::Elf64_Sym);
+plain!(libc::Elf64_Phdr, libc::Elf64_Sym, libc::signalfd_siginfo, libc::timex);
 impl<T: Plain, const N: usize> Plain for [T; N] {}
 
 /// Proof that a system call is in progress. Its methods may only be given addresses and lengths that the documentation of

@@ -25,6 +25,11 @@ pub(crate) fn is_ordinary_clock(clock: i32) -> bool {
     MONOTONIC_CLOCKS.contains(&clock) || WALL_CLOCKS.contains(&clock)
 }
 
+/// The clocks of other processes and threads have negative IDs.
+pub(crate) fn is_cpu_clock(clock: i32) -> bool {
+    matches!(clock, ..0 | libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
 /// A file descriptor, as the caller has given it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fd(pub i32);

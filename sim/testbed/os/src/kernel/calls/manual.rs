@@ -14,7 +14,10 @@ fn page() -> String {
     for (title, statuses) in [
         ("Simulated", &[Status::Simulated][..]),
         ("Simulated for programs, and unknown for services that share a process", &[Status::Programs]),
-        ("Executed by the real kernel, like anonymous `mmap`", &[Status::Native, Status::NativeInPrograms]),
+        (
+            "Executed by the real kernel, like anonymous `mmap`",
+            &[Status::Native, Status::NativeInPrograms, Status::NativeInProcess],
+        ),
         ("Absent", &[Status::Absent]),
         ("Unknown", &[Status::Unknown]),
     ] {

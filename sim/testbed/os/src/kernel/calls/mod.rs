@@ -22,6 +22,8 @@ enum Status {
     Native,
     /// It is native for programs, whose threads are real. The handler serves the threads in this process.
     NativeInPrograms,
+    /// It is native in this process. For a program, the handler runs first.
+    NativeInProcess,
     /// It fails as on a kernel without the feature.
     Absent,
     Unknown,
@@ -89,15 +91,17 @@ pub(crate) fn declaration(number: i64) -> &'static Declaration {
 
 /// The calls that the filter of this process, or that of a program, always lets through.
 pub(crate) fn native(is_traced: bool) -> impl Iterator<Item = i64> {
-    let is_native =
-        move |status| status == Status::Native || (is_traced && status == Status::NativeInPrograms);
+    let is_native = move |status| {
+        status == Status::Native
+            || status == if is_traced { Status::NativeInPrograms } else { Status::NativeInProcess }
+    };
     table::CALLS.iter().filter(move |it| is_native(it.status)).map(|it| it.number)
 }
 
 /// Whether the filter of this process lets a call through.
 #[inline]
 pub(crate) fn is_native(number: i64, arguments: [usize; 6]) -> bool {
-    declaration(number).status == Status::Native
+    matches!(declaration(number).status, Status::Native | Status::NativeInProcess)
         || (number == libc::SYS_mmap && arguments[3] as i32 & libc::MAP_ANONYMOUS != 0)
 }
 

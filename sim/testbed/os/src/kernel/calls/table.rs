@@ -4,10 +4,11 @@ use libc::*;
 
 use super::arguments::*;
 use super::{Declaration, Status, calls};
-use crate::kernel::abi::{Buffer, Call, Plain, Result, USER, absent, errno, unknown};
+use crate::kernel::abi::{Buffer, Call, Plain, Result, Stop, USER, absent, errno, unknown};
 use crate::kernel::descriptors::{self, milliseconds};
 use crate::kernel::files::{self, transfer_at};
 use crate::kernel::processes::{Cloning, Interruption, Processes};
+use crate::kernel::waiting::Futex;
 
 const CWD: Fd = Fd::CWD;
 
@@ -35,15 +36,18 @@ calls! { |k, call|
     SYS_writev(fd: Fd, vector: Address, count: u32): Simulated, Restarts => write(k, call, fd, &buffers(call, vector, count)?);
     SYS_close(fd: Fd): Simulated => descriptors::close(k, fd);
     SYS_close_range(first: u32, last: u32, flags: u32): Programs => descriptors::close_range(k, first, last, flags);
-    SYS_dup(fd: Fd): Simulated => k.check_descriptor_limit().and_then(|()| k.duplicate(fd, 0, 0));
+    SYS_dup(fd: Fd): Simulated => k.duplicate(fd, 0, 0);
     SYS_dup2(fd: Fd, target: Fd): Simulated =>
         if fd == target { k.lookup(fd).and(Ok(fd.index())) } else { descriptors::dup3(k, fd, target, 0) };
     SYS_dup3(fd: Fd, target: Fd, flags: OpenFlags): Simulated => descriptors::dup3(k, fd, target, flags);
     SYS_fcntl(fd: Fd, command: Command, argument: Address): Simulated, Restarts => k.fcntl(call, fd, command, argument);
     SYS_ioctl(fd: Fd, request: Request, argument: Address): Simulated => descriptors::ioctl(k, call, fd, request, argument);
     SYS_pipe(ends: Address): Simulated => k.pipe2(call, ends, 0);
-    SYS_pipe2(ends: Address, flags: OpenFlags): Simulated => k.check_descriptor_limit().and_then(|()| k.pipe2(call, ends, flags));
+    SYS_pipe2(ends: Address, flags: OpenFlags): Simulated => k.pipe2(call, ends, flags);
     SYS_eventfd2(count: u32, flags: Flags): Simulated => k.eventfd(count, flags);
+    SYS_eventfd(count: u32): Simulated => k.eventfd(count, 0);
+    SYS_signalfd(fd: Fd, set: Address): Programs => k.signalfd(call, fd, set, 0);
+    SYS_signalfd4(fd: Fd, set: Address, size: usize, flags: Flags): Programs => k.signalfd(call, fd, set, flags);
     SYS_timerfd_create(clock: Clock, flags: Flags): Simulated => k.timerfd_create(clock, flags);
     SYS_timerfd_settime(fd: Fd, flags: Flags, new: Address, old: Address): Simulated =>
         k.timerfd_settime(call, fd, Some((flags, new)), old);
@@ -66,17 +70,18 @@ calls! { |k, call|
         k.select(call, limit, [read, write, except], (timeout, 1_000), 0);
     SYS_pselect6(limit: i32, read: Address, write: Address, except: Address, timeout: Address, mask: Address): Simulated, Polls =>
         k.select(call, limit, [read, write, except], (timeout, 1), call.memory.read::<u64>(mask).unwrap_or(0) as usize);
-    SYS_futex(address: Address, operation: Operation, value: u32, timeout: Address, other: Address, bits: u32): Simulated, Restarts => {
-        if k.program().is_some() && matches!(operation, FUTEX_WAKE | FUTEX_WAKE_BITSET) {
-            k.wake_shared_futexes();
-        }
-        k.futex(call, address, operation, value, timeout, bits)
-    };
+    SYS_futex(address: Address, operation: Operation, value: u32, timeout: Address, other: Address, bits: u32): Simulated, Restarts =>
+        k.futex(call, Futex { address, operation, value, timeout, other, bits });
     SYS_nanosleep(time: Address, left: Address): Simulated, Fails => k.clock_nanosleep(call, CLOCK_MONOTONIC, 0, time, left);
     SYS_clock_nanosleep(clock: Clock, flags: Flags, time: Address, left: Address): Simulated, Fails =>
         k.clock_nanosleep(call, clock, flags, time, left);
     SYS_sched_yield(): Simulated => k.sched_yield(call);
-    SYS_set_robust_list(head: Address, size: usize): Simulated => Ok(0);
+    SYS_set_robust_list(head: Address, size: usize): Simulated => {
+        k.own_thread().robust_list = head;
+        Ok(0)
+    };
+    SYS_get_robust_list(id: i32, head: Address, size: Address): Simulated =>
+        call.reply(head, k.own_thread().robust_list as u64).and(call.reply(size, 24u64));
 
     // Sockets.
     SYS_socket(family: Family, kind: Type, protocol: i32): Simulated => match family {
@@ -205,7 +210,10 @@ calls! { |k, call|
         k.clone_task(call, Cloning { flags, stack, parent_id, child_id, thread_pointer });
     SYS_fork(): Programs => k.clone_task(call, Cloning { flags: SIGCHLD, ..Cloning::default() });
     SYS_vfork(): Programs => k.clone_task(call, Cloning { flags: CLONE_VM | CLONE_VFORK | SIGCHLD, ..Cloning::default() });
-    SYS_execve(path: Text, arguments: Address, environment: Address): Programs => k.execve(call, path, arguments, environment);
+    SYS_execve(path: Text, arguments: Address, environment: Address): Programs =>
+        k.execute_file(call, (CWD, path), arguments, environment, 0);
+    SYS_execveat(at: Fd, path: Text, arguments: Address, environment: Address, flags: Flags): Programs =>
+        k.execute_file(call, (at, path), arguments, environment, flags);
     SYS_exit(status: i32): Simulated => k.exit(call, status);
     SYS_exit_group(status: i32): Simulated => k.exit_group(status);
     SYS_wait4(id: i32, status: Address, options: Flags, usage: Address): Simulated, Restarts => k.wait4(call, id, status, options, usage);
@@ -227,18 +235,24 @@ calls! { |k, call|
     SYS_getsid(id: i32): Programs => k.getsid(id);
     SYS_setpgid(id: i32, group: i32): Programs => k.setpgid(id, group);
     SYS_setsid(): Programs => k.setsid();
-    SYS_prlimit64(id: i32, resource: Resource, new: Address, old: Address): Simulated => k.prlimit(call, resource, new, old);
-    SYS_getrlimit(resource: Resource, old: Address): Simulated => k.prlimit(call, resource, 0, old);
-    SYS_setrlimit(resource: Resource, new: Address): Simulated => k.prlimit(call, resource, new, 0);
+    SYS_prlimit64(id: i32, resource: Resource, new: Address, old: Address): Simulated => k.prlimit(call, id, resource, new, old);
+    SYS_getrlimit(resource: Resource, old: Address): Simulated => k.prlimit(call, 0, resource, 0, old);
+    SYS_setrlimit(resource: Resource, new: Address): Simulated => k.prlimit(call, 0, resource, new, 0);
+    SYS_personality(wanted: u32): Simulated => k.personality(wanted);
     SYS_getrusage(who: i32, usage: Address): Simulated => k.getrusage(call, who, usage);
-    SYS_getpriority(which: i32, who: i32): Simulated => k.getpriority();
-    SYS_setpriority(which: i32, who: i32, niceness: i32): Simulated => k.setpriority(niceness);
+    SYS_getpriority(which: u32, who: i32): Simulated => k.getpriority(which, who);
+    SYS_setpriority(which: u32, who: i32, niceness: i32): Simulated => k.setpriority(which, who, niceness);
+    SYS_ioprio_get(which: i32, who: i32): Simulated => Ok(0);
+    SYS_ioprio_set(which: i32, who: i32, priority: i32): Simulated => Ok(0);
     SYS_sched_getaffinity(id: i32, size: u32, set: Address): Simulated => k.sched_getaffinity(call, size, set);
     SYS_sched_setaffinity(id: i32, size: u32, set: Address): Simulated => k.sched_setaffinity(call, size, set);
-    SYS_sched_getscheduler(id: i32): Simulated => Ok(0);
-    SYS_sched_getparam(id: i32, priority: Address): Simulated => call.reply(priority, 0i32);
-    SYS_sched_get_priority_min(policy: i32): Simulated => Ok(0);
-    SYS_sched_get_priority_max(policy: i32): Simulated => Ok(0);
+    SYS_sched_getscheduler(id: i32): Simulated => k.sched_getscheduler(id);
+    SYS_sched_setscheduler(id: i32, policy: i32, priority: Address): Simulated => k.sched_setscheduler(call, id, Some(policy), priority);
+    SYS_sched_getparam(id: i32, priority: Address): Simulated => k.sched_getscheduler(id).and_then(|_| call.reply(priority, 0i32));
+    SYS_sched_setparam(id: i32, priority: Address): Simulated => k.sched_setscheduler(call, id, None, priority);
+    SYS_sched_get_priority_min(policy: i32): Simulated => Ok(k.priorities(policy)?[0]);
+    SYS_sched_get_priority_max(policy: i32): Simulated => Ok(k.priorities(policy)?[1]);
+    SYS_sched_rr_get_interval(id: i32, interval: Address): Simulated => call.reply(interval, [0u64, 4_000_000]);
 
     // Users.
     SYS_getuid(): Simulated => Ok(USER as usize);
@@ -250,19 +264,30 @@ calls! { |k, call|
     SYS_getgroups(size: i32, list: Address): Simulated => Ok(0);
     SYS_setuid(id: u32): Simulated => k.set_ids(&[id]);
     SYS_setgid(id: u32): Simulated => k.set_ids(&[id]);
+    SYS_setreuid(real: u32, effective: u32): Simulated => k.set_ids(&[real, effective]);
+    SYS_setregid(real: u32, effective: u32): Simulated => k.set_ids(&[real, effective]);
+    SYS_setfsuid(id: u32): Simulated => Ok(USER as usize);
+    SYS_setfsgid(id: u32): Simulated => Ok(USER as usize);
     SYS_setresuid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(&[real, effective, saved]);
     SYS_setresgid(real: u32, effective: u32, saved: u32): Simulated => k.set_ids(&[real, effective, saved]);
     SYS_setgroups(size: i32, list: Address): Simulated => errno(EPERM);
+    SYS_capget(header: Address, data: Address): Simulated => k.capabilities(call, header, data, false);
+    SYS_capset(header: Address, data: Address): Simulated => k.capabilities(call, header, data, true);
 
     // Signals.
     SYS_rt_sigaction(signal: Signal, new: Address, old: Address): Simulated => k.sigaction(call, signal, new, old);
     SYS_rt_sigprocmask(how: i32, new: Address, old: Address): Simulated => k.sigprocmask(call, how, new, old);
-    SYS_rt_sigreturn(): Native;
     // In this process, handlers run on ordinary stacks. Reporting a stack keeps Rust's runtime from allocating one for each thread.
     SYS_sigaltstack(new: Address, old: Address): NativeInPrograms => call.reply(old, stack_t::zero());
-    SYS_kill(id: i32, signal: Signal): Simulated => k.kill(id, signal);
-    SYS_tkill(thread: i32, signal: Signal): Simulated => k.kill_thread(thread, signal);
-    SYS_tgkill(id: i32, thread: i32, signal: Signal): Simulated => k.kill_thread(thread, signal);
+    // The mask that this restores may let the next signal through.
+    SYS_rt_sigreturn(): NativeInProcess => Err(Stop::Real);
+    SYS_kill(id: i32, signal: Signal): Simulated => k.kill(id, k.sent_signal(call, signal, SI_USER, None)?);
+    SYS_tkill(thread: i32, signal: Signal): Simulated => k.kill_thread(thread, k.sent_signal(call, signal, SI_TKILL, None)?);
+    SYS_tgkill(id: i32, thread: i32, signal: Signal): Simulated => k.kill_thread(thread, k.sent_signal(call, signal, SI_TKILL, None)?);
+    SYS_rt_sigqueueinfo(id: i32, signal: Signal, information: Address): Programs =>
+        k.kill(id, k.sent_signal(call, signal, SI_QUEUE, Some(information))?);
+    SYS_rt_tgsigqueueinfo(id: i32, thread: i32, signal: Signal, information: Address): Programs =>
+        k.kill_thread(thread, k.sent_signal(call, signal, SI_QUEUE, Some(information))?);
     SYS_pause(): Simulated, Fails => k.pause(call);
     SYS_rt_sigsuspend(mask: Address): Programs, Fails => k.sigsuspend(call, mask);
     SYS_rt_sigtimedwait(set: Address, information: Address, timeout: Address): Programs, Fails =>
@@ -271,6 +296,11 @@ calls! { |k, call|
     SYS_alarm(seconds: u32): Programs => k.alarm(seconds);
     SYS_setitimer(which: i32, new: Address, old: Address): Programs => k.setitimer(call, which, Some(new), old);
     SYS_getitimer(which: i32, old: Address): Programs => k.setitimer(call, which, None, old);
+    SYS_timer_create(clock: Clock, event: Address, timer: Address): Programs => k.timer_create(call, clock, event, timer);
+    SYS_timer_settime(timer: i32, flags: Flags, new: Address, old: Address): Programs => k.timer_settime(call, timer, Some((flags, new)), old);
+    SYS_timer_gettime(timer: i32, old: Address): Programs => k.timer_settime(call, timer, None, old);
+    SYS_timer_getoverrun(timer: i32): Programs => k.timer_getoverrun(timer);
+    SYS_timer_delete(timer: i32): Programs => k.timer_delete(timer);
 
     // Clocks and the machine.
     SYS_clock_gettime(clock: Clock, time: Address): Simulated => k.clock_gettime(call, clock, time);
@@ -278,7 +308,9 @@ calls! { |k, call|
     SYS_gettimeofday(time: Address, zone: Address): Simulated => k.gettimeofday(call, time, zone);
     SYS_time(time: Address): Simulated => k.seconds(call, time);
     SYS_times(times: Address): Simulated => k.times(call, times);
-    SYS_getrandom(buffer: Address, length: usize, flags: u32): Simulated => k.getrandom(call, buffer, length);
+    SYS_adjtimex(state: Address): Simulated => k.adjtimex(call, state);
+    SYS_clock_adjtime(clock: Clock, state: Address): Simulated => k.adjtimex(call, state);
+    SYS_getrandom(buffer: Address, length: usize, flags: u32): Simulated => k.getrandom(call, buffer, length, flags);
     SYS_getcpu(cpu: Address, node: Address): Simulated => call.reply(cpu, 0u32).and(call.reply(node, 0u32));
     SYS_uname(names: Address): Simulated => k.uname(call, names);
     SYS_sysinfo(information: Address): Simulated => k.sysinfo(call, information);
@@ -319,7 +351,7 @@ calls! { |k, call|
     SYS_lookup_dcookie(): Absent; SYS_mq_open(): Absent; SYS_mq_unlink(): Absent; SYS_mq_timedsend(): Absent;
     SYS_mq_timedreceive(): Absent; SYS_mq_notify(): Absent; SYS_mq_getsetattr(): Absent; SYS_msgget(): Absent;
     SYS_msgsnd(): Absent; SYS_msgrcv(): Absent; SYS_msgctl(): Absent; SYS_process_vm_readv(): Absent;
-    SYS_process_vm_writev(): Absent; SYS_modify_ldt(): Absent; SYS_uselib(): Absent; SYS_sysfs(): Absent;
+    SYS_process_vm_writev(): Absent; SYS_modify_ldt(): Absent; SYS_uselib(): Absent; SYS_sched_getattr(): Absent; SYS_sched_setattr(): Absent; SYS_sysfs(): Absent;
     SYS_setxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_lsetxattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_fsetxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_getxattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_lgetxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_fgetxattr(): Absent => absent(EOPNOTSUPP, "");
@@ -327,12 +359,12 @@ calls! { |k, call|
     SYS_flistxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_removexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_lremovexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_fremovexattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_timer_create(): Absent; SYS_capget(): Absent; SYS_splice(): Absent;
+    SYS_splice(): Absent;
 
     SYS_ptrace(): Unknown; SYS_tee(): Unknown; SYS_vmsplice(): Unknown; SYS_getdents(): Unknown;
     SYS_ustat(): Unknown; SYS_remap_file_pages(): Unknown; SYS_restart_syscall(): Unknown;
     SYS_set_thread_area(): Unknown; SYS_get_thread_area(): Unknown;
-    SYS_signalfd4(): Unknown; SYS_mknodat(): Unknown; SYS_memfd_create(): Unknown;
-    SYS_inotify_init(): Unknown; SYS_inotify_init1(): Unknown; SYS_execveat(): Unknown; SYS_shmget(): Unknown;
-    SYS_semget(): Unknown; SYS_sched_setscheduler(): Unknown;
+    SYS_mknodat(): Unknown; SYS_memfd_create(): Unknown;
+    SYS_inotify_init(): Unknown; SYS_inotify_init1(): Unknown; SYS_shmget(): Unknown;
+    SYS_semget(): Unknown;
 }

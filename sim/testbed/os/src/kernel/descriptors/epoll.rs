@@ -154,6 +154,10 @@ impl Descriptors {
                 break;
             }
         }
-        if count > 0 || self.has_expired(call, timeout) { Ok(count) } else { self.wait_on(&[instance], call) }
+        if count > 0 || (self.has_expired(call, timeout) && !self.is_interrupted(call)) {
+            Ok(count)
+        } else {
+            self.wait_on(&[instance], call)
+        }
     }
 }

@@ -12,6 +12,7 @@ mod epoll;
 mod object;
 mod pipe;
 mod poll;
+mod signal_queue;
 mod streams;
 mod table;
 mod timer;
@@ -44,6 +45,8 @@ struct Description {
     waiters: Vec<Waiter>,
     /// The epoll instances that watch it, each with the descriptor that was registered.
     watchers: Vec<(Id, usize)>,
+    /// The settings for signal-driven I/O, once one has been made.
+    owner: Option<Box<control::Owner>>,
 }
 
 pub(crate) struct Descriptors {
@@ -64,7 +67,7 @@ impl Descriptors {
 
     /// Creates a description that has no descriptor yet.
     pub fn describe<T: Object>(&mut self, host: Host, object: T) -> Id {
-        let (is_nonblocking, references, waiters, watchers) = Default::default();
+        let (is_nonblocking, references, waiters, watchers, owner) = Default::default();
         let (object, operations) = (Box::new(object), object::Operations::of::<T>());
         self.all.push(Description {
             host,
@@ -74,6 +77,7 @@ impl Descriptors {
             references,
             waiters,
             watchers,
+            owner,
         });
         self.all.len() - 1
     }
@@ -128,6 +132,9 @@ impl Descriptors {
         for place in 0..self.all[id].watchers.len() {
             let (epoll, descriptor) = self.all[id].watchers[place];
             self.mark_ready(epoll, (descriptor, id), events);
+        }
+        if self.all[id].owner.is_some() {
+            self.signal_owner(id);
         }
     }
 

@@ -10,10 +10,14 @@ use super::{Descriptors, Id, Object, with_synonyms};
 use crate::kernel::abi::{Buffer, Call, Result, capacity, check_flags, errno, when};
 
 const PIPE_BYTES: usize = 64 << 10;
+/// The default of `fs.pipe-max-size`.
+const PIPE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 struct Pipe {
     bytes: VecDeque<u8>,
+    /// Its size, unless that is the default.
+    size: Option<usize>,
     /// The open ends.
     readers: Vec<Id>,
     writers: Vec<Id>,
@@ -21,7 +25,7 @@ struct Pipe {
 
 impl Pipe {
     fn room(&self) -> usize {
-        PIPE_BYTES.saturating_sub(self.bytes.len())
+        self.size.unwrap_or(PIPE_BYTES).saturating_sub(self.bytes.len())
     }
 }
 
@@ -55,6 +59,7 @@ impl Descriptors {
         address: usize,
         flags: i32,
     ) -> Result {
+        self.check_room(2)?;
         call.reply(address, [self.install(first, flags)? as i32, self.install(second, flags)? as i32])
     }
 
@@ -62,6 +67,22 @@ impl Descriptors {
     fn pipe(&mut self, id: Id, refused: i32) -> Result<Rc<RefCell<Pipe>>> {
         let end = self.expect::<End>(id)?;
         if end.access == refused { errno(EBADF) } else { Ok(end.pipe.clone()) }
+    }
+
+    /// `F_GETPIPE_SZ`, or `F_SETPIPE_SZ` with its argument.
+    pub(super) fn pipe_size(&mut self, id: Id, wanted: Option<u32>) -> Result {
+        let pipe = self.pipe(id, -1).or(errno(EBADF))?;
+        let mut pipe = pipe.borrow_mut();
+        match wanted.map(|size| (size as usize).max(PIPE_BUF).next_power_of_two()) {
+            Some(size) if size > PIPE_BYTES_MAX => return errno(libc::EPERM),
+            Some(size) if size < pipe.bytes.len() => return errno(libc::EBUSY),
+            Some(size) => {
+                pipe.size = Some(size);
+                self.notify_all(pipe.writers.clone(), EPOLLOUT);
+            }
+            None => {}
+        }
+        Ok(pipe.size.unwrap_or(PIPE_BYTES))
     }
 
     fn notify_all(&mut self, ids: Vec<Id>, events: i32) {

@@ -16,6 +16,9 @@ impl Descriptors {
         timeout: Option<u64>,
         mask: usize,
     ) -> Result {
+        if u64::from(length) > self.limit(libc::RLIMIT_NOFILE) {
+            return errno(libc::EINVAL);
+        }
         call.mask = mask;
         let (mut ids, mut count) = (Vec::new(), 0);
         for address in (0..length as usize).map(|place| array + place * size_of::<libc::pollfd>()) {
@@ -31,7 +34,11 @@ impl Descriptors {
             count += usize::from(entry.revents != 0);
             call.memory.write(address, entry);
         }
-        if count > 0 || self.has_expired(call, timeout) { Ok(count) } else { self.wait_on(&ids, call) }
+        if count > 0 || (self.has_expired(call, timeout) && !self.is_interrupted(call)) {
+            Ok(count)
+        } else {
+            self.wait_on(&ids, call)
+        }
     }
 
     /// The fraction of the timeout counts in units of `unit` nanoseconds.
@@ -62,7 +69,8 @@ impl Descriptors {
         let count = results.iter().map(|(_, ready)| ready.count_ones() as usize).sum();
         let duration =
             call.memory.duration(timeout)?.map(|it| (it - it % SECOND).saturating_add(it % SECOND * unit));
-        if !self.has_expired(call, duration) && count == 0 {
+        call.remainder = (timeout, unit);
+        if (!self.has_expired(call, duration) || self.is_interrupted(call)) && count == 0 {
             return self.wait_on(&ids, call);
         }
         results.into_iter().for_each(|(address, ready)| call.memory.write(address, ready));

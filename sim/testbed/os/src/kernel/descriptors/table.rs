@@ -1,17 +1,16 @@
 //! The table of descriptors of each process.
 
-use libc::{EBADF, EINVAL, O_CLOEXEC};
+use libc::{EBADF, EINVAL, EMFILE, O_CLOEXEC, RLIMIT_NOFILE};
 
 use super::object::{Closed, Operations, operations};
 use super::{Descriptors, Id, Object};
 use crate::kernel::abi::{Fd, Result, errno, unknown};
 use crate::kernel::interface::Host;
 use crate::kernel::layer::Layer;
-use crate::kernel::waiting::{DRIVER, Process};
+use crate::kernel::waiting::{DESCRIPTORS_MAX, DRIVER, Process};
 
 /// Lower numbers of the shared table belong to the real process.
 pub(crate) const FIRST: usize = 100;
-pub(crate) const DESCRIPTORS_MAX: usize = 1 << 20;
 /// The descriptors of the standard streams, which have the descriptions with the same numbers.
 const STANDARD: usize = 3;
 
@@ -23,13 +22,11 @@ pub(super) struct Table {
     entries: Vec<Entry>,
     /// The descriptions with lower numbers belong to earlier processes.
     first_description: Id,
-    /// The soft and the hard value of `RLIMIT_NOFILE`.
-    limits: [u64; 2],
 }
 
 impl Table {
     pub fn new(first_description: Id) -> Self {
-        Self { entries: Vec::new(), first_description, limits: [DESCRIPTORS_MAX as u64; 2] }
+        Self { entries: Vec::new(), first_description }
     }
 }
 
@@ -38,7 +35,6 @@ impl Descriptors {
         self.tables.push(Table::new(if process.real.is_some() { 0 } else { self.all.len() }));
         let number = self.signals.add_process(process, parent);
         if let Some(parent) = parent {
-            self.tables[number].limits = self.tables[parent].limits;
             self.tables[parent]
                 .entries
                 .clone()
@@ -54,10 +50,6 @@ impl Descriptors {
         self.tables[process].entries.push(entry);
     }
 
-    pub fn descriptor_limits(&mut self, process: usize) -> &mut [u64; 2] {
-        &mut self.tables[process].limits
-    }
-
     #[inline]
     fn entries(&self) -> &[Entry] {
         &self.tables[self.program().unwrap_or(DRIVER)].entries
@@ -69,26 +61,50 @@ impl Descriptors {
         (&mut self.tables[table].entries, first)
     }
 
-    /// Fails once the process has reached a limit that it has set.
-    pub fn check_descriptor_limit(&self) -> Result<()> {
-        let (host, Table { first_description, limits: [limit, _], .. }) =
-            (self.host(), &self.tables[self.caller()]);
-        let is_own = |id: Id| id < STANDARD || (id >= *first_description && self.all[id].host == host);
-        let count = || self.entries().iter().flatten().filter(|(id, _)| is_own(*id)).count() as u64;
-        if *limit < DESCRIPTORS_MAX as u64 && count() >= *limit { errno(libc::EMFILE) } else { Ok(()) }
+    /// Fails unless the process's limit allows `count` more descriptors. A call checks this first if it has other effects.
+    pub fn check_room(&self, count: usize) -> Result<()> {
+        let (limit, entries) = (self.limit(RLIMIT_NOFILE) as usize, self.entries());
+        if limit >= entries.len() + count {
+            return Ok(());
+        }
+        let (host, first) = (self.host(), self.tables[self.caller()].first_description);
+        let is_own = |id: Id| id < STANDARD || (id >= first && self.all[id].host == host);
+        let used = match self.program() {
+            Some(_) => entries.iter().take(limit).flatten().count(),
+            // The numbers in the shared table say nothing about one host.
+            None => entries.iter().flatten().filter(|(id, _)| is_own(*id)).count(),
+        };
+        if used + count > limit { errno(EMFILE) } else { Ok(()) }
+    }
+
+    /// The numbers from this one on are not valid descriptors.
+    fn end(&self) -> usize {
+        self.program().map_or(DESCRIPTORS_MAX, |_| self.limit(RLIMIT_NOFILE) as usize)
+    }
+
+    /// The open descriptors of a program, with their descriptions.
+    pub(super) fn descriptors_of(&self, program: usize) -> impl Iterator<Item = (usize, Id)> {
+        self.tables[program]
+            .entries
+            .iter()
+            .enumerate()
+            .filter_map(|(place, entry)| Some((place, (*entry)?.0)))
     }
 
     /// Returns the lowest free descriptor from `lowest` on, which now refers to `id`. `flags` may contain `O_CLOEXEC`.
     fn add_descriptor(&mut self, id: Id, lowest: usize, flags: i32) -> Result {
-        let (entries, first) = self.entries_mut();
-        let mut place = lowest.max(first);
-        while entries.get(place).is_some_and(Option::is_some) {
-            place += 1;
-        }
+        self.check_room(1)?;
+        let (end, (entries, first)) = (self.end(), self.entries_mut());
+        let place = (lowest.max(first)..end).find(|place| !matches!(entries.get(*place), Some(Some(_))));
+        Ok(self.assign(place.map_or(errno(EMFILE), Ok)?, id, flags))
+    }
+
+    fn assign(&mut self, place: usize, id: Id, flags: i32) -> usize {
+        let (entries, _) = self.entries_mut();
         entries.resize(entries.len().max(place + 1), None);
         entries[place] = Some((id, flags & O_CLOEXEC != 0));
         self.all[id].references += 1;
-        Ok(place)
+        place
     }
 
     /// Opens the first descriptor of a description. `O_NONBLOCK` and `O_CLOEXEC` have the same values for all kinds.
@@ -98,6 +114,7 @@ impl Descriptors {
     }
 
     pub fn open(&mut self, object: impl Object, flags: i32) -> Result {
+        self.check_room(1)?;
         let id = self.describe(self.host(), object);
         self.install(id, flags)
     }
@@ -135,7 +152,7 @@ impl Descriptors {
 
     pub fn duplicate(&mut self, fd: Fd, lowest: usize, flags: i32) -> Result {
         let id = self.lookup(fd)?;
-        if lowest >= DESCRIPTORS_MAX { errno(EINVAL) } else { self.add_descriptor(id, lowest, flags) }
+        if lowest >= self.end() { errno(EINVAL) } else { self.add_descriptor(id, lowest, flags) }
     }
 }
 
@@ -145,10 +162,10 @@ pub(crate) fn dup3(kernel: &mut dyn Layer, fd: Fd, target: Fd, flags: i32) -> Re
     match target.index() {
         _ if target == fd || flags & !O_CLOEXEC != 0 => errno(EINVAL),
         ..FIRST if all.program().is_none() => unknown(EBADF, "a target below 100"),
-        DESCRIPTORS_MAX.. => errno(EBADF),
+        place if place >= all.end() => errno(EBADF),
         place => {
             let _ = close(kernel, target);
-            kernel.get::<Descriptors>().add_descriptor(id, place, flags)
+            Ok(kernel.get::<Descriptors>().assign(place, id, flags))
         }
     }
 }
@@ -162,6 +179,9 @@ pub(crate) fn close(kernel: &mut dyn Layer, fd: Fd) -> Result {
 }
 
 pub(crate) fn close_range(kernel: &mut dyn Layer, first: u32, last: u32, flags: u32) -> Result {
+    if first > last {
+        return errno(EINVAL);
+    }
     let end = kernel.get::<Descriptors>().entries().len().min(last as usize + 1);
     for fd in (first as usize..end).map(|place| Fd(place as i32)) {
         let _ = match flags & libc::CLOSE_RANGE_CLOEXEC {

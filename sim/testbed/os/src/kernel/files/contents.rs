@@ -171,6 +171,11 @@ impl Contents {
         self.mirror.as_mut()
     }
 
+    /// Notes whether a new mapping may change the file.
+    pub fn expect_stores(&mut self, may_change: bool) {
+        self.mirror.iter_mut().for_each(|mirror| mirror.is_writable |= may_change);
+    }
+
     /// Turns the stores through shared mappings into writes, for the pages that overlap `range`.
     fn collect_stores(&mut self, range: Range<usize>) {
         let Some(mirror) = self.mirror.as_ref().filter(|mirror| mirror.is_writable) else { return };

@@ -169,6 +169,16 @@ impl Disk {
         self.names.iter().find(|(_, inode)| **inode == directory).map(|(name, _)| name)
     }
 
+    /// One absolute path of a file, unless it has been removed.
+    pub fn path(&self, mut inode: Inode) -> Option<Vec<u8>> {
+        let mut path = if inode == ROOT { b"/".to_vec() } else { Vec::new() };
+        while inode != ROOT {
+            let (parent, name) = self.name_of(inode)?;
+            (path, inode) = ([b"/", &name[..], &path].concat(), *parent);
+        }
+        Some(path)
+    }
+
     pub fn parent(&self, directory: Inode) -> Inode {
         self.name_of(directory).map_or(ROOT, |(parent, _)| *parent)
     }

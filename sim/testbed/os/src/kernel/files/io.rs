@@ -6,7 +6,7 @@ use libc::O_APPEND;
 
 use super::disk::Kind;
 use super::open::OpenFile;
-use super::paths::WRITE;
+use super::paths::{SEARCH, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Buffer, Call, Fd, Memory, Result, Stop, Text, capacity, errno, unknown, when};
 use crate::kernel::descriptors::{self, Device, Id, Output, RealFile};
@@ -25,6 +25,21 @@ impl Files {
             return errno(if open.is_readable() { libc::EISDIR } else { libc::EBADF });
         }
         let (start, found) = (offset.unwrap_or(open.position), (open.disk, open.inode));
+        self.read_contents(found, start, count)
+    }
+
+    /// The first bytes of a file that may be executed.
+    pub fn executable_head(&mut self, found: Found, count: usize) -> Result<Vec<u8>> {
+        self.permit(found, SEARCH)?;
+        if self.inode(found).kind == Kind::Regular {
+            self.read_contents(found, 0, count)
+        } else {
+            errno(libc::EACCES)
+        }
+    }
+
+    fn read_contents(&mut self, found: Found, start: usize, count: usize) -> Result<Vec<u8>> {
+        let file = self.inode(found);
         if file.source.is_none() {
             return Ok(file.contents.read(start..start.saturating_add(count)));
         }
@@ -58,6 +73,7 @@ impl Files {
         offset: Option<usize>,
         flags: i32,
     ) -> Result {
+        let limit = (self.limit(libc::RLIMIT_FSIZE) as usize).min(FILE_BYTES_MAX);
         let ((open, file), wanted) = (self.file(id)?, capacity(buffers));
         let (found, flags) = ((open.disk, open.inode), open.flags | flags);
         let start = if flags & O_APPEND != 0 { file.contents.len() } else { offset.unwrap_or(open.position) };
@@ -67,10 +83,12 @@ impl Files {
                 return if open.is_writable() { Ok(0) } else { errno(libc::EBADF) };
             } else if start >= FILE_BYTES_MAX {
                 return errno(libc::EFBIG);
+            } else if start >= limit {
+                return self.raise(libc::SIGXFSZ, -libc::EFBIG as isize);
             }
             open.check_alignment(start, buffers)?;
             call.progress =
-                self.check_write(found.0, found.1, start..start.saturating_add(wanted).min(FILE_BYTES_MAX))?;
+                self.check_write(found.0, found.1, start..start.saturating_add(wanted).min(limit))?;
             let (now, (open, file)) = (self.wall_time(found.0), self.file(id)?);
             file.contents.write(start, &call.memory.gather(buffers, 0, call.progress));
             file.mark_modified(now);
@@ -86,6 +104,9 @@ impl Files {
     pub fn resize(&mut self, found: Found, length: usize) -> Result {
         if length > FILE_BYTES_MAX {
             return errno(libc::EFBIG);
+        } else if length as u64 > self.limit(libc::RLIMIT_FSIZE) && length > self.inode(found).contents.len()
+        {
+            return self.raise(libc::SIGXFSZ, -libc::EFBIG as isize);
         }
         let (now, file) = (self.wall_time(found.0), self.inode(found));
         file.contents.resize(length);

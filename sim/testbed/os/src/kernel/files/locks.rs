@@ -128,7 +128,7 @@ impl Files {
             libc::F_GETLK..=libc::F_SETLKW | libc::F_OFD_GETLK..=libc::F_OFD_SETLKW => {
                 self.lock_range(call, fd, command, argument)
             }
-            _ => self.descriptors.fcntl(fd, command, argument),
+            _ => self.descriptors.fcntl(call, fd, command, argument),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::os::fd::AsRawFd;
 
-use super::Files;
+use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, errno, unknown};
 use crate::kernel::descriptors::{Device, RealFile};
 use crate::kernel::native::mirror;
@@ -28,17 +28,20 @@ impl Files {
         } else if file.is_directory() {
             return errno(libc::ENODEV);
         }
-        if file.source.is_some() {
-            let found = (open.disk, open.inode);
-            call.arguments[4] = self.source(found)?.ok_or(Stop::Errno(libc::EIO))?.as_raw_fd() as usize;
-            return Err(Stop::Real);
-        }
-        let name = format!("{}.{}.{}", open.disk, open.generation, open.inode);
-        let mirror = file.contents.mirror(&name).ok_or(Stop::Errno(libc::ENOMEM))?;
+        let (found, may_change) = ((open.disk, open.inode), is_shared && open.is_writable());
+        call.arguments[4] = self.real_descriptor(found)?;
         // `mprotect` can make the mapping writable later.
-        mirror.is_writable |= is_shared && open.is_writable();
-        call.arguments[4] = mirror.descriptor();
+        self.inode(found).contents.expect_stores(may_change);
         Err(Stop::Real)
+    }
+
+    /// The descriptor of a real file in this process that has the contents of a regular file.
+    pub fn real_descriptor(&mut self, found: Found) -> Result {
+        if let Some(source) = self.source(found)? {
+            return Ok(source.as_raw_fd() as usize);
+        }
+        let name = format!("{}.{}.{}", found.0, self.machine(found.0).generation, found.1);
+        Ok(self.inode(found).contents.mirror(&name).ok_or(Stop::Errno(libc::ENOMEM))?.descriptor())
     }
 
     /// The real kernel checks the arguments of a call that has nothing to sync.

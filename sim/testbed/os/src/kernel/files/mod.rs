@@ -21,7 +21,7 @@ use disk::{Disk, ROOT};
 pub(super) use disk::{Inode, Kind};
 pub(super) use io::{copy, transfer_at};
 pub(super) use mounts::HOSTS_FILE;
-pub(super) use paths::{MOUNTS, SEARCH, WRITE};
+pub(super) use paths::{MOUNTS, WRITE};
 
 use super::abi::PAGE;
 use super::descriptors::{Descriptors, EXECUTABLE};

@@ -4,6 +4,7 @@
 
 use std::collections::btree_map::Entry;
 use std::ffi::OsStr;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -104,7 +105,7 @@ impl Disk {
 }
 
 impl Files {
-    pub fn open_source(&mut self, path: &Path) -> io::Result<&fs::File> {
+    fn open_source(&mut self, path: &Path) -> io::Result<&fs::File> {
         Ok(match self.sources.entry(path.to_owned()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(fs::File::open(path)?),
@@ -114,6 +115,14 @@ impl Files {
     /// Shows real paths on the disk of a host.
     pub fn mount(&mut self, host: Host, paths: &[PathBuf]) {
         paths.iter().filter(|path| path.exists()).for_each(|path| self.disks[host].mount(path, 0));
+    }
+
+    /// The real file that this process has opened under a descriptor.
+    pub fn source_with_descriptor(&self, descriptor: usize) -> Option<PathBuf> {
+        self.sources
+            .iter()
+            .find(|(_, file)| file.as_raw_fd() as usize == descriptor)
+            .map(|(path, _)| path.clone())
     }
 
     pub fn real_files(&self) -> Vec<PathBuf> {

@@ -110,7 +110,7 @@ impl Files {
         mut flags: i32,
         mode: u32,
     ) -> Result {
-        self.check_descriptor_limit()?;
+        self.check_room(1)?;
         let mut path = call.text(path)?;
         if self.program().is_some()
             && let Some(descriptor) = self.open_special(call, &mut path)?

@@ -148,17 +148,18 @@ impl Files {
         Ok(0)
     }
 
+    /// An absolute path of a file, as `/proc` shows it.
+    pub fn path_of(&self, (host, inode): Found) -> Vec<u8> {
+        self.disks[host].path(inode).unwrap_or_else(|| format!("/#{inode} (deleted)").into_bytes())
+    }
+
     pub fn getcwd(&mut self, call: &Call, buffer: usize, capacity: usize) -> Result {
-        let (host, mut inode) = self.context().directory;
-        let mut path = if inode == ROOT { b"/\0".to_vec() } else { vec![0] };
-        while inode != ROOT {
-            let (parent, name) = self.disks[host].name_of(inode).ok_or(Stop::Errno(libc::ENOENT))?;
-            (path, inode) = ([b"/", &name[..], &path].concat(), *parent);
-        }
+        let (host, inode) = self.context().directory;
+        let path = [self.disks[host].path(inode).ok_or(Stop::Errno(libc::ENOENT))?, vec![0]].concat();
         if path.len() > capacity {
-            return errno(libc::ERANGE);
+            errno(libc::ERANGE)
+        } else {
+            Ok(call.memory.scatter(&[(buffer, capacity)], &path))
         }
-        call.memory.write_bytes(buffer, &path);
-        Ok(path.len())
     }
 }

@@ -80,6 +80,8 @@ pub(crate) struct Mapping {
     /// Such as `r-xp`.
     pub permissions: String,
     pub offset: usize,
+    /// The device and the inode.
+    pub file: (usize, usize),
     pub path: String,
 }
 
@@ -89,7 +91,8 @@ pub(crate) fn mappings(process: Option<i32>) -> Option<Vec<Mapping>> {
     let process = process.map_or_else(|| "self".to_owned(), |id| id.to_string());
     let maps = std::fs::read(format!("/proc/{process}/maps")).ok()?;
     let parse = |line: &str| {
-        let [span, permissions, offset, _, _, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..] else {
+        let [span, permissions, offset, device, inode, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..]
+        else {
             return None;
         };
         let ((start, end), path) =
@@ -98,6 +101,7 @@ pub(crate) fn mappings(process: Option<i32>) -> Option<Vec<Mapping>> {
             addresses: hex(start)?..hex(end)?,
             permissions: permissions.to_owned(),
             offset: hex(offset)?,
+            file: (hex(&device.replace(':', ""))?, inode.parse().ok()?),
             path,
         })
     };
@@ -106,10 +110,19 @@ pub(crate) fn mappings(process: Option<i32>) -> Option<Vec<Mapping>> {
 
 /// Finds the mirrors that are shared at `wanted`. Returns the name and the range of each.
 pub(crate) fn mapped_at(process: Option<i32>, wanted: Range<usize>) -> Option<Vec<(String, Range<usize>)>> {
-    let mirror = |Mapping { addresses, permissions, offset, path }| {
+    let mirror = |Mapping { addresses, permissions, offset, path, .. }| {
         let (start, end) = (addresses.start.max(wanted.start), addresses.end.min(wanted.end));
         let name = path.strip_prefix("/memfd:").filter(|_| permissions.ends_with('s') && start < end)?;
         Some((name.to_owned(), offset + (start - addresses.start)..offset + (end - addresses.start)))
     };
     Some(mappings(process)?.into_iter().filter_map(mirror).collect())
+}
+
+/// The file and the offset of an address in a shared mapping of a program.
+pub(crate) fn shared_place(process: i32, address: usize) -> Option<((usize, usize), usize)> {
+    let mapping = mappings(Some(process))?.into_iter().find(|it| it.addresses.contains(&address))?;
+    mapping
+        .permissions
+        .ends_with('s')
+        .then(|| (mapping.file, mapping.offset + (address - mapping.addresses.start)))
 }

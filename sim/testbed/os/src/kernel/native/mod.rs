@@ -1,6 +1,8 @@
 //! The mechanisms of the real machine on which the simulation rests.
 
 pub(super) mod context;
+mod elf;
+pub(super) mod instructions;
 pub(super) mod mirror;
 pub(super) mod stack;
 pub(super) mod tracee;

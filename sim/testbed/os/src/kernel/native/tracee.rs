@@ -198,6 +198,18 @@ impl Tracee {
         }
     }
 
+    /// Changes a byte of a mapping that need not be writable.
+    pub fn change_code(&self, address: usize, change: impl FnOnce(u8) -> u8) {
+        let (start, place) = (address & !7, address % 8);
+        let mut bytes = self.exchange(libc::PTRACE_PEEKTEXT, start, [0u8; 8]);
+        bytes[place] = change(bytes[place]);
+        self.request(libc::PTRACE_POKETEXT, start, usize::from_ne_bytes(bytes));
+    }
+
+    pub fn set_mask(&self, mask: u64) {
+        self.exchange(libc::PTRACE_SETSIGMASK, size_of_val(&mask), mask);
+    }
+
     /// Like [`Self::execute`], for a thread that is at the first instruction of a new executable.
     pub fn execute_at_start(&mut self, number: i64, arguments: [usize; 6]) -> isize {
         let start = self.registers.rip as usize;

@@ -10,11 +10,13 @@ use crate::kernel::abi::{MONOTONIC_CLOCKS, PAGE, Plain, SECOND, WALL_CLOCKS};
 
 /// The address in each program. The image of the vDSO comes first.
 pub(crate) const BASE: usize = 0x6000_0000_0000;
-/// The offsets of [`functions`], of their data, and of the path for a real system call.
+/// The offsets of [`functions`], of their data, and of the path and the arguments for a real system call.
 const CODE: usize = 8 * PAGE;
 const DATA: usize = CODE + PAGE;
 const PATH: usize = DATA + PAGE;
-const LENGTH: usize = PATH + PAGE;
+const ARGUMENTS: usize = PATH + PAGE;
+/// Linux allows a quarter of the stack for the arguments of a program, including their pointers.
+const LENGTH: usize = ARGUMENTS + (2 << 20);
 /// The system calls that [`functions`] replaces, and the space for each of them.
 const REPLACED: [i64; 4] =
     [libc::SYS_clock_gettime, libc::SYS_gettimeofday, libc::SYS_time, libc::SYS_getrandom];
@@ -176,6 +178,23 @@ impl Vdso {
         ];
         // SAFETY: The data lies within the mapping, and is aligned.
         unsafe { self.start.add(DATA).cast::<[u64; 6]>().write_volatile(data) };
+    }
+
+    /// Stores a list of arguments: new `words`, and then strings that a program already has. Returns its address in that
+    /// program, or `None` if it is too long.
+    pub fn arguments(&self, words: &[Vec<u8>], rest: &[u64]) -> Option<usize> {
+        let (mut list, mut strings) = (Vec::new(), Vec::new());
+        for word in words {
+            list.push(
+                (BASE + ARGUMENTS + (words.len() + rest.len() + 1) * size_of::<u64>() + strings.len()) as u64,
+            );
+            strings.extend(word.iter().chain(&[0]));
+        }
+        let bytes: Vec<u8> =
+            list.iter().chain(rest).chain(&[0]).flat_map(|it| it.to_ne_bytes()).chain(strings).collect();
+        (bytes.len() <= LENGTH - ARGUMENTS)
+            .then(|| self.file.write(ARGUMENTS, &bytes))
+            .map(|()| BASE + ARGUMENTS)
     }
 
     /// Stores the path for a real system call, and returns its address in a program.

@@ -35,6 +35,8 @@ pub(super) enum Binding {
 pub(super) struct Local {
     pub shape: Shape,
     peer: Option<Id>,
+    /// The ID of the process that has created it, or that has called `listen` or `connect`.
+    process: usize,
     /// The value of `sun_path`, including the final zero of a path.
     name: Vec<u8>,
     bytes: VecDeque<u8>,
@@ -58,9 +60,10 @@ fn refuses(all: &Descriptors, receiver: Id, sender: Id) -> bool {
 }
 
 impl Local {
-    pub fn new(kind: i32) -> Self {
+    pub fn new(kind: i32, process: usize) -> Self {
         Self {
             shape: if kind == libc::SOCK_DGRAM { Shape::Datagram } else { Shape::Stream },
+            process,
             ..Self::default()
         }
     }
@@ -139,6 +142,11 @@ impl Network {
         self.install_pair(call, [first, second], address, flags)
     }
 
+    /// The process at the other end of a Unix socket, or 0.
+    pub(super) fn peer_process(&self, id: Id) -> usize {
+        local_of(self, id).and_then(|local| local_of(self, local.peer?)).map_or(0, |peer| peer.process)
+    }
+
     /// The `sockaddr_un` of a socket, or of its peer.
     pub(super) fn local_name(&mut self, id: Id, is_peer: bool) -> Option<Vec<u8>> {
         let id = if is_peer { self.local(id).peer? } else { id };
@@ -182,11 +190,12 @@ impl Network {
     }
 
     pub(super) fn listen_local(&mut self, id: Id) -> Result {
-        let local = self.local(id);
+        let (process, local) = (self.own_id(), self.local(id));
         if local.name.is_empty() || local.peer.is_some() {
             return errno(libc::EINVAL);
         }
         local.backlog.get_or_insert_default();
+        local.process = process;
         Ok(0)
     }
 
@@ -206,7 +215,8 @@ impl Network {
         }
         let server = self.describe_socket(libc::AF_UNIX, libc::SOCK_STREAM, 0)?;
         (self.local(server).name, self.local(server).peer) = (self.local(other).name.clone(), Some(id));
-        self.local(id).peer = Some(server);
+        self.local(server).process = self.local(other).process;
+        (self.local(id).peer, self.local(id).process) = (Some(server), self.own_id());
         self.local(other).backlog.get_or_insert_default().push_back(server);
         self.notify(other, EPOLLIN);
         Ok(0)

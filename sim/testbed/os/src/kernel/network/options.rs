@@ -172,8 +172,7 @@ impl Network {
     ) -> Result {
         let id = self.lookup_socket(descriptor)?;
         let is_listening = self.is_listening(id);
-        let (process, socket) =
-            (self.process(self.host_process(self.host_of(id))).id as i32, self.socket(id));
+        let (process, socket) = (self.peer_process(id) as i32, self.socket(id));
         let numbers = match key {
             _ if !socket.has_level(key.0) => {
                 return errno(if socket.family == AF_INET6 { ENOPROTOOPT } else { EOPNOTSUPP });

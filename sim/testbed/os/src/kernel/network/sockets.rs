@@ -27,7 +27,6 @@ fn check_message_flags(flags: i32, known: i32) -> Result<()> {
 
 impl Network {
     pub fn open_socket(&mut self, family: i32, flags: i32, protocol: i32) -> Result {
-        self.check_descriptor_limit()?;
         let id = self.describe_socket(family, flags, protocol)?;
         self.install(id, flags)
     }
@@ -43,7 +42,7 @@ impl Network {
             (AF_INET | AF_INET6, SOCK_DGRAM, 0 | IPPROTO_UDP) => {
                 (Transport::Udp(Default::default()), IPPROTO_UDP)
             }
-            (AF_UNIX, SOCK_STREAM | SOCK_DGRAM, 0) => (Transport::Local(Local::new(kind)), 0),
+            (AF_UNIX, SOCK_STREAM | SOCK_DGRAM, 0) => (Transport::Local(Local::new(kind, self.own_id())), 0),
             _ => {
                 let (family, kind) =
                     (names::of(names::FAMILIES, family), names::of(names::SOCKET_TYPES, kind));
@@ -108,7 +107,7 @@ impl Network {
         length: usize,
         flags: i32,
     ) -> Result {
-        self.check_descriptor_limit()?;
+        self.check_room(1)?;
         let id = self.lookup_socket(descriptor)?;
         check_flags(flags, 0)?;
         let accepted = match &mut self.endpoint(id).transport {
@@ -163,7 +162,7 @@ impl Network {
         Ok(0)
     }
 
-    pub fn send(
+    pub(super) fn send(
         &mut self,
         id: Id,
         call: &mut Call,

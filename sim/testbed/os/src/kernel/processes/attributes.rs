@@ -1,57 +1,103 @@
 //! The attributes of a process: its limits, priority and user, and the options of `prctl`.
 
+use std::collections::BTreeMap;
+
 use libc::*;
 
 use super::Processes;
-use crate::kernel::abi::{Call, Result, Stop, USER, errno, names, unknown};
+use crate::kernel::abi::{Call, Result, Stop, USER, absent, errno, names, unknown};
+use crate::kernel::signals::SIGNALS;
 
-/// The size of the main thread's stack on Linux.
-pub(crate) const STACK_BYTES: usize = 8 << 20;
 const PR_GET_AUXV: i32 = 0x4155_5856;
+/// The options of `prctl` that only store a number: the one that sets it, the one that returns it, and its default.
+const STORED: [(i32, i32, usize); 6] = [
+    (PR_SET_DUMPABLE, PR_GET_DUMPABLE, 1),
+    (PR_SET_KEEPCAPS, PR_GET_KEEPCAPS, 0),
+    (PR_SET_NO_NEW_PRIVS, PR_GET_NO_NEW_PRIVS, 0),
+    (PR_SET_THP_DISABLE, PR_GET_THP_DISABLE, 0),
+    (PR_SET_TIMERSLACK, PR_GET_TIMERSLACK, 50_000),
+    (PR_MCE_KILL, PR_MCE_KILL_GET, PR_MCE_KILL_DEFAULT as usize),
+];
+/// The highest capability of Linux 6.1.
+const CAPABILITY_MAX: usize = 40;
+const CAPABILITY_VERSIONS: [u32; 3] = [0x1998_0330, 0x2007_1026, 0x2008_0522];
+const ADDR_NO_RANDOMIZE: usize = libc::ADDR_NO_RANDOMIZE as usize;
 
-/// What a restart resets, and what a child process inherits.
+/// What a restart resets, and what a child process inherits. None of it affects the scheduler.
 #[derive(Clone, Default)]
 pub(super) struct Attributes {
-    niceness: i32,
+    pub niceness: i32,
+    policy: i32,
+    stored: BTreeMap<i32, usize>,
 }
 
 impl Processes {
-    /// Only the limit of descriptors can be changed. No core is ever dumped.
-    pub fn prlimit(&mut self, call: &Call, resource: u32, new: usize, old: usize) -> Result {
-        let caller = self.caller();
-        let descriptors_max = self.descriptor_limits(caller);
-        let limits = match resource {
-            RLIMIT_NOFILE => *descriptors_max,
-            RLIMIT_STACK => [STACK_BYTES as u64, RLIM_INFINITY],
-            RLIMIT_CORE => [0, RLIM_INFINITY],
-            16.. => return errno(EINVAL),
-            _ => [RLIM_INFINITY; 2],
-        };
-        match call.memory.read::<[u64; 2]>(new).unwrap_or(limits) {
-            [soft, hard] if soft > hard => return errno(EINVAL),
-            [_, hard] if hard > limits[1] => return errno(EPERM),
-            new if resource == RLIMIT_NOFILE => *descriptors_max = new,
-            [soft, _] if soft != limits[0] && resource != RLIMIT_CORE => {
-                return unknown(
-                    EPERM,
-                    format!("the resource {}", names::of(names::RESOURCES, resource as i32)),
-                );
-            }
-            _ => {}
+    /// Only the limits of descriptors and of the size of files have an effect. No core is ever dumped.
+    pub fn prlimit(&mut self, call: &Call, id: i32, resource: u32, new: usize, old: usize) -> Result {
+        let number = self.with_id(id)?;
+        let limits = self.limits(number).0.get_mut(resource as usize).ok_or(Stop::Errno(EINVAL))?;
+        match if new == 0 { *limits } else { call.memory.read(new)? } {
+            [soft, hard] if soft > hard => errno(EINVAL),
+            [_, hard] if hard > limits[1] => errno(EPERM),
+            new => call.reply(old, std::mem::replace(limits, new)),
         }
-        call.reply(old, limits)
     }
 
-    pub fn getpriority(&mut self) -> Result {
-        Ok((20 - self.task().attributes.niceness) as usize)
+    /// The attributes of the process that has a thread, or those of the caller for 0.
+    fn attributes(&mut self, thread: i32) -> Result<&mut Attributes> {
+        let number = match thread {
+            ..0 => return errno(EINVAL),
+            _ if self.program().is_none() => self.caller(),
+            _ => self
+                .with_id(thread)
+                .or_else(|_| self.thread_with_id(thread).map(|it| self.thread(it).process))?,
+        };
+        Ok(&mut self.tasks[number].attributes)
     }
 
-    pub fn setpriority(&mut self, niceness: i32) -> Result {
+    pub fn getpriority(&mut self, which: u32, who: i32) -> Result {
+        Ok((20 - self.attributes(if which == PRIO_PROCESS { who } else { 0 })?.niceness) as usize)
+    }
+
+    /// Each thread has its own priority on Linux, so lowering it is only refused below the default.
+    pub fn setpriority(&mut self, which: u32, who: i32, niceness: i32) -> Result {
+        let attributes = self.attributes(if which == PRIO_PROCESS { who } else { 0 })?;
         if niceness < 0 {
             return errno(EACCES);
         }
-        self.task().attributes.niceness = niceness.min(19);
+        attributes.niceness = niceness.min(19);
         Ok(0)
+    }
+
+    pub fn sched_getscheduler(&mut self, id: i32) -> Result {
+        Ok(self.attributes(id)?.policy as usize)
+    }
+
+    /// `sched_setscheduler`, or `sched_setparam` if `policy` is `None`.
+    pub fn sched_setscheduler(
+        &mut self,
+        call: &Call,
+        id: i32,
+        policy: Option<i32>,
+        priority: usize,
+    ) -> Result {
+        let attributes = self.attributes(id)?;
+        match (policy.unwrap_or(attributes.policy) & !SCHED_RESET_ON_FORK, call.memory.read::<i32>(priority)?)
+        {
+            (policy @ (SCHED_OTHER | SCHED_BATCH | SCHED_IDLE), 0) => attributes.policy = policy,
+            (SCHED_FIFO | SCHED_RR, 1..=99) => return errno(EPERM),
+            _ => return errno(EINVAL),
+        }
+        Ok(0)
+    }
+
+    /// The lowest and the highest priority of a policy.
+    pub fn priorities(&self, policy: i32) -> Result<[usize; 2]> {
+        match policy {
+            SCHED_FIFO | SCHED_RR => Ok([1, 99]),
+            SCHED_OTHER | SCHED_BATCH | SCHED_IDLE | SCHED_DEADLINE => Ok([0; 2]),
+            _ => errno(EINVAL),
+        }
     }
 
     /// The calls that set user or group IDs. There is only one user, and -1 keeps an ID.
@@ -64,26 +110,75 @@ impl Processes {
         Ok(0)
     }
 
+    /// `capget` and `capset`. The user has no capabilities.
+    pub fn capabilities(&self, call: &Call, header: usize, data: usize, sets: bool) -> Result {
+        let version = call.memory.read::<u32>(header)?;
+        let Some(length) =
+            CAPABILITY_VERSIONS.iter().position(|it| *it == version).map(|place| 12 << place.min(1))
+        else {
+            call.memory.write(header, CAPABILITY_VERSIONS[2]);
+            return if data == 0 && !sets { Ok(0) } else { errno(EINVAL) };
+        };
+        match sets {
+            true if data == 0 => return errno(EFAULT),
+            true if call.memory.bytes(data, length).iter().any(|byte| *byte != 0) => return errno(EPERM),
+            false if data != 0 => call.memory.write_bytes(data, &vec![0; length]),
+            _ => {}
+        }
+        Ok(0)
+    }
+
+    /// Addresses are never randomized.
+    pub fn personality(&self, wanted: u32) -> Result {
+        if wanted == u32::MAX || wanted as usize & !ADDR_NO_RANDOMIZE == 0 {
+            Ok(ADDR_NO_RANDOMIZE)
+        } else {
+            errno(EINVAL)
+        }
+    }
+
     pub fn prctl(&mut self, call: &Call, option: i32, first: usize, second: usize) -> Result {
+        let name = || format!("the option {}", names::of(names::PRCTL_OPTIONS, option));
+        if let Some(&(setter, _, default)) = STORED.iter().find(|it| option == it.0 || option == it.1) {
+            let value = self.task().attributes.stored.entry(setter).or_insert(default);
+            let old = std::mem::replace(value, if option == setter { first } else { *value });
+            return Ok(if option == setter { 0 } else { old });
+        }
         match option {
             PR_GET_NAME => call.memory.write_bytes(first, &self.own_thread().name),
-            PR_SET_NAME => {
-                let given = call.memory.string(first)?;
-                self.own_thread().name = std::array::from_fn(|place| {
-                    given.get(place).copied().filter(|_| place < 15).unwrap_or(0)
-                });
-            }
+            PR_SET_NAME => self.name_thread(&call.memory.string(first)?),
             PR_GET_AUXV | PR_SET_VMA if self.program().is_none() => return Err(Stop::Real),
             PR_GET_AUXV => {
                 let vector = &self.task().auxiliary_vector;
                 call.memory.scatter(&[(first, second)], vector);
                 return Ok(vector.len());
             }
-            // No core is dumped, and the layout of memory is not visible.
-            PR_SET_DUMPABLE | PR_SET_VMA | PR_SET_THP_DISABLE | PR_GET_THP_DISABLE => {}
-            PR_CAPBSET_READ => return errno(EINVAL),
-            _ => return unknown(EINVAL, format!("the option {}", names::of(names::PRCTL_OPTIONS, option))),
+            PR_SET_PDEATHSIG if first > SIGNALS => return errno(EINVAL),
+            PR_SET_PDEATHSIG => self.task().death_signal = first as i32,
+            PR_GET_PDEATHSIG => call.memory.write(first, self.task().death_signal),
+            PR_SET_CHILD_SUBREAPER => self.task().is_subreaper = first != 0,
+            PR_GET_CHILD_SUBREAPER => call.memory.write(first, i32::from(self.task().is_subreaper)),
+            PR_GET_TID_ADDRESS => call.memory.write(first, self.own_thread().clears as u64),
+            PR_GET_TSC => call.memory.write(first, PR_TSC_ENABLE),
+            PR_CAPBSET_READ => return if first <= CAPABILITY_MAX { Ok(1) } else { errno(EINVAL) },
+            PR_CAP_AMBIENT if second > CAPABILITY_MAX => return errno(EINVAL),
+            PR_CAP_AMBIENT if first == PR_CAP_AMBIENT_RAISE as usize => return errno(EPERM),
+            PR_CAPBSET_DROP | PR_SET_SECUREBITS | PR_SET_MM => return errno(EPERM),
+            PR_CAP_AMBIENT
+            | PR_GET_SECUREBITS
+            | PR_SET_PTRACER
+            | PR_SET_VMA
+            | PR_TASK_PERF_EVENTS_DISABLE
+            | PR_TASK_PERF_EVENTS_ENABLE => {}
+            PR_SET_TSC => return unknown(EINVAL, name()),
+            // The others depend on the CPU, on the kernel's configuration, or on a later version.
+            _ => return absent(EINVAL, name()),
         }
         Ok(0)
+    }
+
+    pub(super) fn name_thread(&mut self, name: &[u8]) {
+        self.own_thread().name =
+            std::array::from_fn(|place| name.get(place).copied().filter(|_| place < 15).unwrap_or(0));
     }
 }

@@ -6,12 +6,15 @@ use super::Processes;
 use crate::kernel::abi::{Call, Plain, Result, Stop, errno};
 use crate::kernel::signals::Signal;
 
+/// The options that both `wait4` and `waitid` have.
+const OPTIONS: i32 = WNOHANG | WSTOPPED | WCONTINUED | __WALL | __WCLONE | __WNOTHREAD;
+
 impl Processes {
     pub(super) fn reap(&mut self, number: usize) {
         self.populations[self.network.process(number).host].programs.retain(|other| *other != number);
     }
 
-    /// Returns the ID and the status of a child that has ended, or `None` if the call does not wait for one.
+    /// Returns the ID and the status of a child that `options` selects, or `None` if the call does not wait for one.
     fn wait_for_child(
         &mut self,
         call: &Call,
@@ -22,13 +25,25 @@ impl Processes {
         let is_wanted =
             |child: usize| self.tasks[child].parent == self.program() && self.is_selected(child, wanted);
         let children = self.programs_of(self.host(), is_wanted);
-        match children.iter().find_map(|child| Some((*child, self.tasks[*child].status?))) {
+        let news = |child: &usize| {
+            let status = self.tasks[*child].status.or(self.tasks[*child].change)?;
+            let option = if WIFSTOPPED(status) {
+                WSTOPPED
+            } else if WIFCONTINUED(status) {
+                WCONTINUED
+            } else {
+                WEXITED
+            };
+            (options & option != 0).then_some((*child, status))
+        };
+        match children.iter().find_map(news) {
             _ if children.is_empty() => errno(ECHILD),
             None if options & WNOHANG == 0 => self.wait(call),
             None => Ok(None),
             Some((child, status)) => {
                 if options & WNOWAIT == 0 {
-                    self.reap(child);
+                    self.tasks[child].change = None;
+                    self.tasks[child].status.inspect(|_| self.reap(child));
                 }
                 call.memory.write(usage, rusage::zero());
                 Ok(Some((self.process(child).id, status)))
@@ -37,7 +52,10 @@ impl Processes {
     }
 
     pub fn wait4(&mut self, call: &Call, wanted: i32, status: usize, options: i32, usage: usize) -> Result {
-        let found = self.wait_for_child(call, wanted, options, usage)?;
+        if options & !OPTIONS != 0 {
+            return errno(EINVAL);
+        }
+        let found = self.wait_for_child(call, wanted, options | WEXITED, usage)?;
         Ok(found.inspect(|found| call.memory.write(status, found.1)).map_or(0, |(id, _)| id))
     }
 
@@ -50,9 +68,14 @@ impl Processes {
         usage: usize,
     ) -> Result {
         let wanted = match kind {
+            _ if options & !(OPTIONS | WEXITED | WNOWAIT) != 0
+                || options & (WEXITED | WSTOPPED | WCONTINUED) == 0 =>
+            {
+                return errno(EINVAL);
+            }
             P_ALL => -1,
-            P_PID => id,
-            P_PGID => id.wrapping_neg(),
+            P_PID if id > 0 => id,
+            P_PGID if id >= 0 => -id,
             _ => return errno(EINVAL),
         };
         let found = self.wait_for_child(call, wanted, options, usage)?;
@@ -63,7 +86,7 @@ impl Processes {
     }
 
     /// The program with an ID, or the calling process for 0.
-    fn with_id(&self, id: i32) -> Result<usize> {
+    pub(super) fn with_id(&self, id: i32) -> Result<usize> {
         if id == 0 || id as usize == self.own_id() {
             return Ok(self.caller());
         }
@@ -83,8 +106,20 @@ impl Processes {
     }
 
     pub fn setpgid(&mut self, id: i32, group: i32) -> Result {
-        let number = self.with_id(id)?;
-        self.tasks[number].group = if group == 0 { self.process(number).id } else { group as usize };
+        let (number, session) = (self.with_id(id)?, self.task().session);
+        let (id, task) = (self.process(number).id, &self.tasks[number]);
+        let group =
+            usize::try_from(group).map(|group| if group == 0 { id } else { group }).or(errno(EINVAL))?;
+        let is_member = |it: usize| (self.tasks[it].group, self.tasks[it].session) == (group, session);
+        if number != self.caller() && task.parent != self.program() {
+            return errno(ESRCH);
+        } else if (task.session == id && group != id)
+            || task.session != session
+            || (group != id && self.programs_of(self.host(), is_member).is_empty())
+        {
+            return errno(EPERM);
+        }
+        self.tasks[number].group = group;
         Ok(0)
     }
 

@@ -1,5 +1,6 @@
 //! Delivers pending signals to the real threads of programs.
 
+use super::kill::STOPS;
 use super::{Ending, Processes};
 use crate::kernel::abi::{Call, SECOND};
 use crate::kernel::signals::{Reaction, Signal};
@@ -23,6 +24,8 @@ impl Processes {
         if let Reaction::Calls(_) = self.actions().deliver(signal.number) {
             self.traced().sent.push_back(signal);
             self.traced().tracee.send(signal.number);
+        } else if STOPS.contains(&signal.number) {
+            self.set_stopped(self.caller(), Some(signal.number));
         } else {
             self.end_program(self.caller(), signal.number);
         }
@@ -38,16 +41,22 @@ impl Processes {
         let restarts = rule == Interruption::Restarts
             && call.deadline.is_none()
             && self.actions().has_flag(signal.number, libc::SA_RESTART);
+        let has_handler = self.actions().has_handler(signal.number);
+        if !has_handler {
+            // The process ends, or it stops and then continues to wait.
+            self.deliver_signal(signal);
+            return None;
+        }
         self.cancel_wait();
         self.deliver_signal(signal);
-        if mask.is_some() && !self.has_ended() {
+        if mask.is_some() {
             // This returns immediately. The handler runs under the call's mask, and Linux then restores the old one.
             self.traced().tracee.execute(libc::SYS_rt_sigsuspend, [call.mask, size_of::<u64>(), 0, 0, 0, 0]);
         }
         let ((address, unit), left) = (call.remainder, self.until(call.deadline.unwrap_or(0), false));
         call.memory.write(address, [left / SECOND, left % SECOND / unit]);
         Some(match call.progress.max(call.messages) {
-            0 if restarts => Ending::Restarts,
+            0 if restarts || call.always_restarts => Ending::Restarts,
             0 => Ending::Returns(-libc::EINTR as isize),
             _ => Ending::Returns(if call.messages > 0 { call.messages } else { call.progress } as isize),
         })

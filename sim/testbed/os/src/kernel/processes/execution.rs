@@ -1,55 +1,142 @@
 //! `execve`. Linux loads the executable, and the simulated kernel then replaces what would differ between runs.
 
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use super::Processes;
 use crate::ambient;
 use crate::kernel::abi::{Call, Fd, Result, Stop, Text, USER, errno, unknown};
-use crate::kernel::descriptors::{self, EXECUTABLE_LINK};
-use crate::kernel::files::SEARCH;
-use crate::kernel::native::vdso;
+use crate::kernel::descriptors;
+use crate::kernel::files::Found;
+use crate::kernel::native::{mirror, vdso};
 
 const WORD: usize = size_of::<u64>();
+/// Linux reads this much of a script's first line, and follows this many interpreters.
+const HEAD_BYTES: usize = 256;
+const INTERPRETERS_MAX: usize = 4;
+
+/// The interpreter that the head of a script names, and its argument if there is one.
+fn interpreter(head: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t');
+    let trim = |text: &[u8]| {
+        let start = text.iter().position(|byte| !is_blank(byte))?;
+        Some(text[start..=text.iter().rposition(|byte| !is_blank(byte))?].to_vec())
+    };
+    let line = trim(head.strip_prefix(b"#!")?.split(|byte| matches!(byte, b'\n' | 0)).next()?)?;
+    Some(line.splitn(2, is_blank).filter_map(trim).collect())
+}
 
 impl Processes {
-    pub fn execve(&mut self, call: &Call, path: Text, arguments: usize, environment: usize) -> Result {
-        let (current, number) = (self.current(), self.caller());
-        let path = Some(call.text(path)?).filter(|path| path != EXECUTABLE_LINK.as_bytes());
-        let path = path.unwrap_or_else(|| self.executable(number).clone());
-        let found = self.find(Fd::CWD, &path, 0)?;
-        self.permit(found, SEARCH)?;
-        // Linux cannot load a file of the simulated disk, which therefore behaves as if it were mounted with `noexec`.
-        let source = self.source_path(found).ok_or(Stop::Errno(libc::EACCES))?;
-        let tracee = &self.traced().tracee;
-        if tracee.thread != tracee.process || self.process(number).threads != [current] {
-            return unknown(libc::EAGAIN, "other threads");
+    /// `execveat`, and `execve`.
+    pub fn execute_file(
+        &mut self,
+        call: &Call,
+        (directory, path): (Fd, Text),
+        mut arguments: usize,
+        environment: usize,
+        flags: i32,
+    ) -> Result {
+        let path = call.text(path)?;
+        let mut found = self.find(directory, &path, flags)?;
+        let path = match &path[..] {
+            [] => format!("/dev/fd/{}", directory.0).into_bytes(),
+            [b'/', ..] => path,
+            _ if directory == Fd::CWD => path,
+            _ => [format!("/dev/fd/{}/", directory.0).into_bytes(), path].concat(),
+        };
+        // A script's interpreter lies on the simulated disk too, so Linux must not look for it.
+        let mut words = vec![path.clone()];
+        for depth in 0.. {
+            let head = self.executable_head(found, HEAD_BYTES)?;
+            match interpreter(&head) {
+                None if head.starts_with(b"\x7fELF") => break,
+                None => return errno(libc::ENOEXEC),
+                Some(_) if depth == INTERPRETERS_MAX => return errno(libc::ELOOP),
+                Some(first) => words = [first, words].concat(),
+            }
+            found = self.find(Fd::CWD, &words[0], 0)?;
         }
-        self.source(found)?;
-        let path = self.template().vdso.path(source.as_os_str().as_bytes());
-        let tracee = &mut self.traced().tracee;
-        let result = tracee.execute(libc::SYS_execve, [path, arguments, environment, 0, 0, 0]);
-        if result < 0 {
-            return errno(-result as i32);
+        if words.len() > 1 {
+            let given =
+                (arguments..).step_by(WORD).map_while(|address| call.memory.read::<u64>(address).ok());
+            let rest: Vec<u64> = given.take_while(|address| *address != 0).skip(1).collect();
+            arguments = self.template().vdso.arguments(&words, &rest).ok_or(Stop::Errno(libc::E2BIG))?;
         }
-        tracee.load_registers();
-        if tracee.execute_at_start(libc::SYS_mmap, vdso::MAPPING) != vdso::BASE as isize {
-            return unknown(libc::ENOMEM, "an executable at the address of the vDSO");
-        }
-        // For a script, this is its interpreter.
-        let executable = std::fs::read_link(format!("/proc/{}/exe", tracee.process)).unwrap_or(source);
-        let auxiliary_vector = self.rewrite_auxiliary_vector()?;
+        self.load(found, arguments, environment)?;
+        self.name_thread(path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
         descriptors::close_on_exec(self);
-        self.own_thread().clears = 0;
-        let _ = self.open_source(&executable);
-        *self.executable(number) = executable.into_os_string().into_vec();
-        self.actions().reset();
+        self.reset_signals();
         let task = self.task();
-        task.auxiliary_vector = auxiliary_vector;
-        task.mapped.clear();
         if let Some(parent) = task.parent.filter(|_| std::mem::take(&mut task.suspends_parent)) {
             self.wake_program(parent);
         }
         Ok(0)
+    }
+
+    /// Ends the other threads of the calling program. The calling one continues on the first real thread, with its ID.
+    fn end_other_threads(&mut self) {
+        let (current, Some(real)) = (self.current(), self.process(self.caller()).real) else { return };
+        let threads = self.process(self.caller()).threads.clone();
+        let is_first = |thread: &usize| {
+            self.thread(*thread).real == Some(real) && self.thread(*thread).process == self.caller()
+        };
+        if let Some(first) = (0..self.traced.len()).rfind(is_first).filter(|first| *first != current) {
+            let mask = self.mask(current);
+            self.traced.swap(first, current);
+            self.exchange_ids(first);
+            self.traced().tracee.set_mask(mask);
+            if !threads.contains(&first) {
+                self.end_one_thread(first);
+            }
+        }
+        for thread in threads.into_iter().filter(|thread| *thread != current) {
+            let memory = self.traced().tracee.memory();
+            self.release_robust_list(thread, &memory);
+            self.end_one_thread(thread);
+        }
+    }
+
+    /// Makes Linux replace the calling program with an executable.
+    fn load(&mut self, found: Found, arguments: usize, environment: usize) -> Result<()> {
+        let (current, number) = (self.current(), self.caller());
+        let (source, descriptor) = (self.source_path(found), self.real_descriptor(found)?);
+        self.end_other_threads();
+        let memory = self.traced().tracee.memory();
+        self.release_robust_list(current, &memory);
+        let result = match &source {
+            Some(source) => {
+                let path = self.template().vdso.path(source.as_os_str().as_bytes());
+                self.traced().tracee.execute(libc::SYS_execve, [path, arguments, environment, 0, 0, 0])
+            }
+            // The path ends up on the new stack, so it must not contain the real ID of this process.
+            None => {
+                let (theirs, empty) =
+                    (self.reopen(descriptor, libc::O_RDONLY) as usize, self.template().vdso.path(b""));
+                self.traced().tracee.execute(
+                    libc::SYS_execveat,
+                    [theirs, empty, arguments, environment, libc::AT_EMPTY_PATH as usize, 0],
+                )
+            }
+        };
+        if result < 0 {
+            return errno(-result as i32);
+        }
+        let tracee = &mut self.traced().tracee;
+        tracee.load_registers();
+        if tracee.execute_at_start(libc::SYS_mmap, vdso::MAPPING) != vdso::BASE as isize {
+            return unknown(libc::ENOMEM, "an executable at the address of the vDSO");
+        }
+        // Linux has mapped the executable and the dynamic loader.
+        for mapping in mirror::mappings(Some(tracee.process)).unwrap_or_default() {
+            if mapping.permissions == "r-xp" && mapping.path.starts_with('/') {
+                let range = mapping.offset..mapping.offset + mapping.addresses.len();
+                self.trap_random_instructions(Path::new(&mapping.path), range, mapping.addresses.start);
+            }
+        }
+        (self.task().auxiliary_vector, self.own_thread().clears) = (self.rewrite_auxiliary_vector()?, 0);
+        self.task().mapped.clear();
+        *self.executable(number) = self.path_of(found);
+        Ok(())
     }
 
     /// Replaces the vDSO, the random bytes and the user on the stack of a new executable. Returns the whole vector.

@@ -1,30 +1,56 @@
-//! Sends signals to processes and threads.
+//! Sends signals to processes and threads, and stops and continues processes.
 
 use libc::*;
 
 use super::Processes;
-use crate::kernel::abi::{Result, Stop, errno, names, unknown};
+use crate::kernel::abi::{Call, Result, Stop, errno, unknown};
 use crate::kernel::interface::Host;
 use crate::kernel::signals::{SIGNALS, Signal};
 
-fn check_signal(number: i32) -> Result<()> {
-    match number {
-        SIGSTOP | SIGTSTP | SIGTTIN | SIGTTOU => {
-            unknown(EINVAL, format!("the signal {}", names::of(names::SIGNALS, number)))
-        }
-        _ if number as usize > SIGNALS => errno(EINVAL),
-        _ => Ok(()),
-    }
-}
+/// The signals that stop a process by default.
+pub(super) const STOPS: [i32; 4] = [SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU];
+/// The status of a child that has been continued.
+const CONTINUED: i32 = 0xffff;
 
 impl Processes {
     /// Sends a signal to a program, unless it has ended.
-    fn send_signal(&mut self, number: usize, signal: Signal) {
+    pub(super) fn send_signal(&mut self, number: usize, signal: Signal) {
+        if self.acts_later(number, signal) {
+            self.signal_program(number, signal);
+        }
+    }
+
+    /// Applies what a signal does when it is sent. Returns whether it must also become pending.
+    fn acts_later(&mut self, number: usize, signal: Signal) -> bool {
         match signal.number {
             _ if self.tasks[number].status.is_some() => {}
             0 => {}
             SIGKILL => self.end_program(number, SIGKILL),
-            _ => self.signal_program(number, signal),
+            SIGSTOP => self.set_stopped(number, Some(SIGSTOP)),
+            SIGCONT => {
+                self.discard(number, &STOPS);
+                self.set_stopped(number, None);
+                return true;
+            }
+            _ => return true,
+        }
+        false
+    }
+
+    /// Stops a program with a signal, or continues it.
+    pub(super) fn set_stopped(&mut self, number: usize, signal: Option<i32>) {
+        let (task, status) = (&mut self.tasks[number], signal.map_or(CONTINUED, |signal| W_STOPCODE(signal)));
+        if std::mem::replace(&mut task.is_stopped, signal.is_some()) == signal.is_some() {
+            return;
+        }
+        task.change = Some(status);
+        self.wake_program(number);
+        if let Some(parent) = self.parent(number) {
+            if !self.actions_of(parent).has_flag(SIGCHLD, SA_NOCLDSTOP) {
+                let signal = Signal::of_child(self.process(number).id, status);
+                self.signal_program(parent, signal);
+            }
+            self.wake_program(parent);
         }
     }
 
@@ -51,37 +77,58 @@ impl Processes {
         match number {
             SIGABRT => self.exit_host(None),
             _ if !is_own => unknown(ESRCH, "another process or thread"),
+            _ if STOPS.contains(&number) => unknown(EINVAL, "a signal that stops the process"),
             0 => Ok(0),
             _ => self.raise(number, 0),
         }
     }
 
-    pub fn kill(&mut self, wanted: i32, number: i32) -> Result {
-        check_signal(number)?;
-        let (sender, caller) = (self.own_id(), self.caller());
+    /// The signal that the caller sends with a code, or with the `siginfo_t` at an address.
+    pub fn sent_signal(
+        &self,
+        call: &Call,
+        number: i32,
+        code: i32,
+        information: Option<usize>,
+    ) -> Result<Signal> {
+        match information {
+            _ if number as usize > SIGNALS => errno(EINVAL),
+            Some(address) => Ok(Signal::queued(number, call.memory.read(address)?)),
+            None => Ok(Signal::from_process(number, code, self.own_id())),
+        }
+    }
+
+    pub fn kill(&mut self, wanted: i32, signal: Signal) -> Result {
         if self.program().is_none() {
-            return self.kill_own_host(wanted as usize == sender, number);
+            return self.kill_own_host(wanted as usize == self.own_id(), signal.number);
         }
-        let targets = self
-            .programs_of(self.host(), |it| self.is_selected(it, wanted) && (wanted != -1 || it != caller));
-        for target in &targets {
-            self.send_signal(*target, Signal::from_process(number, SI_USER, sender));
+        let targets = self.programs_of(self.host(), |it| {
+            self.is_selected(it, wanted) && (wanted != -1 || it != self.caller())
+        });
+        targets.iter().for_each(|target| self.send_signal(*target, signal));
+        match wanted {
+            _ if !targets.is_empty() => Ok(0),
+            // `init` belongs to root.
+            1 => errno(EPERM),
+            _ => errno(ESRCH),
         }
-        if targets.is_empty() { errno(ESRCH) } else { Ok(0) }
+    }
+
+    /// The traced thread of the calling host that has an ID.
+    pub(super) fn thread_with_id(&self, id: i32) -> Result<usize> {
+        let mut threads =
+            self.populations[self.host()].programs.iter().flat_map(|it| &self.process(*it).threads);
+        threads.find(|it| self.thread(**it).id == id as usize).copied().ok_or(Stop::Errno(ESRCH))
     }
 
     /// `tkill` and `tgkill`.
-    pub fn kill_thread(&mut self, id: i32, number: i32) -> Result {
-        check_signal(number)?;
+    pub fn kill_thread(&mut self, id: i32, signal: Signal) -> Result {
         if self.program().is_none() {
             let is_own = id as usize == self.own_thread().id;
-            return self.kill_own_host(is_own, number);
+            return self.kill_own_host(is_own, signal.number);
         }
-        let mut threads =
-            self.populations[self.host()].programs.iter().flat_map(|it| &self.process(*it).threads);
-        let thread = *threads.find(|it| self.thread(**it).id == id as usize).ok_or(Stop::Errno(ESRCH))?;
-        if number != 0 {
-            let signal = Signal::from_process(number, SI_TKILL, self.own_id());
+        let thread = self.thread_with_id(id)?;
+        if self.acts_later(self.thread(thread).process, signal) {
             self.signal_thread(thread, signal);
         }
         Ok(0)

@@ -5,14 +5,14 @@ use std::os::fd::RawFd;
 
 use libc::*;
 
-use super::{Next, Processes, Task, Traced};
+use super::{Ending, Next, Processes, Task, Traced};
 use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::interface::Host;
 use crate::kernel::native::context;
 use crate::kernel::native::tracee::{self, Tracee, plain_call};
 use crate::kernel::signals::Signal;
-use crate::kernel::waiting::Process;
+use crate::kernel::waiting::{Limits, Process};
 
 /// The flags of `clone` that the real kernel gets for a thread, which must have all of them.
 const THREAD: i32 = CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD;
@@ -24,6 +24,9 @@ const SIMULATED: i32 = CSIGNAL
     | CLONE_CHILD_CLEARTID
     | CLONE_SYSVSEM
     | CLONE_DETACHED;
+
+/// The soft limit of a program's descriptors. Some programs try to close every possible one.
+const DESCRIPTORS_DEFAULT: u64 = 65_536;
 
 /// The arguments of `clone`.
 #[derive(Clone, Copy, Default)]
@@ -50,7 +53,7 @@ impl Processes {
         self.traced.resize_with(thread, || None);
         self.traced.push(Some(Box::new(Traced {
             tracee,
-            next: Some(Next::Return(0)),
+            next: Some(Next::End(Ending::Returns(0))),
             sent: Default::default(),
             polls: 0,
         })));
@@ -58,9 +61,13 @@ impl Processes {
 
     /// Adds a program with its first thread, and returns its number.
     fn add_program(&mut self, id: usize, task: Task, tracee: Tracee, clears: usize) -> usize {
-        let (host, busy) = (self.host(), task.parent.map_or(0, |parent| self.process(parent).busy));
-        let number = self
-            .add_process(Process { id, host, real: Some(tracee.process), threads: Vec::new(), busy }, task);
+        let (host, mut limits) = (self.host(), Limits::default());
+        limits.0[RLIMIT_NOFILE as usize][0] = DESCRIPTORS_DEFAULT;
+        let limits = task.parent.map_or(limits, |parent| self.process(parent).limits);
+        let number = self.add_process(
+            Process { id, host, real: Some(tracee.process), limits, ..Process::default() },
+            task,
+        );
         self.populations[host].programs.push(number);
         self.add_thread(number, id, tracee, clears);
         number
@@ -131,9 +138,13 @@ impl Processes {
         if flags & CLONE_THREAD != 0 {
             self.add_thread(program, id, tracee, clears);
         } else {
+            let (parent, suspends_parent) = (Some(program), flags & CLONE_VFORK != 0);
             let child = Task {
-                parent: Some(program),
-                suspends_parent: flags & CLONE_VFORK != 0,
+                parent,
+                suspends_parent,
+                change: None,
+                death_signal: 0,
+                is_subreaper: false,
                 ..self.task().clone()
             };
             program = self.add_program(id, child, tracee, clears);
@@ -143,21 +154,24 @@ impl Processes {
 
     /// Ends one thread.
     pub fn exit(&mut self, call: &Call, status: i32) -> Result {
-        let (current, clears) = (self.current(), self.own_thread().clears);
+        let current = self.current();
         if self.process(self.caller()).threads == [current] {
             return self.exit_group(status);
         }
-        call.memory.write(clears, 0u32);
-        self.wake_futex(clears, usize::MAX);
-        self.end_thread(current);
-        // The first thread stays stopped, because Linux reports its end only after all others.
-        if self.program().is_some()
-            && let tracee = &mut self.traced().tracee
+        self.release_robust_list(current, &call.memory);
+        self.clear_thread_id(&call.memory);
+        self.end_one_thread(current);
+        Err(Stop::Retry)
+    }
+
+    /// The first thread of a program stays stopped, because Linux reports its end only after all others.
+    pub(super) fn end_one_thread(&mut self, thread: usize) {
+        self.end_thread(thread);
+        if let Some(Some(Traced { tracee, .. })) = self.traced.get_mut(thread).map(Option::as_deref_mut)
             && tracee.thread != tracee.process
         {
             tracee.execute(SYS_exit, [0; 6]);
         }
-        Err(Stop::Retry)
     }
 
     pub fn exit_group(&mut self, status: i32) -> Result {
@@ -184,6 +198,10 @@ impl Processes {
         self.tasks[number].status = Some(status);
         // A process that has died without this signal has been reaped, so its ID may belong to another one by now.
         if tracee::is_child(real) {
+            for thread in &threads {
+                let memory = self.traced_thread(*thread).tracee.memory();
+                self.release_robust_list(*thread, &memory);
+            }
             plain_call(SYS_kill, [real as usize, SIGKILL as usize, 0]);
         }
         for thread in threads {
@@ -208,6 +226,7 @@ impl Processes {
         let Process { id, host, .. } = *self.process(number);
         self.tasks[number].suspends_parent = false;
         descriptors::close_table(self, number);
+        self.release_children(number);
         let Some(parent) = self.tasks[number].parent else { return self.wake_host(host) };
         if self.parent(number).is_none() || self.actions_of(parent).discards_children() {
             self.reap(number);
@@ -216,15 +235,19 @@ impl Processes {
         self.wake_program(parent);
     }
 
-    /// Makes the threads of the host's other programs check the futexes that they may share with the calling one.
-    pub fn wake_shared_futexes(&mut self) {
-        for program in self.programs_of(self.host(), |program| program != self.caller()) {
-            for thread in self.process(program).threads.clone() {
-                if let Some(Next::Execute(Call { number: libc::SYS_futex, arguments, .. })) =
-                    self.traced_thread(thread).next
-                    && arguments[1] as i32 & FUTEX_PRIVATE_FLAG == 0
-                {
-                    self.wake_thread(thread);
+    /// Hands the children of a program that has ended to the nearest subreaper, or else to `init`, which reaps them.
+    fn release_children(&mut self, number: usize) {
+        let reaper = std::iter::successors(self.parent(number), |it| self.parent(*it))
+            .find(|it| self.tasks[*it].is_subreaper);
+        for child in self.programs_of(self.process(number).host, |it| self.tasks[it].parent == Some(number)) {
+            self.tasks[child].parent = reaper.or(Some(number));
+            match (self.tasks[child].status, reaper) {
+                (None, _) => self.send_signal(child, Signal::from_kernel(self.tasks[child].death_signal)),
+                (Some(_), None) => self.reap(child),
+                (Some(status), Some(reaper)) => {
+                    let signal = Signal::of_child(self.process(child).id, status);
+                    self.signal_program(reaper, signal);
+                    self.wake_program(reaper);
                 }
             }
         }

@@ -9,6 +9,7 @@
 mod attributes;
 mod children;
 mod delivery;
+mod entropy;
 mod execution;
 mod hosts;
 mod kill;
@@ -20,7 +21,6 @@ mod template;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
-pub(super) use attributes::STACK_BYTES;
 pub(super) use delivery::Interruption;
 pub(super) use lifecycle::Cloning;
 pub(super) use running::{Ending, Next};
@@ -57,6 +57,13 @@ struct Task {
     status: Option<i32>,
     /// Whether its parent waits in `vfork`.
     suspends_parent: bool,
+    is_stopped: bool,
+    /// The status of a stop or of its end that `wait4` has not reported yet.
+    change: Option<i32>,
+    /// The signal that it gets when its parent ends, or 0.
+    death_signal: i32,
+    /// Whether it adopts the orphans among its descendants.
+    is_subreaper: bool,
     auxiliary_vector: Vec<u8>,
     /// For each real descriptor of this process that it has mapped, its own real descriptor of that file.
     mapped: BTreeMap<usize, usize>,
@@ -90,6 +97,8 @@ pub(crate) struct Processes {
     traced: Vec<Option<Box<Traced>>>,
     populations: Vec<Population>,
     mounts: Vec<PathBuf>,
+    /// The places of `rdrand` in each real file that has been executed.
+    random_instructions: BTreeMap<PathBuf, Vec<usize>>,
     template: Option<template::Template>,
     /// The status with which a host has called `exit`.
     exit_status: Option<i32>,
@@ -100,8 +109,17 @@ rests_on!(Processes, network: Network);
 impl Processes {
     pub fn new(scheduler: Scheduler) -> Self {
         let network = Network::new(Files::new(Descriptors::new(Signals::new(scheduler))));
-        let (traced, populations, mounts, template, exit_status) = Default::default();
-        Self { network, tasks: vec![Task::default()], traced, populations, mounts, template, exit_status }
+        let (traced, populations, mounts, random_instructions, template, exit_status) = Default::default();
+        Self {
+            network,
+            tasks: vec![Task::default()],
+            traced,
+            populations,
+            mounts,
+            random_instructions,
+            template,
+            exit_status,
+        }
     }
 
     /// `apply_filter` installs the seccomp filter of a program.

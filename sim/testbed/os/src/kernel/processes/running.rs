@@ -19,7 +19,7 @@ const POLLING_STEP: u64 = 10_000;
 /// What a suspended thread does when it is chosen.
 pub(crate) enum Next {
     Execute(Call),
-    Return(isize),
+    End(Ending),
 }
 
 /// How a system call ends.
@@ -29,12 +29,24 @@ pub(crate) enum Ending {
     IsReal,
     /// The thread makes it again after a signal handler.
     Restarts,
+    /// It has returned from a signal handler, and has the registers from before the signal.
+    Continues,
 }
 
 impl Processes {
     /// What the calling thread does when it is next chosen.
     pub fn next_step(&mut self) -> &mut Option<Next> {
         &mut self.traced().next
+    }
+
+    pub fn is_stopped(&mut self) -> bool {
+        self.task().is_stopped
+    }
+
+    /// Keeps a thread of a stopped program from its next step until the program is continued.
+    pub fn suspend_stopped(&mut self, step: Next) {
+        self.traced().next = Some(step);
+        self.block(None);
     }
 
     pub fn backtrace(&mut self) -> String {
@@ -61,6 +73,11 @@ impl Processes {
     pub fn finish_real(&mut self, call: &Call) -> Ending {
         match call.number {
             libc::SYS_mmap => Ending::Returns(self.map_real(call.arguments)),
+            libc::SYS_rt_sigreturn if self.pending() != 0 => {
+                self.execute_real(call);
+                self.traced().tracee.load_registers();
+                Ending::Continues
+            }
             // The call may unblock a signal, which is then delivered before it returns.
             _ if self.pending() != 0 => Ending::Returns(self.execute_real(call)),
             _ => Ending::IsReal,
@@ -69,18 +86,24 @@ impl Processes {
 
     /// Runs the thread to its next system call. Returns `None` if it ends before that.
     pub fn resume(&mut self, ending: Ending) -> Option<Call> {
+        let program = self.caller();
+        self.ring_cpu_timers(program);
         if self.traced().sent.is_empty()
+            && !self.task().is_stopped
             && let Some(signal) = self.take_signal(None)
         {
             self.deliver_signal(signal);
         }
         if self.has_ended() {
             return None;
+        } else if self.task().is_stopped {
+            self.suspend_stopped(Next::End(ending));
+            return None;
         }
         match ending {
             Ending::Returns(result) => self.traced().tracee.set_result(result),
             Ending::Restarts => self.traced().tracee.restart(),
-            Ending::IsReal => {}
+            Ending::IsReal | Ending::Continues => {}
         }
         let (clock, now, mut signal) = (self.machine(self.host()).clock, self.now(), 0);
         self.template().vdso.show(&clock, now);
@@ -121,7 +144,10 @@ impl Processes {
         }
         // Another process on the real machine has sent it, unless it is a fault.
         let code = traced.tracee.signal_information()[2];
-        if code <= 0 || (number == libc::SIGSEGV && code == libc::SI_KERNEL && self.read_cycles()) {
+        if code <= 0
+            || (number == libc::SIGSEGV && code == libc::SI_KERNEL && self.read_cycles())
+            || (number == libc::SIGILL && self.read_random())
+        {
             return 0;
         }
         if !matches!(self.actions().deliver(number), Reaction::Calls(_)) {
@@ -152,21 +178,37 @@ impl Processes {
 
     /// Executes an `mmap` whose descriptor is a real one of this process.
     fn map_real(&mut self, mut arguments: [usize; 6]) -> isize {
-        let theirs = self.task().mapped.get(&arguments[4]).copied();
-        if arguments[3] as i32 & libc::MAP_ANONYMOUS == 0 {
-            let theirs = theirs.map_or_else(|| self.reopen(arguments[4]), |theirs| theirs as isize);
-            if theirs < 0 {
-                return theirs;
-            }
-            self.task().mapped.insert(std::mem::replace(&mut arguments[4], theirs as usize), theirs as usize);
+        let [_, length, protection, flags, ours, offset] = arguments;
+        if flags as i32 & libc::MAP_ANONYMOUS != 0 {
+            return self.traced().tracee.execute(libc::SYS_mmap, arguments);
         }
-        self.traced().tracee.execute(libc::SYS_mmap, arguments)
+        let theirs = self
+            .task()
+            .mapped
+            .get(&ours)
+            .copied()
+            .map_or_else(|| self.reopen(ours, libc::O_RDWR), |theirs| theirs as isize);
+        if theirs < 0 {
+            return theirs;
+        }
+        arguments[4] = theirs as usize;
+        let address = self.traced().tracee.execute(libc::SYS_mmap, arguments);
+        // A file of the simulated disk must be freed after its last mapping, and its descriptor may then be reused.
+        let Some(path) = self.source_with_descriptor(ours) else {
+            self.traced().tracee.execute(libc::SYS_close, [theirs as usize, 0, 0, 0, 0, 0]);
+            return address;
+        };
+        self.task().mapped.insert(ours, theirs as usize);
+        if address >= 0 && protection as i32 & libc::PROT_EXEC != 0 {
+            self.trap_random_instructions(&path, offset..offset.saturating_add(length), address as usize);
+        }
+        address
     }
 
-    /// Makes the program open a file of this process with the same access. Real files are thus only readable.
-    fn reopen(&mut self, descriptor: usize) -> isize {
+    /// Makes the program open a file of this process, with at most the same access. Real files are thus only readable.
+    pub(super) fn reopen(&mut self, descriptor: usize, wanted: i32) -> isize {
         let access = tracee::plain_call(libc::SYS_fcntl, [descriptor, libc::F_GETFL as usize, 0]) as i32;
-        let (template, flags) = (self.template(), (access & libc::O_ACCMODE) | libc::O_CLOEXEC);
+        let (template, flags) = (self.template(), (access & wanted) | libc::O_CLOEXEC);
         let path = template.vdso.path(format!("/proc/{}/fd/{descriptor}", template.supervisor).as_bytes());
         self.traced().tracee.execute(libc::SYS_open, [path, flags as usize, 0, 0, 0, 0])
     }

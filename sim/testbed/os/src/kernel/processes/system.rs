@@ -5,14 +5,11 @@ use libc::*;
 use super::Processes;
 use crate::ambient;
 use crate::kernel::abi::{
-    Call, PAGE, Plain, Result, SECOND, WALL_CLOCKS, capacity, errno, is_ordinary_clock, timespec,
+    Call, PAGE, Plain, Result, SECOND, WALL_CLOCKS, capacity, errno, is_cpu_clock, is_ordinary_clock,
+    timespec,
 };
 
 pub(super) const MEMORY_BYTES: u64 = 8 << 30;
-
-fn is_cpu_clock(clock: i32) -> bool {
-    matches!(clock, ..0 | CLOCK_PROCESS_CPUTIME_ID | CLOCK_THREAD_CPUTIME_ID)
-}
 
 impl Processes {
     fn cpu_time(&self) -> u64 {
@@ -60,7 +57,10 @@ impl Processes {
         call.reply(address, usage)
     }
 
-    pub fn getrandom(&self, call: &Call, buffer: usize, length: usize) -> Result {
+    pub fn getrandom(&self, call: &Call, buffer: usize, length: usize, flags: u32) -> Result {
+        if flags & !(GRND_NONBLOCK | GRND_RANDOM | GRND_INSECURE) != 0 {
+            return errno(EINVAL);
+        }
         let mut bytes = vec![0; capacity(&[(buffer, length)])];
         ambient::fill(&mut bytes);
         Ok(call.memory.scatter(&[(buffer, length)], &bytes))
@@ -77,6 +77,17 @@ impl Processes {
         info.uptime = (self.time(self.host(), false) / SECOND) as i64;
         (info.totalram, info.freeram, info.mem_unit, info.procs) = (MEMORY_BYTES, MEMORY_BYTES / 2, 1, 1);
         call.reply(address, info)
+    }
+
+    /// The clock is synchronized, and only root may adjust it.
+    pub fn adjtimex(&self, call: &Call, address: usize) -> Result {
+        let (mut state, now) = (timex::zero(), self.wall_time(self.host()));
+        if call.memory.read::<u32>(address)? != 0 {
+            return errno(EPERM);
+        }
+        (state.time, state.tick) =
+            (timeval { tv_sec: (now / SECOND) as i64, tv_usec: (now % SECOND / 1_000) as i64 }, 10_000);
+        call.reply(address, state)
     }
 
     /// A host has one CPU.

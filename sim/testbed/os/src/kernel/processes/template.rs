@@ -5,11 +5,11 @@ use std::os::unix::ffi::OsStringExt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::STACK_BYTES;
 use crate::kernel::abi::Plain;
 use crate::kernel::native::tracee::{Stopped, Tracee, plain_call};
 use crate::kernel::native::vdso::{self, Vdso};
 use crate::kernel::signals::SIGNALS;
+use crate::kernel::waiting::STACK_BYTES;
 use crate::raw;
 
 /// The interval at which the wait for a thread is interrupted, to check whether it spins.

@@ -11,6 +11,8 @@ mod actions;
 mod signal;
 mod timers;
 
+use std::collections::BTreeMap;
+
 pub(super) use actions::{Actions, Reaction, SIGNALS};
 pub(super) use signal::Signal;
 
@@ -24,8 +26,10 @@ struct ProcessSignals {
     actions: Actions,
     /// The signals that all threads block.
     pending: Vec<Signal>,
-    /// The next expiration of `ITIMER_REAL` in the simulation's time, and its interval.
-    timer: Option<(u64, u64)>,
+    /// Whether a signal has become pending since [`Signals::take_arrivals`].
+    has_arrivals: bool,
+    timers: BTreeMap<i32, timers::Timer>,
+    timers_created: i32,
 }
 
 #[derive(Default)]
@@ -88,7 +92,43 @@ impl Signals {
     /// The real `SIGSYS` of this process must keep its handler, so only the call of a program reaches the real kernel.
     pub fn sigaction(&mut self, call: &Call, signal: i32, new: usize, old: usize) -> Result {
         self.actions().set(call, signal, new, old)?;
-        if self.program().is_some() { Err(Stop::Real) } else { Ok(0) }
+        let Some(program) = self.program() else { return Ok(0) };
+        if new != 0 && self.actions().ignores(signal) {
+            self.discard(program, &[signal]);
+        }
+        Err(Stop::Real)
+    }
+
+    /// Removes pending signals of a program.
+    pub fn discard(&mut self, program: usize, numbers: &[i32]) {
+        self.processes[program].pending.retain(|signal| !numbers.contains(&signal.number));
+        for thread in self.process(program).threads.clone() {
+            self.of_thread(thread).pending.retain(|signal| !numbers.contains(&signal.number));
+        }
+    }
+
+    /// Removes the handlers and the POSIX timers, as `execve` does.
+    pub fn reset_signals(&mut self) {
+        self.actions().reset();
+        self.own().timers.retain(|key, _| *key < 0);
+    }
+
+    /// Whether a signal has become pending for the calling program since the last call.
+    pub fn take_arrivals(&mut self) -> bool {
+        std::mem::take(&mut self.own().has_arrivals)
+    }
+
+    /// Whether a call that would return at once must first let a signal through its mask.
+    #[inline]
+    pub fn is_interrupted(&self, call: &Call) -> bool {
+        let is_unblocked = |mask: u64| {
+            let (set, actions) = (self.pending() & !mask, self.actions_of(self.caller()));
+            (1..=SIGNALS as i32).any(|number| set >> (number - 1) & 1 == 1 && !actions.ignores(number))
+        };
+        call.mask != 0
+            && call.attempts == 0
+            && self.pending() != 0
+            && call.memory.read(call.mask).is_ok_and(is_unblocked)
     }
 
     pub fn sigprocmask(&mut self, call: &Call, how: i32, new: usize, old: usize) -> Result {
@@ -124,6 +164,7 @@ impl Signals {
     }
 
     pub fn signal_thread(&mut self, thread: usize, signal: Signal) {
+        self.processes[self.scheduler.thread(thread).process].has_arrivals = true;
         signal.add_to(&mut self.of_thread(thread).pending);
         self.wake_thread(thread);
     }
@@ -137,6 +178,7 @@ impl Signals {
             Some(thread) => self.signal_thread(*thread, signal),
             None => {
                 signal.add_to(&mut self.processes[number].pending);
+                self.processes[number].has_arrivals = true;
                 self.wake_program(number);
             }
         }
@@ -149,15 +191,21 @@ impl Signals {
         own.chain(shared).fold(0, |set, signal| set | 1 << (signal.number - 1))
     }
 
-    /// Removes the first pending signal of the calling thread that is in a set.
-    fn take_pending(&mut self, set: u64) -> Option<Signal> {
-        let take =
-            |pending: &mut Vec<Signal>| Some(pending.remove(pending.iter().position(|it| it.is_in(set))?));
+    /// Removes the lowest pending signal of the calling thread that is in a set.
+    pub fn take_pending(&mut self, set: u64) -> Option<Signal> {
+        let take = |pending: &mut Vec<Signal>| {
+            let places = (0..pending.len()).filter(|place| pending[*place].is_in(set));
+            places.min_by_key(|place| pending[*place].number).map(|place| pending.remove(place))
+        };
         let current = self.current();
-        take(&mut self.of_thread(current).pending).or_else(|| take(&mut self.own().pending))
+        let signal = take(&mut self.of_thread(current).pending).or_else(|| take(&mut self.own().pending))?;
+        if signal.code == libc::SI_TIMER {
+            self.own().timers.entry(signal.origin[0]).and_modify(|timer| timer.overruns = signal.origin[1]);
+        }
+        Some(signal)
     }
 
-    /// Removes the first pending signal that has an effect. `mask` replaces the thread's own.
+    /// Removes the lowest pending signal that has an effect. `mask` replaces the thread's own.
     pub fn take_signal(&mut self, mask: Option<u64>) -> Option<Signal> {
         let mask = (self.pending() != 0).then(|| mask.unwrap_or_else(|| self.mask(self.current())))?;
         loop {

@@ -10,6 +10,7 @@ mod timers;
 use std::any::{Any, TypeId};
 use std::sync::atomic::AtomicUsize;
 
+pub(super) use futex::Futex;
 pub(super) use random::Random;
 pub(super) use sleep::{HORIZON, SPIN_SLEEP, SPINS_BETWEEN_SLEEPS, Waiter};
 use threads::Thread;
@@ -21,6 +22,9 @@ use crate::clock::Clock;
 
 /// The number of the driver's thread, and that of its process.
 pub(crate) const DRIVER: usize = 0;
+pub(crate) const DESCRIPTORS_MAX: usize = 1 << 20;
+/// The size of the main thread's stack on Linux.
+pub(crate) const STACK_BYTES: usize = 8 << 20;
 /// A restart raises a host's process ID by this much. It exceeds the number of hosts, so each process has its own ID.
 const PROCESS_ID_STEP: usize = 1_000;
 
@@ -53,6 +57,21 @@ pub(crate) struct Process {
     pub threads: Vec<usize>,
     /// Its CPU time in nanoseconds. Only polling takes time.
     pub busy: u64,
+    pub limits: Limits,
+}
+
+/// The soft and the hard limit of each resource.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits(pub [[u64; 2]; 16]);
+
+impl Default for Limits {
+    fn default() -> Self {
+        let mut limits = [[libc::RLIM_INFINITY; 2]; 16];
+        limits[libc::RLIMIT_NOFILE as usize] = [DESCRIPTORS_MAX as u64; 2];
+        limits[libc::RLIMIT_STACK as usize][0] = STACK_BYTES as u64;
+        limits[libc::RLIMIT_CORE as usize][0] = 0;
+        Self(limits)
+    }
 }
 
 pub(crate) struct Scheduler {
@@ -268,12 +287,22 @@ impl Scheduler {
         self.program.unwrap_or_else(|| self.hosts.get(self.host).map_or(DRIVER, |machine| machine.process))
     }
 
-    pub fn host_process(&self, host: Host) -> usize {
-        self.hosts[host].process
-    }
-
     pub fn process(&self, number: usize) -> &Process {
         &self.processes[number]
+    }
+
+    pub fn limits(&mut self, number: usize) -> &mut Limits {
+        &mut self.processes[number].limits
+    }
+
+    /// The soft limit of the calling process.
+    pub fn limit(&self, resource: u32) -> u64 {
+        self.processes[self.caller()].limits.0[resource as usize][0]
+    }
+
+    /// The program on the calling host that has a process ID and has not ended.
+    pub fn running_program(&self, id: usize) -> Option<usize> {
+        self.processes.iter().rposition(|it| (it.host, it.id) == (self.host, id) && !it.threads.is_empty())
     }
 
     /// The process ID of the calling thread.

@@ -16,6 +16,8 @@ pub(crate) struct Thread {
     pub name: [u8; 16],
     /// The address that is cleared and woken when the thread exits.
     pub clears: usize,
+    /// The address of its list of robust mutexes.
+    pub robust_list: usize,
     pub process: usize,
     /// The real ID of a traced thread. The driver runs such a thread.
     pub real: Option<i32>,
@@ -80,6 +82,14 @@ impl Scheduler {
     pub fn add_traced(&mut self, process: usize, id: usize, real: i32, clears: usize) -> usize {
         self.processes[process].threads.push(self.threads.len());
         self.add_thread(Thread { id, process, real: Some(real), clears, ..Thread::default() })
+    }
+
+    /// Exchanges the simulated and the real ID of the calling thread with those of another one.
+    pub fn exchange_ids(&mut self, other: usize) {
+        if let Ok([own, other]) = self.threads.get_disjoint_mut([self.current, other]) {
+            std::mem::swap(&mut own.id, &mut other.id);
+            std::mem::swap(&mut own.real, &mut other.real);
+        }
     }
 
     pub fn end_thread(&mut self, number: usize) {

@@ -1,0 +1,70 @@
+//! Answers `rdrand` and `rdseed` from the host's entropy.
+//!
+//! Neither instruction can be trapped, and not every CPU can hide them from `cpuid`. So each one is changed, in the program's
+//! private copy of its code, to an invalid encoding that no compiler produces.
+
+use std::ops::Range;
+use std::path::Path;
+
+use super::Processes;
+use crate::ambient;
+use crate::kernel::native::instructions::{self, OPCODE};
+
+/// The bits of the ModRM byte that select the instruction. With none of them, it is invalid.
+const SELECTOR: u8 = 0x38;
+/// The flags that the instructions clear, and the carry flag, which reports success.
+const STATUS_FLAGS: u64 = 0x8d5;
+const CARRY: u64 = 1;
+
+impl Processes {
+    /// Changes the instructions in a range of a real file that the calling program has mapped at `address`.
+    pub(super) fn trap_random_instructions(&mut self, path: &Path, range: Range<usize>, address: usize) {
+        let find = || instructions::find_random(path).unwrap_or_default();
+        let offsets = self.random_instructions.entry(path.to_owned()).or_insert_with(find).clone();
+        for offset in offsets.into_iter().filter(|offset| range.contains(offset)) {
+            self.traced().tracee.change_code(address + (offset - range.start), |byte| byte & !SELECTOR);
+        }
+    }
+
+    /// Executes the instruction that has faulted, if it is a changed one.
+    pub(super) fn read_random(&mut self) -> bool {
+        let tracee = &mut self.traced().tracee;
+        let (memory, it) = (tracee.memory(), &mut tracee.registers);
+        let code: Vec<u8> =
+            (it.rip as usize..).take(8).map_while(|address| memory.read(address).ok()).collect();
+        let (prefixes, rest) = code.split_at(instructions::prefixes(&code));
+        let Some([modrm @ 0xc0..=0xc7, ..]) = rest.strip_prefix(&OPCODE) else { return false };
+        let (rex, mut bytes) =
+            (prefixes.last().copied().filter(|rex| rex & 0xf0 == 0x40).unwrap_or(0), [0; 8]);
+        ambient::fill(&mut bytes);
+        let registers = [
+            &mut it.rax,
+            &mut it.rcx,
+            &mut it.rdx,
+            &mut it.rbx,
+            &mut it.rsp,
+            &mut it.rbp,
+            &mut it.rsi,
+            &mut it.rdi,
+            &mut it.r8,
+            &mut it.r9,
+            &mut it.r10,
+            &mut it.r11,
+            &mut it.r12,
+            &mut it.r13,
+            &mut it.r14,
+            &mut it.r15,
+        ];
+        let (register, value) =
+            (&mut *registers[usize::from(modrm & 7 | (rex & 1) << 3)], u64::from_ne_bytes(bytes));
+        *register = match rex & 8 {
+            0 if prefixes.contains(&0x66) => (*register & !0xffff) | (value & 0xffff),
+            0 => u64::from(value as u32),
+            _ => value,
+        };
+        it.eflags = (it.eflags & !STATUS_FLAGS) | CARRY;
+        it.rip += (prefixes.len() + OPCODE.len() + 1) as u64;
+        tracee.store_registers();
+        true
+    }
+}
