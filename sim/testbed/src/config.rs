@@ -58,6 +58,12 @@ pub(crate) struct Config {
     pub seeds: u64,
     /// The size of the unit that a disk writes atomically, unless it is the default.
     pub sector_bytes: Option<usize>,
+    /// The size of a disk, unless it is the default.
+    #[cfg_attr(
+        not(feature = "tokio"),
+        expect(dead_code, reason = "only the simulated kernel has such disks")
+    )]
+    pub disk_bytes: Option<usize>,
 }
 
 impl Config {
@@ -92,6 +98,7 @@ impl Config {
             messages_per_second_max: 100_000,
             seeds: 100,
             sector_bytes: None,
+            disk_bytes: None,
         }
     }
 

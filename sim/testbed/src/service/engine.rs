@@ -165,6 +165,7 @@ pub(super) fn run<W: Workload>(
             host,
             programs.disk_model,
             config.sector_bytes.unwrap_or(kernel::SECTOR_BYTES),
+            config.disk_bytes.unwrap_or(kernel::DISK_BYTES),
         );
     }
     if let Some(setup) = &programs.setup {

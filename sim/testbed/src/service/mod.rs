@@ -181,6 +181,12 @@ impl Sim<Tokio> {
         self
     }
 
+    /// Sets the size of each disk, beyond which writes fail with `ENOSPC`. The default is 2 GiB. A disk is kept in memory.
+    pub fn disk_size(mut self, bytes: usize) -> Self {
+        self.config.disk_bytes = Some(bytes);
+        self
+    }
+
     /// Runs a function before the nodes start, on a host that never fails.
     ///
     /// All hosts share the statics of the test binary. Use this to fill them, for example with certificates, and to start a

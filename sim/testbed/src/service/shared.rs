@@ -119,6 +119,11 @@ impl Shared {
             Event::Call(host, line) => output::write(&self.lane(host), now, CALLS, (line + "\n").as_bytes()),
             Event::Absent(call) => observer.remark(Remark::Absent, call),
             Event::Unknown(call) => observer.remark(Remark::Unknown, call),
+            Event::DiskFull(host) => observer.remark(
+                Remark::Warning,
+                format!("the disk of {} is full; raise `disk_size`", self.lane(host)),
+            ),
+            Event::Written(..) => {}
             Event::Changed(host, operation) => observer.notice(self.node(host), Class::Disk, operation),
             // The setup host is not part of the run.
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)

@@ -82,6 +82,7 @@ fn switch(state: &mut Processes) -> Option<(usize, usize)> {
             Err(Due::Arrival(packet)) => state.arrive(packet),
             Err(Due::Check(id)) => descriptors::ring(state, id),
             Err(Due::Alarm(program)) => state.ring_timers(program),
+            Err(Due::WriteBack(host)) => state.write_back(host),
         }
     }
 }
@@ -186,6 +187,7 @@ unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
                 unsafe { call_handler(signal.0, signal.1) };
                 return signal.2;
             }
+            Err(Stop::Stale(_)) => unreachable!("`execute` generates the file"),
             Err(Stop::Halt(reason)) => halt(*reason),
             Err(Stop::Absent(gap) | Stop::Unknown(gap)) => {
                 let backtrace = unsimulated(|| Backtrace::force_capture().to_string());

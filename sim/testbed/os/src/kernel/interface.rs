@@ -8,6 +8,9 @@ pub type Host = usize;
 /// The default size of the unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
+/// The default size of a disk.
+pub const DISK_BYTES: usize = 2 << 30;
+
 /// The guarantees that a file system gives for unsynced changes at a power loss. `docs/testbed/DISK.md` has the rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -96,6 +99,10 @@ pub enum Event<'a> {
     Output(Host, i32, &'a [u8]),
     /// A host's disk has returned an injected error.
     DiskError(Host, io::ErrorKind),
+    /// A host's disk has no space left, without a fault.
+    DiskFull(Host),
+    /// A host has written data to a file on its disk.
+    Written(Host, &'a [u8]),
     /// A call has failed because it asks for a feature that real kernels may lack too.
     Absent(String),
     /// A call that is not simulated has failed, under [`Options::continues_at_unknown`].

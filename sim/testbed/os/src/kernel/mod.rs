@@ -100,14 +100,19 @@ impl Kernel {
         entry::with(|state| state.add_host(names))
     }
 
-    /// Sets the guarantees of a host's disk. `sector_bytes` is rounded up to a power of two, and is at most 4,096.
-    pub fn set_disk(&mut self, host: Host, model: DiskModel, sector_bytes: usize) {
-        entry::with(|state| state.set_disk(host, model, sector_bytes));
+    /// Sets the guarantees and the size of a host's disk. `sector_bytes` is rounded up to a power of two, and is at most 4,096.
+    pub fn set_disk(&mut self, host: Host, model: DiskModel, sector_bytes: usize, size: usize) {
+        entry::with(|state| state.set_disk(host, model, sector_bytes, size));
     }
 
     /// Lists the real files that programs have opened or executed.
     pub fn real_files(&self) -> Vec<PathBuf> {
         entry::with(|state| state.real_files())
+    }
+
+    /// A hash of the data that a host has stored through mappings of the files on its disk.
+    pub fn hash_stores(&mut self, host: Host) -> u64 {
+        entry::with(|state| state.hash_stores(host))
     }
 
     /// Ends the programs of all hosts, so that their CPU time counts as that of this process.
@@ -233,11 +238,12 @@ pub fn data_directory(host: Host) -> PathBuf {
     entry::with(|state| format!("{}{host}.{}/data", files::MOUNTS, state.machine(host).generation).into())
 }
 
-/// Puts a durable file at an absolute path on the disk of the calling host, and creates its directories.
-pub fn add_file(path: &Path, bytes: &[u8]) {
-    entry::with(|state| {
-        let host = state.host();
-        state.install_file(host, path, bytes, 0)
+/// Puts a durable file at an absolute path on the disk of the calling host, and creates its directories. Without `bytes`, it
+/// is a directory.
+pub fn add_file(path: &Path, bytes: Option<&[u8]>, permissions: u32) {
+    entry::with(|state| match (state.host(), bytes) {
+        (host, Some(bytes)) => state.install_file(host, path, bytes, permissions, 0),
+        (host, None) => state.install_directory(host, path, permissions),
     });
 }
 

@@ -63,7 +63,9 @@ fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
             return ending;
         }
         Err(Stop::Real) => return Some(kernel.finish_real(&call)),
-        Err(Stop::Signal(_)) => unreachable!("the signals of a program become pending"),
+        Err(Stop::Signal(_) | Stop::Stale(_)) => {
+            unreachable!("signals become pending, and `execute` generates files")
+        }
         Err(Stop::Halt(halt)) => *halt,
         Err(Stop::Absent(gap) | Stop::Unknown(gap)) => Halt::Unsupported {
             host: kernel.host(),

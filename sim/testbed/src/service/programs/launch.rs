@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, mpsc};
@@ -31,9 +32,10 @@ pub(super) struct Launch {
     executable: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
-    /// The files with placeholders, and those that are copied as they are.
+    /// The files with placeholders.
     files: Vec<(PathBuf, String)>,
-    copies: Vec<(PathBuf, Vec<u8>)>,
+    /// The files that are copied as they are, and the directories, each with its permissions.
+    copies: Vec<(PathBuf, Option<Vec<u8>>, u32)>,
     restarts: bool,
     /// The hosts that have their files.
     prepared: Mutex<BTreeSet<Host>>,
@@ -132,8 +134,12 @@ impl Launch {
         let status = source.metadata()?;
         let too_large = || io::Error::other("the copies exceed 256 MiB, so name large files under `mounts`");
         *budget = budget.checked_sub(status.len().max(4_096)).ok_or_else(too_large)?;
+        self.copies.push((
+            target.clone(),
+            status.is_file().then(|| std::fs::read(source)).transpose()?,
+            status.mode() & 0o7777,
+        ));
         if status.is_file() {
-            self.copies.push((target, std::fs::read(source)?));
             external.inputs.push(source.to_owned());
             return Ok(());
         }
@@ -154,8 +160,16 @@ impl Launch {
             PLACEHOLDERS.iter().zip(&values).fold(text.clone(), |text, (from, to)| text.replace(from, to))
         };
         if lock(&self.prepared).insert(host) {
-            self.copies.iter().for_each(|(path, bytes)| kernel::add_file(path, bytes));
-            self.files.iter().for_each(|(path, text)| kernel::add_file(path, fill(text).as_bytes()));
+            self.copies.iter().for_each(|(path, bytes, permissions)| {
+                kernel::add_file(path, bytes.as_deref(), *permissions)
+            });
+            for (path, text) in &self.files {
+                kernel::add_file(
+                    path,
+                    Some(fill(text).as_bytes()),
+                    if text.starts_with("#!") { 0o755 } else { 0o644 },
+                );
+            }
         }
         let environment = self.environment.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
         let start = Start::Executable(

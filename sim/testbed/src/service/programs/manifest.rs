@@ -68,6 +68,7 @@ pub(super) struct Manifest {
     pub latency: Time,
     pub disk_model: Disk,
     pub sector_size: Option<Spanned<usize>>,
+    pub disk_size: Option<Size>,
     pub mounts: Vec<Spanned<PathBuf>>,
 }
 
@@ -91,6 +92,7 @@ impl Default for Manifest {
             latency: Time(config.latency_max),
             disk_model: Disk::Linux,
             sector_size: None,
+            disk_size: None,
             mounts: Vec::new(),
         }
     }
@@ -191,6 +193,31 @@ impl<'de> Deserialize<'de> for Time {
         let time = time.filter(|time| (Duration::from_millis(1)..=DURATION_MAX).contains(time));
         time.map(Self).ok_or_else(|| {
             D::Error::custom(r#"expected a duration from 1 ms to one day, such as "5s" or "200ms""#)
+        })
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Size(pub usize);
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let parse = |text: &str| {
+            let (number, unit) =
+                text.split_at(text.find(|it: char| it.is_alphabetic()).unwrap_or(text.len()));
+            let unit = unit.trim().to_lowercase();
+            let (base, prefix) =
+                unit.strip_suffix("ib").map_or((1e3, unit.trim_end_matches('b')), |prefix| (1_024.0, prefix));
+            let power = ["", "k", "m", "g", "t"].iter().position(|it| *it == prefix)?;
+            Some(number.trim().parse::<f64>().ok()? * f64::powi(base, power as i32))
+        };
+        let bytes = match toml::Value::deserialize(deserializer)? {
+            toml::Value::String(text) => parse(&text),
+            other => other.as_integer().map(|bytes| bytes as f64),
+        };
+        let bytes = bytes.filter(|bytes| (1e6..=2e12).contains(bytes));
+        bytes.map(|bytes| Self(bytes as usize)).ok_or_else(|| {
+            D::Error::custom(r#"expected a size from 1 MB to 2 TB, such as "512MiB" or "8GB""#)
         })
     }
 }

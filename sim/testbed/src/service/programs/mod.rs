@@ -112,6 +112,7 @@ fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
     set(config, manifest.sector_size.as_ref(), |config, bytes| config.sector_bytes = Some(*bytes))?;
     (config.fault_phase, config.calm) = (manifest.fault_phase.0, manifest.calm_phase.map(|it| it.0));
     (config.timeout, config.latency_max) = (manifest.timeout.0, manifest.latency.0);
+    config.disk_bytes = manifest.disk_size.map(|it| it.0);
     config.recovery = manifest.recovers_within.map(|it| it.0);
     if let Some(name) = &manifest.consistency {
         *lock(&CONSISTENCY) =
@@ -171,6 +172,7 @@ command = ["sh"]
             ("node.kill", "node.kil", 2, "use one of node.crash"),
             ("\"2s\"", "2", 3, "such as \"5s\""),
             ("\"2s\"", "\"0s\"", 3, "from 1 ms to one day"),
+            ("fault_phase = \"2s\"", "disk_size = \"2 gigs\"", 3, "such as \"512MiB\""),
             ("SIGHUP", "SIGSTOP", 4, "`SIGUSR1`"),
             ("\"server\"", "\"Server\"", 6, "lower-case"),
             ("name = \"server\"", "", 6, "add `name"),

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use libc::{MSG_PEEK, MSG_WAITALL};
 
-use super::{Buffer, Memory, Plain, Result, Text, capacity};
+use super::{Buffer, Fd, Memory, Plain, Result, Text, capacity};
 
 /// A call that blocks is executed again with the same value.
 pub(crate) struct Call {
@@ -22,6 +22,8 @@ pub(crate) struct Call {
     pub messages: usize,
     /// What the handler keeps for its next attempt. No signal interrupts a call that has kept something.
     pub kept: Option<Box<dyn Any>>,
+    /// The descriptor that a waiting `open` has created. An interruption closes it.
+    pub opened: Option<Fd>,
     /// Whether it is made again after every signal handler.
     pub always_restarts: bool,
     /// The address of the signal mask that applies while the call waits, or 0.
@@ -35,7 +37,8 @@ pub(crate) struct Call {
 impl Call {
     #[inline]
     pub fn new(number: i64, arguments: [usize; 6], resume: usize, memory: Memory) -> Self {
-        let (deadline, progress, messages, kept, always_restarts, mask, attempts) = Default::default();
+        let (deadline, progress, messages, kept, opened, always_restarts, mask, attempts) =
+            Default::default();
         let remainder = (0, 1);
         Self {
             number,
@@ -46,6 +49,7 @@ impl Call {
             progress,
             messages,
             kept,
+            opened,
             always_restarts,
             mask,
             remainder,

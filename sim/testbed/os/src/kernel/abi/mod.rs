@@ -73,6 +73,8 @@ pub(crate) enum Stop {
     /// The thread calls the handler at an address with a signal, and the call then has a result.
     Signal(Box<(usize, i32, isize)>),
     Halt(Box<Halt>),
+    /// The generated file with this inode must be brought up to date. The call is then executed again.
+    Stale(usize),
     /// A feature that real kernels may lack too. The call fails.
     Absent(Box<Gap>),
     /// A feature that programs may rely on, so an error could mislead them. The run stops.

@@ -114,8 +114,18 @@ fn handle(kernel: &mut Processes, call: &mut Call) -> Result {
     };
     match result {
         Err(stop @ (Stop::Absent(_) | Stop::Unknown(_))) => Err(report(kernel, call, stop)),
+        Err(Stop::Stale(inode)) => handle_generated(kernel, call, inode),
         result => result,
     }
+}
+
+/// Generates a file of `/proc`, which stays as it is for the rest of the call.
+#[cold]
+fn handle_generated(kernel: &mut Processes, call: &mut Call, inode: usize) -> Result {
+    kernel.generate(inode);
+    let result = handle(kernel, call);
+    kernel.expire_generated();
+    result
 }
 
 /// Makes one attempt of a call. `review` may replace the result of its handler.

@@ -28,6 +28,12 @@ fn buffers(call: &Call, vector: usize, count: u32) -> Result<Vec<Buffer>> {
     call.memory.buffers(vector, count as usize)
 }
 
+/// Reads two times whose fractions count in units of `unit` nanoseconds, unless the address is null.
+fn time_pair(call: &Call, address: usize, unit: i64) -> Result<Option<[[i64; 2]; 2]>> {
+    let times: Option<[[i64; 2]; 2]> = (address != 0).then(|| call.memory.read(address)).transpose()?;
+    Ok(times.map(|times| times.map(|[seconds, fraction]| [seconds, fraction.saturating_mul(unit)])))
+}
+
 calls! { |k, call|
     // Descriptors.
     SYS_read(fd: Fd, buffer: Address, length: usize): Simulated, Restarts => read(k, call, fd, &[(buffer, length)]);
@@ -133,6 +139,9 @@ calls! { |k, call|
         files::copy(k, call, (from, offset), (to, 0), count);
     SYS_copy_file_range(from: Fd, from_offset: Address, to: Fd, to_offset: Address, count: usize): Simulated =>
         files::copy(k, call, (from, from_offset), (to, to_offset), count);
+    SYS_splice(from: Fd, from_offset: Address, to: Fd, to_offset: Address, count: usize, flags: u32): Simulated, Restarts =>
+        files::splice(k, call, (from, from_offset), (to, to_offset), count, flags);
+    SYS_memfd_create(name: Text, flags: u32): Simulated => k.memfd_create(flags);
     SYS_truncate(path: Text, length: i64): Simulated => k.truncate(call, path, length);
     SYS_ftruncate(fd: Fd, length: i64): Simulated => k.ftruncate(fd, length);
     SYS_fallocate(fd: Fd, mode: Flags, offset: usize, length: usize): Simulated => k.fallocate(fd, mode, offset, length);
@@ -165,7 +174,15 @@ calls! { |k, call|
     SYS_lchown(path: Text, user: u32, group: u32): Simulated => k.chown(call, CWD, path, [user, group], AT_SYMLINK_NOFOLLOW);
     SYS_fchown(fd: Fd, user: u32, group: u32): Simulated => k.chown(call, fd, Text::NULL, [user, group], 0);
     SYS_fchownat(at: Fd, path: Text, user: u32, group: u32, flags: Flags): Simulated => k.chown(call, at, path, [user, group], flags);
-    SYS_utimensat(at: Fd, path: Text, times: Address, flags: Flags): Simulated => k.utimensat(call, at, path, times, flags);
+    SYS_utimensat(at: Fd, path: Text, times: Address, flags: Flags): Simulated => k.set_times(call, at, path, time_pair(call, times, 1)?, flags);
+    SYS_futimesat(at: Fd, path: Text, times: Address): Simulated => k.set_times(call, at, path, time_pair(call, times, 1_000)?, 0);
+    SYS_utimes(path: Text, times: Address): Simulated => k.set_times(call, CWD, path, time_pair(call, times, 1_000)?, 0);
+    SYS_utime(path: Text, times: Address): Simulated =>
+        k.set_times(call, CWD, path, call.memory.read::<[i64; 2]>(times).ok().map(|it| it.map(|seconds| [seconds, 0])), 0);
+    SYS_inotify_init(): Simulated => k.inotify_init(0);
+    SYS_inotify_init1(flags: OpenFlags): Simulated => k.inotify_init(flags);
+    SYS_inotify_add_watch(fd: Fd, path: Text, mask: u32): Simulated => k.inotify_add_watch(call, fd, path, mask);
+    SYS_inotify_rm_watch(fd: Fd, watch: i32): Simulated => k.inotify_rm_watch(fd, watch);
     SYS_umask(mask: Mode): Simulated => Ok(k.umask(mask));
 
     // Directories.
@@ -176,6 +193,8 @@ calls! { |k, call|
     SYS_symlinkat(target: Text, at: Fd, path: Text): Simulated => k.symlinkat(call, target, at, path);
     SYS_mkdir(path: Text, mode: Mode): Simulated => k.mkdirat(call, CWD, path, mode);
     SYS_mkdirat(at: Fd, path: Text, mode: Mode): Simulated => k.mkdirat(call, at, path, mode);
+    SYS_mknod(path: Text, mode: Mode): Simulated => k.mknodat(call, CWD, path, mode);
+    SYS_mknodat(at: Fd, path: Text, mode: Mode): Simulated => k.mknodat(call, at, path, mode);
     SYS_unlink(path: Text): Simulated => k.unlinkat(call, CWD, path, 0);
     SYS_rmdir(path: Text): Simulated => k.unlinkat(call, CWD, path, AT_REMOVEDIR);
     SYS_unlinkat(at: Fd, path: Text, flags: Flags): Simulated => k.unlinkat(call, at, path, flags);
@@ -204,6 +223,16 @@ calls! { |k, call|
     SYS_mlockall(flags: Flags): Simulated => Ok(0);
     SYS_munlockall(): Simulated => Ok(0);
     SYS_membarrier(command: i32): Simulated => k.membarrier(command);
+
+    // System V IPC.
+    SYS_shmget(key: i32, size: usize, flags: Flags): Programs => k.shmget(key, size, flags);
+    SYS_shmat(id: i32, address: Address, flags: Flags): Programs => k.shmat(id, address, flags);
+    SYS_shmdt(address: Address): Programs => k.shmdt(address);
+    SYS_shmctl(id: i32, command: i32, status: Address): Programs => k.shmctl(call, id, command, status);
+    SYS_semget(key: i32, count: i32, flags: Flags): Programs => k.semget(key, count, flags);
+    SYS_semop(id: i32, array: Address, count: usize): Programs, Fails => k.semtimedop(call, id, array, count, 0);
+    SYS_semtimedop(id: i32, array: Address, count: usize, timeout: Address): Programs, Fails => k.semtimedop(call, id, array, count, timeout);
+    SYS_semctl(id: i32, place: i32, command: i32, argument: Address): Programs => k.semctl(call, id, place, command, argument);
 
     // Processes and threads.
     SYS_clone(flags: CloneFlags, stack: Address, parent_id: Address, child_id: Address, thread_pointer: Address): Simulated =>
@@ -359,12 +388,8 @@ calls! { |k, call|
     SYS_flistxattr(): Absent => absent(EOPNOTSUPP, ""); SYS_removexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_lremovexattr(): Absent => absent(EOPNOTSUPP, "");
     SYS_fremovexattr(): Absent => absent(EOPNOTSUPP, "");
-    SYS_splice(): Absent;
 
     SYS_ptrace(): Unknown; SYS_tee(): Unknown; SYS_vmsplice(): Unknown; SYS_getdents(): Unknown;
     SYS_ustat(): Unknown; SYS_remap_file_pages(): Unknown; SYS_restart_syscall(): Unknown;
     SYS_set_thread_area(): Unknown; SYS_get_thread_area(): Unknown;
-    SYS_mknodat(): Unknown; SYS_memfd_create(): Unknown;
-    SYS_inotify_init(): Unknown; SYS_inotify_init1(): Unknown; SYS_shmget(): Unknown;
-    SYS_semget(): Unknown;
 }

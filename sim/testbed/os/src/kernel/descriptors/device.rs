@@ -1,13 +1,25 @@
-//! `/dev/null`, `/dev/zero` and `/dev/urandom`.
+//! The character devices in `/dev`.
 
 use super::{Descriptors, Id, Object};
-use crate::kernel::abi::{Buffer, Call, Result, capacity};
+use crate::kernel::abi::{Buffer, Call, Result, capacity, errno};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Device {
     Null,
     Zero,
     Random,
+    Full,
+}
+
+impl Device {
+    pub fn path(self) -> &'static str {
+        ["/dev/null", "/dev/zero", "/dev/urandom", "/dev/full"][self as usize]
+    }
+
+    /// The major and the minor number.
+    pub fn numbers(self) -> (u32, u32) {
+        (1, [3, 5, 9, 7][self as usize])
+    }
 }
 
 impl Object for Device {
@@ -30,7 +42,7 @@ impl Object for Device {
         Ok(call.memory.scatter(buffers, &bytes))
     }
 
-    fn write(_: &mut Descriptors, _: Id, _: &mut Call, buffers: &[Buffer]) -> Result {
-        Ok(capacity(buffers))
+    fn write(kernel: &mut Descriptors, id: Id, _: &mut Call, buffers: &[Buffer]) -> Result {
+        if *kernel.expect::<Self>(id)? == Self::Full { errno(libc::ENOSPC) } else { Ok(capacity(buffers)) }
     }
 }

@@ -23,6 +23,7 @@ pub(super) use control::ioctl;
 pub(super) use device::Device;
 pub(super) use epoll::milliseconds;
 pub(super) use object::{Object, read, ring, write};
+pub(super) use pipe::Fifo;
 pub(super) use streams::{EXECUTABLE, EXECUTABLE_LINK, Output, RealFile};
 pub(super) use table::{FIRST, close, close_host, close_on_exec, close_range, close_table, dup3};
 

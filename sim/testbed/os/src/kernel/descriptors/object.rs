@@ -20,6 +20,11 @@ pub(crate) trait Object: Any {
         0o600
     }
 
+    /// The value of `st_ino`, if it is shared with other descriptions.
+    fn inode(&self) -> Option<usize> {
+        None
+    }
+
     /// The result of `F_GETFL`, without `O_NONBLOCK`.
     fn flags(&self) -> i32 {
         libc::O_RDWR

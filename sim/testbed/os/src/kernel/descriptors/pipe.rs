@@ -1,4 +1,4 @@
-//! Pipes.
+//! Pipes and FIFOs.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use libc::{EBADF, EPIPE, EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, O_RDONLY, O_WRONLY, PIPE_BUF};
 
 use super::{Descriptors, Id, Object, with_synonyms};
-use crate::kernel::abi::{Buffer, Call, Result, capacity, check_flags, errno, when};
+use crate::kernel::abi::{Buffer, Call, Fd, Result, capacity, check_flags, errno, unknown, when};
 
 const PIPE_BYTES: usize = 64 << 10;
 /// The default of `fs.pipe-max-size`.
@@ -21,11 +21,33 @@ struct Pipe {
     /// The open ends.
     readers: Vec<Id>,
     writers: Vec<Id>,
+    /// The ends of a FIFO that have never had an opposite one.
+    lonely: Vec<Id>,
+    first_end: Option<Id>,
 }
 
 impl Pipe {
     fn room(&self) -> usize {
         self.size.unwrap_or(PIPE_BYTES).saturating_sub(self.bytes.len())
+    }
+}
+
+/// A pipe, apart from its ends.
+#[derive(Clone, Default)]
+pub(crate) struct Fifo(Rc<RefCell<Pipe>>);
+
+impl Fifo {
+    /// The number of bytes that a write takes without blocking, or 1 if it fails.
+    pub fn room(&self) -> usize {
+        let pipe = self.0.borrow();
+        pipe.room().max(usize::from(pipe.readers.is_empty()))
+    }
+
+    /// The first unread bytes, or `None` if a read would block.
+    pub fn peek(&self, count: usize) -> Option<Vec<u8>> {
+        let pipe = self.0.borrow();
+        (!pipe.bytes.is_empty() || pipe.writers.is_empty())
+            .then(|| pipe.bytes.iter().take(count).copied().collect())
     }
 }
 
@@ -39,12 +61,47 @@ impl Descriptors {
     fn describe_end(&mut self, pipe: &Rc<RefCell<Pipe>>, access: i32) -> Id {
         let id = self.describe(self.host(), End { pipe: pipe.clone(), access });
         let mut pipe = pipe.borrow_mut();
+        pipe.first_end.get_or_insert(id);
         pipe.readers.extend((access != O_WRONLY).then_some(id));
         pipe.writers.extend((access != O_RDONLY).then_some(id));
+        if pipe.readers.is_empty() || pipe.writers.is_empty() {
+            pipe.lonely.push(id);
+        } else {
+            self.notify_all(std::mem::take(&mut pipe.lonely), 0);
+        }
         id
     }
 
+    /// The pipe that a description is an end of.
+    pub fn fifo(&self, id: Id) -> Option<Fifo> {
+        self.get::<End>(id).map(|end| Fifo(end.pipe.clone()))
+    }
+
+    /// Opens another end of a pipe. For one that `is_named`, this waits until the opposite end is open too.
+    pub fn open_fifo(&mut self, call: &mut Call, Fifo(pipe): &Fifo, flags: i32, is_named: bool) -> Result {
+        let (access, blocks) = (flags & libc::O_ACCMODE, flags & libc::O_NONBLOCK == 0);
+        let fd = match call.opened {
+            Some(fd) => fd,
+            None if is_named && !blocks && access == O_WRONLY && pipe.borrow().readers.is_empty() => {
+                return errno(libc::ENXIO);
+            }
+            None => {
+                if pipe.borrow().readers.is_empty() && pipe.borrow().writers.is_empty() {
+                    *pipe.borrow_mut() = Pipe::default();
+                }
+                let id = self.describe_end(pipe, access);
+                pipe.borrow_mut().lonely.retain(|other| is_named || *other != id);
+                *call.opened.insert(Fd(self.install(id, flags)? as i32))
+            }
+        };
+        let id = self.lookup(fd)?;
+        if blocks && pipe.borrow().lonely.contains(&id) { self.wait_on(&[id], call) } else { Ok(fd.index()) }
+    }
+
     pub fn pipe2(&mut self, call: &Call, address: usize, flags: i32) -> Result {
+        if flags & libc::O_DIRECT != 0 {
+            return unknown(libc::EINVAL, "the flag O_DIRECT");
+        }
         check_flags(flags, 0)?;
         let pipe = Rc::default();
         let ends = [O_RDONLY, O_WRONLY].map(|access| self.describe_end(&pipe, access));
@@ -97,13 +154,18 @@ impl Object for End {
         libc::S_IFIFO | 0o600
     }
 
+    fn inode(&self) -> Option<usize> {
+        self.pipe.borrow().first_end
+    }
+
     fn flags(&self) -> i32 {
         self.access
     }
 
-    fn readiness(&self, _: &Descriptors, _: Id) -> i32 {
+    fn readiness(&self, _: &Descriptors, id: Id) -> i32 {
         let pipe = self.pipe.borrow();
-        let input = when(!pipe.bytes.is_empty(), EPOLLIN) | when(pipe.writers.is_empty(), EPOLLHUP);
+        let input = when(!pipe.bytes.is_empty(), EPOLLIN)
+            | when(pipe.writers.is_empty() && !pipe.lonely.contains(&id), EPOLLHUP);
         let output = when(pipe.room() >= PIPE_BUF, EPOLLOUT) | when(pipe.readers.is_empty(), EPOLLERR);
         with_synonyms(when(self.access != O_WRONLY, input) | when(self.access != O_RDONLY, output))
     }
@@ -153,9 +215,8 @@ impl Object for End {
 
     fn release(kernel: &mut Descriptors, id: Id, _: bool) {
         let Some(pipe) = kernel.get::<Self>(id).map(|end| end.pipe.clone()) else { return };
-        let Pipe { readers, writers, .. } = &mut *pipe.borrow_mut();
-        readers.retain(|other| *other != id);
-        writers.retain(|other| *other != id);
+        let Pipe { readers, writers, lonely, .. } = &mut *pipe.borrow_mut();
+        [&mut *readers, writers, lonely].into_iter().for_each(|ends| ends.retain(|other| *other != id));
         if readers.is_empty() || writers.is_empty() {
             kernel.notify_all([&readers[..], writers].concat(), !0);
         }

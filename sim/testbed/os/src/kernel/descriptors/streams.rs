@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 
 use super::{Descriptors, Id, Object};
-use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, unknown};
+use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, errno};
 use crate::kernel::interface::Event;
 
 pub(crate) const EXECUTABLE_LINK: &str = "/proc/self/exe";
@@ -24,7 +24,7 @@ impl Object for Output {
     }
 
     fn read(_: &mut Descriptors, _: Id, _: &mut Call, _: &[Buffer]) -> Result {
-        unknown(libc::EBADF, "standard output")
+        errno(libc::EBADF)
     }
 
     fn write(kernel: &mut Descriptors, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {

@@ -83,7 +83,7 @@ impl Descriptors {
     }
 
     /// The open descriptors of a program, with their descriptions.
-    pub(super) fn descriptors_of(&self, program: usize) -> impl Iterator<Item = (usize, Id)> {
+    pub fn descriptors_of(&self, program: usize) -> impl Iterator<Item = (usize, Id)> {
         self.tables[program]
             .entries
             .iter()
@@ -92,7 +92,7 @@ impl Descriptors {
     }
 
     /// Returns the lowest free descriptor from `lowest` on, which now refers to `id`. `flags` may contain `O_CLOEXEC`.
-    fn add_descriptor(&mut self, id: Id, lowest: usize, flags: i32) -> Result {
+    pub fn add_descriptor(&mut self, id: Id, lowest: usize, flags: i32) -> Result {
         self.check_room(1)?;
         let (end, (entries, first)) = (self.end(), self.entries_mut());
         let place = (lowest.max(first)..end).find(|place| !matches!(entries.get(*place), Some(Some(_))));

@@ -17,6 +17,8 @@ pub(super) const EVERYTHING: Range<usize> = 0..isize::MAX as usize;
 /// Each power loss keeps one of these shares of a file's unsynced sectors.
 const KEPT_PERCENT: [u64; 4] = [10, 50, 90, 100];
 
+const FNV_PRIME: u64 = 0x100_0000_01b3;
+
 /// Splits a range at the multiples of `unit`.
 fn split(range: Range<usize>, unit: usize) -> impl Iterator<Item = Range<usize>> {
     let part =
@@ -50,6 +52,15 @@ impl Pages {
         }
     }
 
+    /// Saves the memory of a page that `other` has too.
+    fn share(&mut self, other: &Self, page: usize) {
+        if let Some((own, theirs)) = self.pages.get_mut(&page).zip(other.pages.get(&page))
+            && own == theirs
+        {
+            *own = theirs.clone();
+        }
+    }
+
     fn resize(&mut self, length: usize) {
         self.pages.split_off(&length.div_ceil(PAGE));
         if let Some(page) = self.pages.get_mut(&(length / PAGE)) {
@@ -79,6 +90,10 @@ pub(super) struct Contents {
     /// The ranges for which `fallocate` has reserved space.
     pub reserved: Vec<Range<usize>>,
     mirror: Option<Mirror>,
+    /// Whether it is only in memory, so that its changes need not be remembered.
+    is_volatile: bool,
+    /// A hash of the pages that stores through mappings have changed.
+    pub stores: u64,
 }
 
 impl Contents {
@@ -87,6 +102,15 @@ impl Contents {
         let mut pages = Pages { length, ..Pages::default() };
         split(0..bytes.len(), PAGE).for_each(|part| pages.write(part.start, &bytes[part]));
         Self { cached: pages.clone(), durable: pages, ..Self::default() }
+    }
+
+    pub fn volatile() -> Self {
+        Self { is_volatile: true, ..Self::default() }
+    }
+
+    /// The number of changes so far, unless all of them are durable.
+    pub fn unsynced_changes(&self) -> Option<u64> {
+        (!self.unsynced.is_empty()).then_some(self.changes)
     }
 
     pub fn len(&self) -> usize {
@@ -156,7 +180,7 @@ impl Contents {
     }
 
     fn record(&mut self, change: Change) {
-        self.unsynced.push((self.changes, change));
+        self.unsynced.extend((!self.is_volatile).then_some((self.changes, change)));
         self.changes += 1;
     }
 
@@ -183,6 +207,9 @@ impl Contents {
         for (offset, bytes) in mirror.extents(range.start / PAGE * PAGE..end) {
             for (start, page) in (offset..).step_by(PAGE).zip(bytes.chunks(PAGE)) {
                 if self.cached.read(start..start + PAGE) != page {
+                    self.stores = page.iter().fold(self.stores ^ start as u64, |hash, byte| {
+                        (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME)
+                    });
                     self.write_page(start, page.to_vec());
                 }
             }
@@ -191,8 +218,10 @@ impl Contents {
 
     /// Detaches the file from the mappings of a process that has ended.
     pub fn unmap(&mut self) {
-        self.collect_stores(EVERYTHING);
-        self.mirror = None;
+        if !self.is_volatile {
+            self.collect_stores(EVERYTHING);
+            self.mirror = None;
+        }
     }
 
     /// Returns the number of changes so far. A sync that begins now covers only these.
@@ -208,6 +237,7 @@ impl Contents {
             match change {
                 Change::Write(offset, bytes) if number < count && pages.contains(&(offset / PAGE)) => {
                     self.durable.write(offset, &bytes);
+                    self.durable.share(&self.cached, offset / PAGE);
                 }
                 Change::Resize(length) if number < count => {
                     self.durable.resize(length);

@@ -1,9 +1,9 @@
 //! The system calls that list directories, and that add, remove and change names.
 
-use super::Files;
 use super::disk::{Inode, Kind, ROOT};
 use super::paths::{Place, WRITE};
-use crate::kernel::abi::{Call, Fd, Result, Text, errno, unknown};
+use super::{Files, Found};
+use crate::kernel::abi::{Call, Fd, Result, Text, errno};
 use crate::kernel::descriptors::EXECUTABLE_LINK;
 use crate::kernel::interface::Host;
 
@@ -35,11 +35,14 @@ impl Files {
 
     pub fn create(&mut self, place: Place, kind: Kind, mode: u32) -> Result<Inode> {
         self.check_addition(&place, kind == Kind::Directory)?;
-        self.check_disk(place.disk, true)?;
+        let (host, directory) = (place.disk, (place.disk, place.name.0));
+        self.check_disk(directory, true)?;
         let mask = if let Kind::Link(_) = kind { 0 } else { self.context().umask };
         let now = self.wall_time(place.disk);
-        self.trace_change(place.disk, "create");
-        Ok(self.disks[place.disk].create(place.name, kind, mode & 0o7777 & !mask, now))
+        self.note_change(directory, "create");
+        let inode = self.disks[host].create(place.name.clone(), kind, mode & 0o7777 & !mask, now);
+        self.report_name((host, inode), None, Some(&place.name));
+        Ok(inode)
     }
 
     fn change_names(&mut self, host: Host, changes: Vec<(Place, Option<Inode>)>) -> Result {
@@ -48,11 +51,41 @@ impl Files {
             [_] => "link",
             _ => "rename",
         };
-        self.trace_change(host, operation);
-        let (now, changes) =
-            (self.wall_time(host), changes.into_iter().map(|(place, inode)| (place.name, inode)));
-        self.disks[host].change_names(changes.collect(), now);
+        self.note_change((host, changes[0].0.name.0), operation);
+        let (now, transaction) =
+            (self.wall_time(host), changes.iter().map(|(place, inode)| (place.name.clone(), *inode)));
+        self.disks[host].change_names(transaction.collect(), now);
+        match &changes[..] {
+            [(place, None)] => self.report_name((host, place.existing()?), Some(&place.name), None),
+            [(place, Some(inode))] => self.report_name((host, *inode), None, Some(&place.name)),
+            [(from, left), (to, _)] => {
+                self.report_name((host, from.existing()?), Some(&from.name), Some(&to.name));
+                let new_name = left.map(|_| &from.name);
+                to.inode.inspect(|other| {
+                    self.report_name((host, *other), new_name.and(Some(&to.name)), new_name)
+                });
+            }
+            _ => {}
+        }
         Ok(0)
+    }
+
+    /// Whether two files are on different file systems.
+    fn are_apart(&self, first: Found, second: Found) -> bool {
+        let system = |(host, inode): Found| (host, self.disks[host].files[inode].storage);
+        system(first) != system(second)
+    }
+
+    pub fn mknodat(&mut self, call: &Call, directory: Fd, path: Text, mode: u32) -> Result {
+        let kind = match mode & libc::S_IFMT {
+            0 | libc::S_IFREG => Kind::Regular,
+            libc::S_IFIFO => Kind::Fifo,
+            libc::S_IFSOCK => Kind::Socket,
+            libc::S_IFCHR | libc::S_IFBLK | libc::S_IFDIR => return errno(libc::EPERM),
+            _ => return errno(libc::EINVAL),
+        };
+        let place = self.resolve(directory, &call.text(path)?)?;
+        self.create(place, kind, mode).map(|_| 0)
     }
 
     pub fn mkdirat(&mut self, call: &Call, directory: Fd, path: Text, mode: u32) -> Result {
@@ -80,10 +113,11 @@ impl Files {
         let (path, buffers) = (call.text(path)?, [(buffer, capacity as usize)]);
         if capacity <= 0 {
             return errno(libc::EINVAL);
-        } else if path == EXECUTABLE_LINK.as_bytes() {
+        } else if path == EXECUTABLE_LINK.as_bytes() && self.program().is_none() {
             return Ok(call.memory.scatter(&buffers, &self.context().executable));
         }
         let found = self.find(directory, &path, libc::AT_SYMLINK_NOFOLLOW | libc::AT_EMPTY_PATH)?;
+        self.require_current(found)?;
         match &self.inode(found).kind {
             Kind::Link(target) => Ok(call.memory.scatter(&buffers, target)),
             _ => errno(if path.is_empty() { libc::ENOENT } else { libc::EINVAL }),
@@ -114,13 +148,18 @@ impl Files {
         let lookup = match flags {
             0 => libc::AT_SYMLINK_NOFOLLOW,
             libc::AT_SYMLINK_FOLLOW => 0,
-            _ => return unknown(libc::EINVAL, format!("the flags {flags:#x}")),
+            // Only root may link a descriptor.
+            _ => return errno(if flags & libc::AT_EMPTY_PATH != 0 { libc::ENOENT } else { libc::EINVAL }),
         };
         let (host, inode) = self.find(from_directory, &call.text(from)?, lookup)?;
         let to = self.resolve(to_directory, &call.text(to)?)?;
         self.check_addition(&to, false)?;
-        if host != to.disk || self.inode((host, inode)).is_directory() {
-            return errno(if host != to.disk { libc::EXDEV } else { libc::EPERM });
+        if self.are_apart((host, inode), (to.disk, to.name.0)) {
+            return errno(libc::EXDEV);
+        } else if self.inode((host, inode)).is_directory() {
+            return errno(libc::EPERM);
+        } else if self.inode((host, inode)).links == 0 {
+            return errno(libc::ENOENT);
         }
         self.change_names(host, vec![(to, Some(inode))])
     }
@@ -136,11 +175,11 @@ impl Files {
             0 => (false, false),
             libc::RENAME_NOREPLACE => (true, false),
             libc::RENAME_EXCHANGE => (false, true),
-            _ => return unknown(libc::EINVAL, format!("the flags {flags:#x}")),
+            _ => return errno(if flags == libc::RENAME_WHITEOUT { libc::EPERM } else { libc::EINVAL }),
         };
         let from = self.resolve(from_directory, &call.text(from)?)?;
         let to = self.resolve(to_directory, &call.text(to)?)?;
-        if from.disk != to.disk {
+        if self.are_apart((from.disk, from.name.0), (to.disk, to.name.0)) {
             return errno(libc::EXDEV);
         } else if !from.is_entry() || !to.is_entry() {
             return errno(if from.is_entry() && keeps { libc::EEXIST } else { libc::EBUSY });
@@ -180,6 +219,7 @@ impl Files {
         if !self.inode(found).is_directory() {
             return errno(libc::ENOTDIR);
         }
+        self.require_current(found)?;
         self.disks[found.0].import_entries(found.1);
         let (position, disk, directory) = (self.file(id)?.0.position, &self.disks[found.0], found.1);
         if disk.links(directory) == 0 {

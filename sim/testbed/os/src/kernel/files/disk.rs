@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::contents::Contents;
+use super::inotify::Watch;
 use super::locks::Locks;
 use super::losses;
-use crate::kernel::descriptors::Device;
+use super::space::Space;
+use crate::kernel::descriptors::{Device, Fifo, Id};
 use crate::kernel::interface::{DiskModel, SECTOR_BYTES};
 use crate::kernel::waiting::Random;
 
@@ -26,6 +28,7 @@ pub(crate) enum Kind {
     /// A symbolic link with its target.
     Link(Vec<u8>),
     Socket,
+    Fifo,
     Device(Device),
 }
 
@@ -38,6 +41,17 @@ pub(super) struct Times {
     pub changed: u64,
 }
 
+/// Where a file is kept. A new one is where its directory is.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Storage {
+    #[default]
+    Disk,
+    /// As in a `tmpfs`, it survives a kill but not a power loss.
+    Memory,
+    /// It describes the state of the kernel, as in `/proc`.
+    Generated,
+}
+
 #[derive(Default)]
 pub(super) struct File {
     pub kind: Kind,
@@ -46,9 +60,27 @@ pub(super) struct File {
     pub contents: Contents,
     /// The real file or directory that this one shows. It is then read-only.
     pub source: Option<PathBuf>,
+    pub storage: Storage,
+    /// The seals of a `memfd`.
+    pub seals: Option<i32>,
+    /// The description that a link in `/proc/PID/fd` leads to.
+    pub description: Option<Id>,
+    /// The numbers of its current names and of its open descriptions.
+    pub links: usize,
+    pub holds: usize,
+    /// The number of its durable names and of those in the journal. A power loss can bring one of them back.
+    pub pins: usize,
+    /// The name that it got last.
+    pub name: Name,
 }
 
 impl File {
+    pub fn new(kind: Kind, permissions: u32, storage: Storage, now: u64) -> Self {
+        let times = Times { created: now, accessed: now, modified: now, changed: now };
+        let contents = if storage == Storage::Disk { Contents::default() } else { Contents::volatile() };
+        Self { kind, permissions, times, contents, storage, ..Self::default() }
+    }
+
     pub fn is_directory(&self) -> bool {
         self.kind == Kind::Directory
     }
@@ -61,6 +93,7 @@ impl File {
                 Kind::Directory => libc::S_IFDIR,
                 Kind::Link(_) => libc::S_IFLNK,
                 Kind::Socket => libc::S_IFSOCK,
+                Kind::Fifo => libc::S_IFIFO,
                 Kind::Device(_) => libc::S_IFCHR,
             }
     }
@@ -73,10 +106,14 @@ impl File {
 /// Changes to directories that are atomic together. `None` removes a name.
 pub(super) type Transaction = Vec<(Name, Option<Inode>)>;
 
+#[derive(Default)]
 pub(super) struct Disk {
     pub files: Vec<File>,
     pub names: BTreeMap<Name, Inode>,
     pub locks: Locks,
+    pub fifos: BTreeMap<Inode, Fifo>,
+    pub watches: Vec<Watch>,
+    pub space: Space,
     pub model: DiskModel,
     pub sector_bytes: usize,
     /// Whether a full disk still accepts one short write.
@@ -86,6 +123,8 @@ pub(super) struct Disk {
     durable_names: BTreeMap<Name, Inode>,
     /// The transactions that are not durable yet, each with its number.
     journal: Vec<(u64, Transaction)>,
+    /// The files that may have lost their last use.
+    unused: Vec<Inode>,
 }
 
 pub(super) fn apply(names: &mut BTreeMap<Name, Inode>, transaction: Transaction) {
@@ -101,19 +140,8 @@ impl Disk {
     /// A file system with the empty directories `/data` and `/tmp`, and a few devices.
     pub fn new(now: u64) -> Self {
         let root = File { kind: Kind::Directory, permissions: 0o755, ..File::default() };
-        let (names, locks, model, durable_names, journal) = Default::default();
-        let (files, sector_bytes) = (vec![File::default(), root], SECTOR_BYTES);
-        let mut disk = Self {
-            files,
-            names,
-            locks,
-            model,
-            sector_bytes,
-            has_space_left: false,
-            transactions: 0,
-            durable_names,
-            journal,
-        };
+        let mut disk =
+            Self { files: vec![File::default(), root], sector_bytes: SECTOR_BYTES, ..Self::default() };
         let [.., devices] =
             ["data", "tmp", "dev"].map(|name| disk.create((ROOT, name.into()), Kind::Directory, 0o755, now));
         for (name, device) in [
@@ -129,8 +157,7 @@ impl Disk {
     }
 
     pub fn create(&mut self, name: Name, kind: Kind, permissions: u32, now: u64) -> Inode {
-        let times = Times { created: now, accessed: now, modified: now, changed: now };
-        self.files.push(File { kind, permissions, times, ..File::default() });
+        self.files.push(File::new(kind, permissions, self.files[name.0].storage, now));
         self.change_names(vec![(name, Some(self.files.len() - 1))], now);
         self.files.len() - 1
     }
@@ -138,10 +165,50 @@ impl Disk {
     /// Adds a file that is durable from the start, or replaces one.
     pub fn add_durable(&mut self, name: Name, file: File) -> Inode {
         let inode = self.files.len();
-        self.files.push(file);
-        self.durable_names.insert(name.clone(), inode);
-        self.names.insert(name, inode);
+        self.files.push(File { pins: 1, ..file });
+        self.set_name(name.clone(), Some(inode));
+        self.commit(vec![(name, Some(inode))]);
+        self.sweep();
         inode
+    }
+
+    fn set_name(&mut self, name: Name, inode: Option<Inode>) {
+        let old = match inode {
+            Some(inode) => {
+                (self.files[inode].links, self.files[inode].name) =
+                    (self.files[inode].links + 1, name.clone());
+                self.names.insert(name, inode)
+            }
+            None => self.names.remove(&name),
+        };
+        old.inspect(|old| self.files[*old].links -= 1);
+    }
+
+    /// Makes a transaction durable.
+    fn commit(&mut self, transaction: Transaction) {
+        for (name, inode) in transaction {
+            let old = self.durable_names.remove(&name);
+            self.durable_names.extend(inode.map(|inode| (name, inode)));
+            old.inspect(|old| self.files[*old].pins -= 1);
+            self.unused.extend(old);
+        }
+    }
+
+    /// Ends one use of a file.
+    pub fn release(&mut self, inode: Inode) {
+        self.files[inode].holds -= 1;
+        self.unused.push(inode);
+        self.sweep();
+    }
+
+    /// Frees the contents of the files that nothing can reach any more.
+    fn sweep(&mut self) {
+        for inode in self.unused.drain(..) {
+            let file = &mut self.files[inode];
+            if file.pins + file.holds == 0 {
+                file.contents = Contents::default();
+            }
+        }
     }
 
     /// Adds and removes names.
@@ -152,9 +219,17 @@ impl Disk {
                 self.files[*inode].times.changed = now;
             }
         }
-        apply(&mut self.names, transaction.clone());
-        self.journal.push((self.transactions, transaction));
-        self.transactions += 1;
+        for (name, inode) in transaction.clone() {
+            inode.inspect(|inode| self.files[*inode].pins += 1);
+            self.set_name(name, inode);
+        }
+        if transaction.iter().all(|(name, _)| self.files[name.0].storage == Storage::Disk) {
+            self.journal.push((self.transactions, transaction));
+            self.transactions += 1;
+        } else {
+            self.commit(transaction);
+            self.sweep();
+        }
     }
 
     /// The entries of a directory, sorted by name.
@@ -164,9 +239,13 @@ impl Disk {
             .map(|((_, name), inode)| (name.as_slice(), *inode))
     }
 
-    /// The name of a directory, unless it is the root or has been removed.
-    pub fn name_of(&self, directory: Inode) -> Option<&Name> {
-        self.names.iter().find(|(_, inode)| **inode == directory).map(|(name, _)| name)
+    /// A name of a file, unless it is the root or has been removed.
+    pub fn name_of(&self, inode: Inode) -> Option<&Name> {
+        match &self.files[inode] {
+            File { links: 0, .. } => None,
+            File { name, .. } if self.names.get(name) == Some(&inode) => Some(name),
+            _ => self.names.iter().find(|(_, other)| **other == inode).map(|(name, _)| name),
+        }
     }
 
     /// One absolute path of a file, unless it has been removed.
@@ -185,7 +264,7 @@ impl Disk {
 
     /// The value of `st_nlink`.
     pub fn links(&self, inode: Inode) -> usize {
-        let names = self.names.values().filter(|other| **other == inode).count() + usize::from(inode == ROOT);
+        let names = self.files[inode].links + usize::from(inode == ROOT);
         let subdirectories =
             self.entries(inode).filter(|(_, child)| self.files[*child].is_directory()).count();
         names + usize::from(names > 0 && self.files[inode].is_directory()) + subdirectories
@@ -211,7 +290,8 @@ impl Disk {
                 rest.push((number, transaction));
             }
         }
-        committed.into_iter().rev().for_each(|transaction| apply(&mut self.durable_names, transaction));
+        committed.into_iter().rev().for_each(|transaction| self.commit(transaction));
+        self.sweep();
         rest.reverse();
         self.journal = rest;
     }
@@ -225,15 +305,29 @@ impl Disk {
             self.write_back_some(random);
         }
         let mut undone: Vec<String> =
-            self.journal.drain(..).map(|(number, _)| history[&number].clone()).collect();
+            self.journal.iter().map(|(number, _)| history[number].clone()).collect();
+        for inode in
+            self.journal.drain(..).flat_map(|(_, transaction)| transaction).filter_map(|(_, inode)| inode)
+        {
+            self.files[inode].pins -= 1;
+            self.unused.push(inode);
+        }
+        let volatile = self.durable_names.keys().filter(|name| self.files[name.0].storage == Storage::Memory);
+        self.commit(volatile.map(|name| (name.clone(), None)).collect());
         self.names = self.durable_names.clone();
-        for (inode, file) in self.files.iter_mut().enumerate() {
+        self.files.iter_mut().for_each(|file| file.links = 0);
+        self.names.values().for_each(|inode| self.files[*inode].links += 1);
+        for (inode, file) in
+            self.files.iter_mut().enumerate().filter(|(_, file)| file.storage == Storage::Disk)
+        {
             if let Some(loss) = file.contents.lose_unsynced() {
                 let mut names = self.names.iter().chain(&all_names);
                 let name = names.find(|(_, other)| **other == inode);
                 undone.extend(name.map(|(name, _)| loss.describe(&losses::path(&all_names, name))));
             }
         }
+        self.sweep();
+        self.space.forget_changes();
         undone
     }
 
@@ -248,7 +342,7 @@ impl Disk {
                 }
             };
             if is_kept {
-                apply(&mut self.durable_names, transaction);
+                self.commit(transaction);
             } else {
                 lost.extend(transaction.iter().map(|(name, _)| name.clone()));
                 self.journal.push((number, transaction));

@@ -4,27 +4,28 @@ use std::os::unix::fs::FileExt;
 
 use libc::O_APPEND;
 
-use super::disk::Kind;
-use super::open::OpenFile;
+use super::disk::{Kind, Storage};
+use super::memory::WRITE_SEALS;
 use super::paths::{SEARCH, WRITE};
 use super::{Files, Found};
-use crate::kernel::abi::{Buffer, Call, Fd, Memory, Result, Stop, Text, capacity, errno, unknown, when};
-use crate::kernel::descriptors::{self, Device, Id, Output, RealFile};
-use crate::kernel::layer::Layer;
+use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, Text, absent, capacity, errno, when};
+use crate::kernel::descriptors::{Id, RealFile};
+use crate::kernel::interface::Event;
 
 /// The limit of ext4.
 const FILE_BYTES_MAX: usize = (1 << 44) - 4_096;
-/// One call of `sendfile` or `copy_file_range` copies at most this much.
-const COPIED_BYTES_MAX: usize = 1 << 20;
 
 impl Files {
     /// Returns up to `count` bytes, without moving the position.
-    fn peek(&mut self, id: Id, offset: Option<usize>, count: usize) -> Result<Vec<u8>> {
+    pub fn peek(&mut self, id: Id, offset: Option<usize>, count: usize) -> Result<Vec<u8>> {
         let (open, file) = self.file(id)?;
         if !open.is_readable() || file.is_directory() {
             return errno(if open.is_readable() { libc::EISDIR } else { libc::EBADF });
         }
         let (start, found) = (offset.unwrap_or(open.position), (open.disk, open.inode));
+        if start == 0 {
+            self.require_current(found)?;
+        }
         self.read_contents(found, start, count)
     }
 
@@ -61,6 +62,8 @@ impl Files {
             open.check_alignment(offset.unwrap_or(open.position), buffers)?;
         }
         open.position += if offset.is_none() { bytes.len() } else { 0 };
+        let found = (open.disk, open.inode);
+        self.report_use(found, if bytes.is_empty() { 0 } else { libc::IN_ACCESS });
         Ok(call.memory.scatter(buffers, &bytes))
     }
 
@@ -87,13 +90,22 @@ impl Files {
                 return self.raise(libc::SIGXFSZ, -libc::EFBIG as isize);
             }
             open.check_alignment(start, buffers)?;
-            call.progress =
-                self.check_write(found.0, found.1, start..start.saturating_add(wanted).min(limit))?;
+            file.check_seals(
+                WRITE_SEALS | when(start.saturating_add(wanted) > file.contents.len(), libc::F_SEAL_GROW),
+            )?;
+            call.progress = self.check_write(found, start..start.saturating_add(wanted).min(limit))?;
             let (now, (open, file)) = (self.wall_time(found.0), self.file(id)?);
-            file.contents.write(start, &call.memory.gather(buffers, 0, call.progress));
+            let (bytes, is_on_disk) =
+                (call.memory.gather(buffers, 0, call.progress), file.storage == Storage::Disk);
+            file.contents.write(start, &bytes);
             file.mark_modified(now);
             open.position = if offset.is_none() { start + call.progress } else { open.position };
-            self.trace_change(found.0, "write");
+            if is_on_disk {
+                self.disks[found.0].count_write(bytes.len());
+                self.trace(Event::Written(found.0, &bytes));
+            }
+            self.report_use(found, libc::IN_MODIFY);
+            self.note_change(found, "write");
         }
         if flags & libc::O_DSYNC != 0 {
             self.sync_file(id, call, start..start + call.progress)?;
@@ -109,9 +121,12 @@ impl Files {
             return self.raise(libc::SIGXFSZ, -libc::EFBIG as isize);
         }
         let (now, file) = (self.wall_time(found.0), self.inode(found));
+        let old = file.contents.len();
+        file.check_seals(when(length < old, libc::F_SEAL_SHRINK) | when(length > old, libc::F_SEAL_GROW))?;
         file.contents.resize(length);
         file.mark_modified(now);
-        self.trace_change(found.0, "resize");
+        self.report_use(found, libc::IN_MODIFY);
+        self.note_change(found, "resize");
         Ok(0)
     }
 
@@ -142,11 +157,14 @@ impl Files {
             _ if !open.is_writable() => return errno(libc::EBADF),
             _ if range.end > FILE_BYTES_MAX => return errno(libc::EFBIG),
             0 | libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE => {}
-            _ => return unknown(libc::EOPNOTSUPP, format!("the mode {mode:#x}")),
+            _ => return absent(libc::EOPNOTSUPP, format!("the mode {mode:#x}")),
         }
         let grows =
             mode != libc::FALLOC_FL_PUNCH_HOLE && file.contents.allocated_prefix(range.clone()) < length;
-        self.check_disk(found.0, grows)?;
+        self.check_disk(found, grows)?;
+        if grows {
+            self.check_space(found, range.clone(), length)?;
+        }
         let contents = &mut self.inode(found).contents;
         contents.reserved.extend(grows.then(|| range.clone()));
         if mode != 0 {
@@ -180,85 +198,4 @@ impl Files {
         open.position = position.ok_or(Stop::Errno(libc::EINVAL))?;
         Ok(open.position)
     }
-}
-
-/// The `pread` and `pwrite` families. `flags` is given for the calls that accept the offset -1.
-pub(crate) fn transfer_at(
-    kernel: &mut dyn Layer,
-    call: &mut Call,
-    fd: Fd,
-    buffers: &[Buffer],
-    (offset, flags): (i64, Option<i32>),
-    is_write: bool,
-) -> Result {
-    // All data is cached, so `RWF_NOWAIT` changes nothing.
-    const HINTS: i32 = libc::RWF_HIPRI | libc::RWF_NOWAIT;
-    const SYNCS: i32 = libc::RWF_DSYNC | libc::RWF_SYNC;
-    let offset = match offset {
-        -1 if flags.is_some() => None,
-        ..0 => return errno(libc::EINVAL),
-        _ => Some(offset as usize),
-    };
-    let (files, flags) = (kernel.get::<Files>(), flags.unwrap_or(0));
-    let id = files.lookup_usable(fd)?;
-    let open_flags = when(flags & SYNCS != 0, libc::O_DSYNC) | when(flags & libc::RWF_APPEND != 0, O_APPEND);
-    match files.is_file(id) {
-        _ if flags & !(SYNCS | libc::RWF_APPEND | HINTS) != 0 => {
-            unknown(libc::EOPNOTSUPP, format!("the flags {flags:#x}"))
-        }
-        true if is_write => files.write_file(id, call, buffers, offset, open_flags),
-        true => files.read_file(id, call, buffers, offset),
-        false
-            if offset.is_some()
-                && files.get::<Device>(id).is_none()
-                && files.get::<RealFile>(id).is_none() =>
-        {
-            errno(libc::ESPIPE)
-        }
-        false if flags != 0 => unknown(libc::EOPNOTSUPP, "flags for a descriptor that is not a file"),
-        false if is_write => descriptors::write(kernel, id, call, buffers),
-        false => descriptors::read(kernel, id, call, buffers),
-    }
-}
-
-/// `sendfile` and `copy_file_range`. Each descriptor comes with the address of its offset, or 0.
-pub(crate) fn copy(
-    kernel: &mut dyn Layer,
-    call: &mut Call,
-    from: (Fd, usize),
-    to: (Fd, usize),
-    count: usize,
-) -> Result {
-    let files = kernel.get::<Files>();
-    let (source, target) = (files.lookup_usable(from.0)?, files.lookup_usable(to.0)?);
-    let [from_offset, to_offset] =
-        [from.1, to.1].map(|at| call.memory.read::<u64>(at).ok().map(|it| it as usize));
-    let is_range = call.number == libc::SYS_copy_file_range;
-    match files.get::<OpenFile>(target) {
-        Some(open) if open.flags & O_APPEND != 0 => {
-            return errno(if is_range { libc::EBADF } else { libc::EINVAL });
-        }
-        None if is_range
-            || files.get::<Output>(target).is_some()
-            || files.get::<RealFile>(target).is_some() =>
-        {
-            return errno(libc::EINVAL);
-        }
-        _ => {}
-    }
-    let bytes = files.peek(source, from_offset, count.min(COPIED_BYTES_MAX))?;
-    let buffers = [(bytes.as_ptr() as usize, bytes.len())];
-    // SAFETY: Only the buffer above is read through this token.
-    let memory = std::mem::replace(&mut call.memory, unsafe { Memory::new() });
-    let count = match is_range {
-        true => files.write_file(target, call, &buffers, to_offset, 0),
-        false => descriptors::write(kernel, target, call, &buffers),
-    };
-    call.memory = memory;
-    let (Ok(count) | Err(Stop::Yield(count))) = count else { return count };
-    kernel.get::<Files>().file(source)?.0.position += if from_offset.is_none() { count } else { 0 };
-    for (address, offset) in [(from.1, from_offset), (to.1, to_offset)] {
-        call.memory.write(address, (offset.unwrap_or(0) + count) as u64);
-    }
-    Ok(count)
 }

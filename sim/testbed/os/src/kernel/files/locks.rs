@@ -5,8 +5,8 @@ use std::ops::Range;
 use super::Files;
 use super::contents::EVERYTHING;
 use super::disk::Inode;
-use crate::kernel::abi::{Call, Fd, Result, Stop, errno, unknown};
-use crate::kernel::descriptors::{Device, Id};
+use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
+use crate::kernel::descriptors::Id;
 use crate::kernel::interface::Host;
 use crate::kernel::waiting::Waiter;
 
@@ -34,7 +34,7 @@ struct Lock {
 pub(super) struct Locks {
     /// The locks of one owner on one file are adjacent and sorted.
     held: Vec<Lock>,
-    waiters: Vec<Waiter>,
+    waiters: Vec<(Waiter, Lock)>,
 }
 
 impl Locks {
@@ -78,7 +78,7 @@ impl Files {
     }
 
     fn wake_lock_waiters(&mut self, host: Host) {
-        for waiter in std::mem::take(&mut self.disks[host].locks.waiters) {
+        for (waiter, _) in std::mem::take(&mut self.disks[host].locks.waiters) {
             self.wake(waiter);
         }
     }
@@ -87,9 +87,11 @@ impl Files {
         if takes && self.disks[host].locks.conflict(&lock).is_some() {
             if !waits {
                 return errno(libc::EAGAIN);
+            } else if self.would_deadlock(host, &lock) {
+                return errno(libc::EDEADLK);
             }
             let waiter = self.block(None);
-            self.disks[host].locks.waiters.push(waiter);
+            self.disks[host].locks.waiters.push((waiter, lock));
             return Err(Stop::Retry);
         }
         self.disks[host].locks.replace(lock, takes);
@@ -97,14 +99,20 @@ impl Files {
         Ok(0)
     }
 
-    /// Looks up the file to lock. Locks on other kinds of descriptors are not simulated.
-    fn lockable(&mut self, descriptor: Fd) -> Result<Id> {
-        let id = self.lookup_usable(descriptor)?;
-        if self.is_file(id) {
-            Ok(id)
-        } else {
-            unknown(libc::EINVAL, "a lock on a descriptor that is not a file")
-        }
+    /// Whether the wait of a process for a lock would close a cycle of waiting processes.
+    fn would_deadlock(&self, host: Host, wanted: &Lock) -> bool {
+        let locks = &self.disks[host].locks;
+        let holder = |lock: &Lock| {
+            locks.conflict(lock).map(|held| held.owner).filter(|it| matches!(it, Owner::Process(_)))
+        };
+        let next = |owner: &Owner| {
+            holder(
+                &locks.waiters.iter().find(|(waiter, it)| it.owner == *owner && self.is_waiting(*waiter))?.1,
+            )
+        };
+        std::iter::successors(holder(wanted), next)
+            .take(locks.waiters.len() + 1)
+            .any(|owner| owner == wanted.owner)
     }
 
     pub fn flock(&mut self, descriptor: Fd, operation: i32) -> Result {
@@ -112,7 +120,10 @@ impl Files {
         if !matches!(kind, libc::LOCK_SH | libc::LOCK_EX | libc::LOCK_UN) {
             return errno(libc::EINVAL);
         }
-        let id = self.lockable(descriptor)?;
+        let id = self.lookup_usable(descriptor)?;
+        if !self.is_file(id) {
+            return Ok(0);
+        }
         let (host, inode) = self.file(id).map(|(open, _)| (open.disk, open.inode))?;
         let lock =
             Lock { inode, owner: Owner::Flock(id), range: 0..END, is_exclusive: kind == libc::LOCK_EX };
@@ -128,21 +139,21 @@ impl Files {
             libc::F_GETLK..=libc::F_SETLKW | libc::F_OFD_GETLK..=libc::F_OFD_SETLKW => {
                 self.lock_range(call, fd, command, argument)
             }
+            libc::F_GET_SEALS => self.seals(fd, None),
+            libc::F_ADD_SEALS => self.seals(fd, Some(argument as i32)),
             _ => self.descriptors.fcntl(call, fd, command, argument),
         }
     }
 
     /// The commands of `fcntl` that set or test a lock.
     fn lock_range(&mut self, call: &Call, descriptor: Fd, command: i32, address: usize) -> Result {
-        // etcd asks about its standard input, to learn whether Linux has these locks. A device never has one.
-        if matches!(command, libc::F_GETLK | libc::F_OFD_GETLK)
-            && self.get::<Device>(self.lookup(descriptor)?).is_some()
-        {
-            call.memory
-                .write(address, libc::flock { l_type: libc::F_UNLCK as i16, ..call.memory.read(address)? });
-            return Ok(0);
+        let is_test = matches!(command, libc::F_GETLK | libc::F_OFD_GETLK);
+        // Locks on devices and pipes never conflict. etcd tests one on its standard input, to learn whether Linux has them.
+        if !self.is_file(self.lookup_usable(descriptor)?) {
+            let unlocked = libc::flock { l_type: libc::F_UNLCK as i16, ..call.memory.read(address)? };
+            return call.reply(if is_test { address } else { 0 }, unlocked);
         }
-        let (id, process) = (self.lockable(descriptor)?, self.own_id());
+        let (id, process) = (self.lookup_usable(descriptor)?, self.own_id());
         let mut request: libc::flock = call.memory.read(address)?;
         let ((open, file), kind) = (self.file(id)?, i32::from(request.l_type));
         let base = match i32::from(request.l_whence) {
@@ -154,7 +165,6 @@ impl Files {
         let (at, length) = (base as i128 + i128::from(request.l_start), i128::from(request.l_len));
         let (start, end) = (at + length.min(0), if length == 0 { END as i128 } else { at + length.max(0) });
         let is_description = matches!(command, libc::F_OFD_GETLK | libc::F_OFD_SETLK | libc::F_OFD_SETLKW);
-        let is_test = matches!(command, libc::F_GETLK | libc::F_OFD_GETLK);
         match kind {
             _ if at >= END as i128 || end > END as i128 => return errno(libc::EOVERFLOW),
             _ if start < 0 || (is_description && request.l_pid != 0) => return errno(libc::EINVAL),

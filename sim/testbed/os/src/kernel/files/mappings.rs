@@ -2,8 +2,10 @@
 
 use std::os::fd::AsRawFd;
 
+use super::disk::Storage;
+use super::memory::WRITE_SEALS;
 use super::{Files, Found};
-use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, errno, unknown};
+use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, when};
 use crate::kernel::descriptors::{Device, RealFile};
 use crate::kernel::native::mirror;
 
@@ -18,16 +20,17 @@ impl Files {
             return real.forward(call, 4);
         } else if !self.is_file(id) {
             return errno(libc::ENODEV);
-        } else if flags & (libc::MAP_SYNC | libc::MAP_HUGETLB) != 0 {
-            return unknown(libc::EOPNOTSUPP, "the flag MAP_SYNC or MAP_HUGETLB");
+        } else if flags & libc::MAP_SYNC != 0 && flags & libc::MAP_TYPE == libc::MAP_SHARED_VALIDATE {
+            return absent(libc::EOPNOTSUPP, "the flag MAP_SYNC");
         }
         let (open, file) = self.file(id)?;
         let is_shared = flags & libc::MAP_SHARED != 0;
         if !open.is_readable() || (is_shared && protection & libc::PROT_WRITE != 0 && !open.is_writable()) {
             return errno(libc::EACCES);
-        } else if file.is_directory() {
+        } else if file.is_directory() || file.storage == Storage::Generated {
             return errno(libc::ENODEV);
         }
+        file.check_seals(when(is_shared && protection & libc::PROT_WRITE != 0, WRITE_SEALS))?;
         let (found, may_change) = ((open.disk, open.inode), is_shared && open.is_writable());
         call.arguments[4] = self.real_descriptor(found)?;
         // `mprotect` can make the mapping writable later.
@@ -35,12 +38,20 @@ impl Files {
         Err(Stop::Real)
     }
 
+    /// The name under which the mappings of a file appear in the real `/proc`.
+    pub fn mirror_name(&self, (host, inode): Found) -> String {
+        match self.disks[host].files[inode].storage {
+            Storage::Disk => format!("{host}.{}.{inode}", self.machine(host).generation),
+            _ => inode.to_string(),
+        }
+    }
+
     /// The descriptor of a real file in this process that has the contents of a regular file.
     pub fn real_descriptor(&mut self, found: Found) -> Result {
         if let Some(source) = self.source(found)? {
             return Ok(source.as_raw_fd() as usize);
         }
-        let name = format!("{}.{}.{}", found.0, self.machine(found.0).generation, found.1);
+        let name = self.mirror_name(found);
         Ok(self.inode(found).contents.mirror(&name).ok_or(Stop::Errno(libc::ENOMEM))?.descriptor())
     }
 
@@ -58,6 +69,7 @@ impl Files {
         let is_contiguous =
             mirrors.windows(2).all(|pair| pair[0].0 == pair[1].0 && pair[0].1.end == pair[1].1.start);
         match name.split('.').filter_map(|number| number.parse().ok()).collect::<Vec<usize>>()[..] {
+            [_] => Ok(0),
             [host, generation, _] if self.machine(host).generation != generation as u64 => errno(libc::EIO),
             [host, _, inode] if is_contiguous => self.sync(call, host, Some(inode), first.start..last.end),
             _ => unknown(libc::ENOMEM, "a range that spans several mappings"),

@@ -3,31 +3,37 @@
 mod contents;
 mod directories;
 mod disk;
+mod generated;
+mod inotify;
 mod io;
 mod locks;
 mod losses;
 mod mappings;
+mod memory;
 mod metadata;
 mod mounts;
 mod open;
 mod paths;
+mod space;
 mod sync;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use disk::{Disk, ROOT};
 pub(super) use disk::{Inode, Kind};
-pub(super) use io::{copy, transfer_at};
+pub(super) use generated::Generated;
 pub(super) use mounts::HOSTS_FILE;
 pub(super) use paths::{MOUNTS, WRITE};
+pub(super) use transfer::{copy, splice, transfer_at};
 
 use super::abi::PAGE;
 use super::descriptors::{Descriptors, EXECUTABLE};
 use super::interface::{Conditions, DiskModel, Host};
 use super::layer::rests_on;
-use super::waiting::Process;
+use super::waiting::{Due, Process};
 
 /// A file on the disk of a host.
 pub(crate) type Found = (Host, Inode);
@@ -52,18 +58,31 @@ pub(crate) struct Files {
     contexts: Vec<Context>,
     /// The real files that have been opened. They stay open, so their descriptors are never reused.
     sources: BTreeMap<PathBuf, fs::File>,
+    /// The generated files that have been filled for the current call.
+    current: Vec<Inode>,
+    /// The number of renames that inotify has reported.
+    renames: u32,
 }
 
 rests_on!(Files, descriptors: Descriptors);
 
 impl Files {
     pub fn new(descriptors: Descriptors) -> Self {
-        Self { descriptors, disks: Vec::new(), contexts: vec![Context::new(0)], sources: BTreeMap::new() }
+        Self {
+            descriptors,
+            disks: Vec::new(),
+            contexts: vec![Context::new(0)],
+            sources: BTreeMap::new(),
+            current: Vec::new(),
+            renames: 0,
+        }
     }
 
     pub fn add_host(&mut self, names: Vec<String>) -> Host {
         let host = self.descriptors.add_host(names);
         self.disks.push(Disk::new(self.wall_time(host)));
+        let first = self.now() + space::WRITE_BACK_PERIOD;
+        self.schedule(first, Due::WriteBack(host));
         host
     }
 
@@ -76,6 +95,10 @@ impl Files {
 
     fn context(&mut self) -> &mut Context {
         &mut self.contexts[self.descriptors.caller()]
+    }
+
+    pub fn directory(&self, process: usize) -> Found {
+        self.contexts[process].directory
     }
 
     pub fn set_directory(&mut self, process: usize, directory: Found) {
@@ -91,8 +114,9 @@ impl Files {
         std::mem::replace(&mut self.context().umask, mask & 0o777) as usize
     }
 
-    pub fn set_disk(&mut self, host: Host, model: DiskModel, sector_bytes: usize) {
+    pub fn set_disk(&mut self, host: Host, model: DiskModel, sector_bytes: usize, size: usize) {
         let disk = &mut self.disks[host];
+        disk.space.size = size;
         (disk.model, disk.sector_bytes) = (model, sector_bytes.min(PAGE).next_power_of_two());
     }
 
@@ -104,15 +128,19 @@ impl Files {
         }
     }
 
-    /// Puts a durable file at an absolute path. It was last modified at `time`.
-    pub fn install_file(&mut self, host: Host, path: &Path, bytes: &[u8], time: u64) {
-        self.disks[host].install(path, bytes, time);
-    }
-
     /// Releases the locks and mappings of a host whose files have been closed.
     pub fn stop_disk(&mut self, host: Host) {
         self.release_locks(host, |_, _| true);
+        self.disks[host].fifos.clear();
+        self.disks[host].watches.clear();
         self.disks[host].files.iter_mut().for_each(|file| file.contents.unmap());
+    }
+
+    /// A hash of all that has been stored through mappings of the files that a host still has.
+    pub fn hash_stores(&mut self, host: Host) -> u64 {
+        self.disks[host].collect_stores();
+        let files = self.disks[host].files.iter().filter(|file| file.storage == disk::Storage::Disk);
+        files.fold(0, |hash, file| hash.rotate_left(1) ^ file.contents.stores)
     }
 
     /// Returns a description of each change that is undone.

@@ -1,4 +1,4 @@
-//! The real files that programs can read.
+//! The files that are on a disk from the start, including the real ones that programs can read.
 //!
 //! A real file gets its inode when a path first names it, so everything but its contents goes through the simulated disk.
 
@@ -11,10 +11,10 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use super::contents::Contents;
-use super::disk::{Disk, File, Inode, Kind, Name, ROOT, Times};
+use super::disk::{Disk, File, Inode, Kind, Name, ROOT, Storage, Times};
 use super::{Files, Found};
-use crate::kernel::abi::{Call, Fd, Result, SECOND, errno};
-use crate::kernel::descriptors::EXECUTABLE_LINK;
+use crate::kernel::abi::{Call, Result, SECOND, errno};
+use crate::kernel::descriptors::Device;
 use crate::kernel::interface::Host;
 
 pub(crate) const HOSTS_FILE: &str = "/etc/hosts";
@@ -28,16 +28,12 @@ impl Disk {
         self.child(&name).unwrap_or_else(|| self.add_durable(name, directory))
     }
 
-    /// Adds a durable file that was last modified at `time`, or replaces one.
-    pub fn install(&mut self, path: &Path, bytes: &[u8], time: u64) {
+    /// The name for an absolute path, whose directories are created if necessary.
+    fn ensure_parents(&mut self, path: &Path) -> Option<Name> {
         let names = path.components().filter(|it| *it != Component::RootDir);
         let mut names: Vec<Vec<u8>> = names.map(|name| name.as_os_str().as_bytes().to_vec()).collect();
-        let Some(last) = names.pop() else { return };
-        let directory =
-            names.into_iter().fold(ROOT, |directory, name| self.ensure_directory((directory, name)));
-        let (times, contents) =
-            (Times { modified: time, ..Times::default() }, Contents::durable(bytes, bytes.len()));
-        self.add_durable((directory, last), File { permissions: 0o644, times, contents, ..File::default() });
+        let last = names.pop()?;
+        Some((names.into_iter().fold(ROOT, |directory, name| self.ensure_directory((directory, name))), last))
     }
 
     /// Shows a real file, directory or symbolic link under a name.
@@ -112,6 +108,42 @@ impl Files {
         })
     }
 
+    /// Puts a durable file at an absolute path, or replaces one. It was last modified at `time`.
+    pub fn install_file(&mut self, host: Host, path: &Path, bytes: &[u8], permissions: u32, time: u64) {
+        let (times, contents) =
+            (Times { modified: time, ..Times::default() }, Contents::durable(bytes, bytes.len()));
+        if let Some(name) = self.disks[host].ensure_parents(path) {
+            self.disks[host].add_durable(name, File { permissions, times, contents, ..File::default() });
+        }
+    }
+
+    pub fn install_directory(&mut self, host: Host, path: &Path, permissions: u32) {
+        let disk = &mut self.disks[host];
+        if let Some(inode) = disk.ensure_parents(path).map(|name| disk.ensure_directory(name)) {
+            disk.files[inode].permissions = permissions;
+        }
+    }
+
+    /// Adds the parts of `/dev` and `/proc` that only programs have.
+    pub fn install_special_files(&mut self, host: Host) {
+        let link = |target: &str| File::new(Kind::Link(target.into()), 0o777, Storage::Disk, 0);
+        for (path, file) in [
+            ("/proc", File::new(Kind::Directory, 0o555, Storage::Generated, 0)),
+            ("/dev/shm", File::new(Kind::Directory, 0o1777, Storage::Memory, 0)),
+            ("/dev/full", File::new(Kind::Device(Device::Full), 0o666, Storage::Disk, 0)),
+            ("/dev/fd", link("/proc/self/fd")),
+            ("/dev/stdin", link("/proc/self/fd/0")),
+            ("/dev/stdout", link("/proc/self/fd/1")),
+            ("/dev/stderr", link("/proc/self/fd/2")),
+            ("/etc/mtab", link("/proc/self/mounts")),
+        ] {
+            let disk = &mut self.disks[host];
+            if let Some(name) = disk.ensure_parents(Path::new(path)) {
+                disk.add_durable(name, file);
+            }
+        }
+    }
+
     /// Shows real paths on the disk of a host.
     pub fn mount(&mut self, host: Host, paths: &[PathBuf]) {
         paths.iter().filter(|path| path.exists()).for_each(|path| self.disks[host].mount(path, 0));
@@ -135,20 +167,14 @@ impl Files {
         file.source.clone().filter(|_| file.kind == Kind::Regular)
     }
 
-    /// Handles the paths that mean more than a file to a program. Returns the descriptor that a path names, or changes the path.
-    pub(super) fn open_special(&mut self, call: &mut Call, path: &mut Vec<u8>) -> Result<Option<Fd>> {
-        let text = std::str::from_utf8(path).unwrap_or_default();
-        let stream = ["/dev/stdin", "/dev/stdout", "/dev/stderr"].iter().position(|stream| *stream == text);
-        let number = text.strip_prefix("/dev/fd/").or_else(|| text.strip_prefix("/proc/self/fd/"));
-        let descriptor = stream.or_else(|| number?.parse().ok());
-        if text == HOSTS_FILE {
-            let delay = self.machine(self.host()).conditions.lookup_delay;
+    /// A program's name lookup takes its time when it opens the file of hosts.
+    pub(super) fn delay_lookup(&mut self, call: &mut Call, path: &[u8]) -> Result<()> {
+        if self.program().is_some() && path == HOSTS_FILE.as_bytes() {
             call.kept = Some(Box::new(()));
+            let delay = self.machine(self.host()).conditions.lookup_delay;
             self.sleep(call, delay)?;
-        } else if text == EXECUTABLE_LINK {
-            path.clone_from(&self.context().executable);
         }
-        Ok(descriptor.map(|it| Fd(it as i32)))
+        Ok(())
     }
 
     /// The real file that has the contents of a regular file, if there is one.

@@ -4,12 +4,12 @@ use libc::{
     O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_PATH, O_RDONLY, O_TRUNC,
 };
 
-use super::Files;
 use super::disk::{File, Inode, Kind};
 use super::locks::Owner;
 use super::paths::{READ, WRITE};
-use crate::kernel::abi::{Buffer, Call, Fd, Result, Text, errno};
-use crate::kernel::descriptors::{Id, Object, RealFile};
+use super::{Files, Found};
+use crate::kernel::abi::{Buffer, Call, Fd, Result, Text, absent, errno};
+use crate::kernel::descriptors::{Id, Object, Output, RealFile};
 use crate::kernel::interface::Host;
 
 /// The alignment that `O_DIRECT` requires.
@@ -71,6 +71,18 @@ impl Object for OpenFile {
         kernel.write_file(id, call, buffers, None, 0)
     }
 
+    fn ioctl(
+        kernel: &mut Files,
+        id: Id,
+        call: &Call,
+        request: libc::Ioctl,
+        address: usize,
+    ) -> Option<Result> {
+        let (open, file) =
+            kernel.file(id).ok().filter(|(_, file)| request == libc::FIONREAD && !file.is_directory())?;
+        Some(call.reply(address, file.contents.len().wrapping_sub(open.position) as i32))
+    }
+
     /// Closing any descriptor of a file releases the byte-range locks that the process holds on it.
     fn flush(kernel: &mut Files, id: Id, process: usize) {
         if let Ok((host, inode, 0)) =
@@ -81,8 +93,14 @@ impl Object for OpenFile {
     }
 
     fn release(kernel: &mut Files, id: Id, _: bool) {
-        let Some(host) = kernel.get::<Self>(id).map(|open| open.disk) else { return };
-        kernel.release_locks(host, |_, owner| owner == Owner::Flock(id) || owner == Owner::Description(id));
+        let Some(open) = kernel.get::<Self>(id) else { return };
+        let event = if open.is_writable() { libc::IN_CLOSE_WRITE } else { libc::IN_CLOSE_NOWRITE };
+        let (found, event) = ((open.disk, open.inode), if open.flags & O_PATH == 0 { event } else { 0 });
+        kernel
+            .release_locks(found.0, |_, owner| owner == Owner::Flock(id) || owner == Owner::Description(id));
+        kernel.report_use(found, event);
+        kernel.release_file(found);
+        kernel.report_if_gone(found);
     }
 }
 
@@ -110,13 +128,9 @@ impl Files {
         mut flags: i32,
         mode: u32,
     ) -> Result {
-        self.check_room(1)?;
-        let mut path = call.text(path)?;
-        if self.program().is_some()
-            && let Some(descriptor) = self.open_special(call, &mut path)?
-        {
-            return self.duplicate(descriptor, 0, flags);
-        }
+        self.check_room(usize::from(call.opened.is_none()))?;
+        let path = call.text(path)?;
+        self.delay_lookup(call, &path)?;
         if flags & O_PATH != 0 {
             flags &= O_PATH | O_DIRECTORY | O_NOFOLLOW | libc::O_CLOEXEC;
         }
@@ -124,7 +138,11 @@ impl Files {
         let wanted = [READ, WRITE, READ | WRITE, READ | WRITE][(flags & O_ACCMODE) as usize]
             | if has(O_TRUNC) { WRITE } else { 0 };
         if has(libc::O_TMPFILE) || has(O_CREAT | O_DIRECTORY) {
-            return errno(if has(O_CREAT) { libc::EINVAL } else { libc::EOPNOTSUPP });
+            return if has(O_CREAT) {
+                errno(libc::EINVAL)
+            } else {
+                absent(libc::EOPNOTSUPP, "the flag O_TMPFILE")
+            };
         } else if let Some(real) =
             RealFile::open(&path).filter(|_| wanted == READ && self.program().is_none())
         {
@@ -140,12 +158,21 @@ impl Files {
             None if has(O_CREAT) => self.create(place, Kind::Regular, mode)?,
             None => return errno(libc::ENOENT),
             Some(inode) => {
+                let description = self.inode((host, inode)).description.filter(|_| !has(O_NOFOLLOW));
+                if let Some(id) = description {
+                    return self.reopen_description(call, id, flags);
+                }
                 match self.inode((host, inode)).kind {
                     Kind::Directory if wanted != READ || has(O_CREAT) => return errno(libc::EISDIR),
                     ref kind if needs_directory && *kind != Kind::Directory => return errno(libc::ENOTDIR),
                     _ if has(O_PATH) => {}
                     Kind::Link(_) => return errno(libc::ELOOP),
                     Kind::Socket => return errno(libc::ENXIO),
+                    Kind::Fifo => {
+                        self.permit((host, inode), wanted)?;
+                        let fifo = self.disks[host].fifos.entry(inode).or_default().clone();
+                        return self.open_fifo(call, &fifo, flags, true);
+                    }
                     Kind::Device(device) => return self.open(device, flags),
                     Kind::Regular | Kind::Directory => self.permit((host, inode), wanted)?,
                 }
@@ -158,11 +185,26 @@ impl Files {
                 inode
             }
         };
+        self.open_inode((host, inode), flags)
+    }
+
+    /// Opens a link in `/proc` to a description that is not a file.
+    fn reopen_description(&mut self, call: &mut Call, id: Id, flags: i32) -> Result {
+        match self.fifo(id) {
+            Some(fifo) => self.open_fifo(call, &fifo, flags, false),
+            None if self.get::<Output>(id).is_some() => self.add_descriptor(id, 0, flags),
+            None => errno(libc::ENXIO),
+        }
+    }
+
+    pub(super) fn open_inode(&mut self, (host, inode): Found, flags: i32) -> Result {
         let (generation, failures) =
             (self.machine(host).generation, self.inode((host, inode)).contents.failures);
+        self.inode((host, inode)).holds += 1;
+        self.report_use((host, inode), if flags & O_PATH == 0 { libc::IN_OPEN } else { 0 });
         let kept =
             flags & !(O_CREAT | O_EXCL | O_TRUNC | libc::O_NOCTTY | libc::O_CLOEXEC | libc::O_NONBLOCK);
-        let kept = if has(O_PATH) { kept } else { kept | O_LARGEFILE };
+        let kept = if flags & O_PATH != 0 { kept } else { kept | O_LARGEFILE };
         let open = OpenFile { disk: host, generation, inode, flags: kept, position: 0, failures };
         self.open(open, flags)
     }

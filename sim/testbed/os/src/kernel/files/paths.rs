@@ -1,6 +1,7 @@
 //! The resolution of paths, and the working directory.
 
 use super::disk::{File, Inode, Kind, Name, ROOT};
+use super::open::OpenFile;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::interface::Host;
@@ -108,6 +109,7 @@ impl Files {
                 return errno(libc::ENOTDIR);
             }
             self.permit((place.disk, directory), SEARCH)?;
+            self.require_current((place.disk, directory))?;
             let disk = &mut self.disks[place.disk];
             place.name = (directory, component.to_vec());
             place.inode = match component {
@@ -122,7 +124,18 @@ impl Files {
 
     /// Follows `place` for as long as it is a symbolic link. A call that `creates` a file fails at a trailing slash.
     pub(super) fn follow(&mut self, place: Place, depth: u32, creates: bool) -> Result<Place> {
-        match place.inode.map(|inode| &self.disks[place.disk].files[inode].kind) {
+        let file = place.inode.map(|inode| (inode, &self.disks[place.disk].files[inode]));
+        if let Some((inode, File { kind: Kind::Link(_), description, .. })) = file {
+            self.require_current((place.disk, inode))?;
+            // A link to a description leads to its file, or else stays as it is.
+            if let Some(id) = description {
+                return Ok(Place {
+                    inode: self.get::<OpenFile>(*id).map(|open| open.inode).or(place.inode),
+                    ..place
+                });
+            }
+        }
+        match file.map(|(_, file)| &file.kind) {
             _ if creates && place.has_slash && place.is_entry() => errno(libc::EISDIR),
             Some(Kind::Link(_)) if depth == LINKS_MAX => errno(libc::ELOOP),
             Some(Kind::Link(target)) => {

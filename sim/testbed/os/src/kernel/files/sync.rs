@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::ops::Range;
 
-use super::Files;
 use super::contents::EVERYTHING;
-use super::disk::Inode;
+use super::disk::{Inode, ROOT, Storage};
+use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::descriptors::Id;
 use crate::kernel::interface::{Event, Halt, Host};
@@ -23,29 +23,53 @@ struct Covered {
 }
 
 impl Files {
-    /// Fails if the disk is faulty. `grows` tells whether the operation needs space.
-    pub(super) fn check_disk(&mut self, host: Host, grows: bool) -> Result<()> {
-        let machine = self.descriptors.machine_mut(host);
+    /// Fails if the disk is faulty, and the file is on it. `grows` tells whether the operation needs space.
+    pub(super) fn check_disk(&mut self, found: Found, grows: bool) -> Result<()> {
+        if self.inode(found).storage != Storage::Disk {
+            return Ok(());
+        }
+        let machine = self.machine_mut(found.0);
         let (code, kind) = match machine.random.percent(machine.conditions.disk_error_percent) {
             true => (libc::EIO, ErrorKind::Other),
             false if grows && machine.conditions.is_disk_full => (libc::ENOSPC, ErrorKind::StorageFull),
             false => return Ok(()),
         };
-        self.trace(Event::DiskError(host, kind));
+        self.trace(Event::DiskError(found.0, kind));
         errno(code)
     }
 
+    /// Reports the change of a file, if it is on the disk.
+    pub(super) fn note_change(&mut self, found: Found, operation: &'static str) {
+        if self.inode(found).storage == Storage::Disk {
+            self.trace_change(found.0, operation);
+        }
+    }
+
+    /// Returns how much of a range fits on the disk, unless that is less than `needed`.
+    pub(super) fn check_space(&mut self, (host, inode): Found, range: Range<usize>, needed: usize) -> Result {
+        let mut count = self.disks[host].take_space(range.len());
+        if count < range.len() {
+            count = range.len().min(count + self.inode((host, inode)).contents.allocated_prefix(range));
+        }
+        if count < needed {
+            self.trace(Event::DiskFull(host));
+            return errno(libc::ENOSPC);
+        }
+        Ok(count)
+    }
+
     /// Returns the number of bytes that a write to `range` can store. The write that fills the disk is short.
-    pub(super) fn check_write(&mut self, host: Host, inode: Inode, range: Range<usize>) -> Result {
+    pub(super) fn check_write(&mut self, (host, inode): Found, range: Range<usize>) -> Result {
         let machine = self.descriptors.machine_mut(host);
-        if !machine.conditions.is_disk_full {
-            return self.check_disk(host, false).map(|()| range.len());
+        if !machine.conditions.is_disk_full || self.disks[host].files[inode].storage != Storage::Disk {
+            self.check_disk((host, inode), false)?;
+            return self.check_space((host, inode), range, 1);
         }
         let mut count = self.disks[host].files[inode].contents.allocated_prefix(range.clone());
         if range.len() - count > 1 && std::mem::take(&mut self.disks[host].has_space_left) {
             count += 1 + machine.random.below((range.len() - count - 1) as u64) as usize;
         }
-        self.check_disk(host, count == 0)?;
+        self.check_disk((host, inode), count == 0)?;
         if count < range.len() {
             self.trace(Event::DiskError(host, ErrorKind::StorageFull));
         }
@@ -87,6 +111,9 @@ impl Files {
         inode: Option<Inode>,
         range: Range<usize>,
     ) -> Result {
+        if inode.is_some_and(|inode| self.inode((host, inode)).storage != Storage::Disk) {
+            return Ok(0);
+        }
         // A thread that is shared with other hosts must not be lost with this one.
         if call.kept.is_none() && self.machine(host).conditions.halts_at_sync && host == self.host() {
             return Err(Stop::Halt(Box::new(Halt::AtSync(host))));
@@ -104,7 +131,7 @@ impl Files {
             call.kept = Some(covered);
             return Err(stop);
         }
-        let (result, disk) = (self.check_disk(host, false), &mut self.disks[host]);
+        let (result, disk) = (self.check_disk((host, ROOT), false), &mut self.disks[host]);
         for (inode, count) in covered.files {
             let (contents, range) = (&mut disk.files[inode].contents, covered.range.clone());
             if result.is_ok() { contents.finish_sync(count, range) } else { contents.fail_sync(count, range) }

@@ -3,6 +3,7 @@
 use super::kill::STOPS;
 use super::{Ending, Processes};
 use crate::kernel::abi::{Call, SECOND};
+use crate::kernel::descriptors;
 use crate::kernel::signals::{Reaction, Signal};
 
 /// What a signal with a handler does to a call that waits.
@@ -48,6 +49,7 @@ impl Processes {
             return None;
         }
         self.cancel_wait();
+        call.opened.inspect(|fd| _ = descriptors::close(self, *fd));
         self.deliver_signal(signal);
         if mask.is_some() {
             // This returns immediately. The handler runs under the call's mask, and Linux then restores the old one.

@@ -9,6 +9,37 @@ use crate::kernel::descriptors;
 use crate::kernel::files::HOSTS_FILE;
 use crate::kernel::interface::Host;
 
+const CONSTANT_FILES: [(&str, &str); 25] = [
+    ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files"),
+    (
+        "/proc/cpuinfo",
+        "processor\t: 0\nmodel name\t: simulated\ncpu MHz\t\t: 1000.000\nphysical id\t: 0\ncore id\t\t: 0\ncpu cores\t: 1\n",
+    ),
+    ("/proc/filesystems", "\text4\nnodev\tproc\nnodev\ttmpfs"),
+    ("/proc/version", "Linux version 6.1.0 (simulated)"),
+    ("/proc/sys/fs/file-max", "1048576"),
+    ("/proc/sys/fs/nr_open", "1048576"),
+    ("/proc/sys/fs/pipe-max-size", "1048576"),
+    ("/proc/sys/kernel/cap_last_cap", "40"),
+    ("/proc/sys/kernel/osrelease", "6.1.0"),
+    ("/proc/sys/kernel/ostype", "Linux"),
+    ("/proc/sys/kernel/pid_max", "4194304"),
+    ("/proc/sys/kernel/threads-max", "65536"),
+    ("/proc/sys/net/core/somaxconn", "4096"),
+    ("/proc/sys/net/ipv4/ip_local_port_range", "32768\t60999"),
+    ("/proc/sys/net/ipv6/bindv6only", "0"),
+    ("/proc/sys/vm/max_map_count", "1048576"),
+    ("/proc/sys/vm/overcommit_memory", "1"),
+    ("/proc/sys/vm/swappiness", "0"),
+    ("/sys/devices/system/cpu/online", "0"),
+    ("/sys/devices/system/cpu/possible", "0"),
+    ("/sys/devices/system/cpu/present", "0"),
+    ("/sys/devices/system/cpu/cpu0/topology/core_id", "0"),
+    ("/sys/devices/system/cpu/cpu0/topology/physical_package_id", "0"),
+    ("/sys/devices/system/cpu/cpu0/topology/thread_siblings_list", "0"),
+    ("/sys/kernel/mm/transparent_hugepage/enabled", "always madvise [never]"),
+];
+
 impl Processes {
     pub fn add_host(&mut self, names: Vec<String>) -> Host {
         let host = self.network.add_host(names);
@@ -23,19 +54,28 @@ impl Processes {
     /// Adds the files that programs find on a new disk.
     fn prepare_disk(&mut self, host: Host) {
         self.network.mount(host, &self.mounts);
+        self.install_special_files(host);
+        ["/run", "/var/tmp"]
+            .into_iter()
+            .for_each(|path| self.install_directory(host, Path::new(path), 0o1777));
+        let (name, id) = (self.machine(host).names[0].clone(), self.random().at(!(host as u64)).0);
         let memory = ["MemTotal", "MemFree", "MemAvailable"]
             .map(|field| format!("{field}: {} kB\n", MEMORY_BYTES >> 10));
-        for (path, text) in [
-            ("/etc/hostname", format!("{}\n", self.machine(host).names[0])),
-            ("/etc/passwd", format!("user:x:{USER}:{USER}::/data:/bin/sh\n")),
-            ("/etc/group", format!("user:x:{USER}:\n")),
-            ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n".to_owned()),
-            ("/proc/cpuinfo", "processor\t: 0\n\n".to_owned()),
-            ("/proc/meminfo", memory.concat()),
-            ("/sys/devices/system/cpu/online", "0\n".to_owned()),
-            ("/sys/devices/system/cpu/possible", "0\n".to_owned()),
-        ] {
-            self.install_file(host, Path::new(path), text.as_bytes(), 0);
+        let unused = "Buffers Cached SwapCached Active Inactive SwapTotal SwapFree Shmem SReclaimable "
+            .replace(' ', ": 0 kB\n");
+        let files = [
+            ("/etc/hostname", name.clone()),
+            ("/etc/machine-id", format!("{id:016x}{id:016x}")),
+            ("/etc/passwd", format!("user:x:{USER}:{USER}::/data:/bin/sh")),
+            ("/etc/group", format!("user:x:{USER}:")),
+            ("/proc/meminfo", memory.concat() + &unused + "Hugepagesize: 2048 kB"),
+            ("/proc/sys/kernel/hostname", name),
+        ];
+        for (path, text) in
+            files.into_iter().chain(CONSTANT_FILES.map(|(path, text)| (path, text.to_owned())))
+        {
+            let permissions = if path.starts_with("/etc") { 0o644 } else { 0o444 };
+            self.install_file(host, Path::new(path), (text + "\n").as_bytes(), permissions, 0);
         }
     }
 
@@ -47,14 +87,20 @@ impl Processes {
             let text = "127.0.0.1 localhost\n".to_owned() + &self.hosts().map(line).collect::<String>();
             for host in self.hosts() {
                 let now = self.wall_time(host);
-                self.install_file(host, Path::new(HOSTS_FILE), text.as_bytes(), now);
+                self.install_file(host, Path::new(HOSTS_FILE), text.as_bytes(), 0o644, now);
             }
         }
     }
 
     /// Prepares a host for the thread that the driver starts next.
     pub fn start_host(&mut self, host: Host) {
+        let boots = !self.machine(host).has_power || self.machine(host).generation == 0;
         let process = self.power_on(host);
+        if self.has_programs() && boots {
+            let [a, b] = [1, 2].map(|part| self.machine(host).random.at(part).0);
+            let id = format!("{:08x}-{:04x}-4000-8000-{:012x}\n", a >> 32, a as u16, b >> 16);
+            self.install_file(host, Path::new("/proc/sys/kernel/random/boot_id"), id.as_bytes(), 0o444, 0);
+        }
         self.add_process(process, Task::default());
         self.bring_up(host);
     }
@@ -63,6 +109,10 @@ impl Processes {
         self.end_threads(host);
         self.discard_programs(host);
         descriptors::close_host(self, host, loses_power);
+        if loses_power {
+            self.discard_segments(host);
+            self.populations[host].semaphores = Default::default();
+        }
         self.stop_disk(host);
         let machine = self.machine_mut(host);
         machine.generation += 1;

@@ -64,6 +64,7 @@ impl Processes {
         let (host, mut limits) = (self.host(), Limits::default());
         limits.0[RLIMIT_NOFILE as usize][0] = DESCRIPTORS_DEFAULT;
         let limits = task.parent.map_or(limits, |parent| self.process(parent).limits);
+        let task = Task { started: self.time(host, false), ..task };
         let number = self.add_process(
             Process { id, host, real: Some(tracee.process), limits, ..Process::default() },
             task,
@@ -196,6 +197,7 @@ impl Processes {
     fn destroy(&mut self, number: usize, status: i32) {
         let Process { real: Some(real), threads, .. } = self.process(number).clone() else { return };
         self.tasks[number].status = Some(status);
+        self.undo_semaphores(number);
         // A process that has died without this signal has been reaped, so its ID may belong to another one by now.
         if tracee::is_child(real) {
             for thread in &threads {

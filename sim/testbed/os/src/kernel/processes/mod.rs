@@ -12,9 +12,13 @@ mod delivery;
 mod entropy;
 mod execution;
 mod hosts;
+mod ipc;
 mod kill;
 mod lifecycle;
+mod proc;
 mod running;
+mod semaphores;
+mod shared_memory;
 mod system;
 mod template;
 
@@ -57,6 +61,8 @@ struct Task {
     status: Option<i32>,
     /// Whether its parent waits in `vfork`.
     suspends_parent: bool,
+    /// The time of the monotonic clock at its start.
+    started: u64,
     is_stopped: bool,
     /// The status of a stop or of its end that `wait4` has not reported yet.
     change: Option<i32>,
@@ -88,6 +94,9 @@ struct Population {
     ids: usize,
     /// The last value that one has read with `rdtsc`.
     cycles: u64,
+    /// The objects of System V IPC, which last until a power loss.
+    segments: ipc::Registry<shared_memory::Segment>,
+    semaphores: ipc::Registry<semaphores::Set>,
 }
 
 pub(crate) struct Processes {

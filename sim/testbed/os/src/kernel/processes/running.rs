@@ -177,7 +177,7 @@ impl Processes {
     }
 
     /// Executes an `mmap` whose descriptor is a real one of this process.
-    fn map_real(&mut self, mut arguments: [usize; 6]) -> isize {
+    pub(super) fn map_real(&mut self, mut arguments: [usize; 6]) -> isize {
         let [_, length, protection, flags, ours, offset] = arguments;
         if flags as i32 & libc::MAP_ANONYMOUS != 0 {
             return self.traced().tracee.execute(libc::SYS_mmap, arguments);

@@ -34,6 +34,10 @@ impl Actions {
         handler == libc::SIG_IGN || (handler == libc::SIG_DFL && HARMLESS.contains(&signal))
     }
 
+    pub fn is_set_to_ignore(&self, signal: i32) -> bool {
+        self.0[signal as usize][0] as usize == libc::SIG_IGN
+    }
+
     pub fn has_handler(&self, signal: i32) -> bool {
         !matches!(self.0[signal as usize][0] as usize, libc::SIG_DFL | libc::SIG_IGN)
     }
@@ -44,8 +48,7 @@ impl Actions {
 
     /// Whether children that have ended are discarded without a call of `wait`.
     pub fn discards_children(&self) -> bool {
-        self.0[libc::SIGCHLD as usize][0] as usize == libc::SIG_IGN
-            || self.has_flag(libc::SIGCHLD, libc::SA_NOCLDWAIT)
+        self.is_set_to_ignore(libc::SIGCHLD) || self.has_flag(libc::SIGCHLD, libc::SA_NOCLDWAIT)
     }
 
     /// Removes the handlers, as `execve` does.

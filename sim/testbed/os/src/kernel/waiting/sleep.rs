@@ -22,13 +22,17 @@ pub(crate) struct Waiter {
 }
 
 impl Scheduler {
+    pub fn is_waiting(&self, waiter: Waiter) -> bool {
+        let thread = &self.threads[waiter.thread];
+        thread.is_blocked && !thread.has_ended && thread.waits == waiter.wait
+    }
+
     /// Makes a thread runnable. Returns false if the wait is stale.
     #[inline]
     pub fn wake(&mut self, waiter: Waiter) -> bool {
-        let thread = &mut self.threads[waiter.thread];
-        let is_waiting = thread.is_blocked && !thread.has_ended && thread.waits == waiter.wait;
+        let is_waiting = self.is_waiting(waiter);
         if is_waiting {
-            thread.is_blocked = false;
+            self.threads[waiter.thread].is_blocked = false;
             self.runnable.push(waiter.thread);
         }
         is_waiting

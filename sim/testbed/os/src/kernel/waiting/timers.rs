@@ -15,6 +15,8 @@ pub(crate) enum Due {
     Check(usize),
     /// A timer of a program may have expired.
     Alarm(usize),
+    /// The disk of a host writes old changes back.
+    WriteBack(usize),
 }
 
 /// Ordered so that the earliest timer is the greatest.
