@@ -1,13 +1,13 @@
-//! Name resolution, and the list of network interfaces. The name of each host resolves to its current address.
+//! Name resolution for the threads in this process. The name of each host resolves to its current address.
 
 use std::ffi::CStr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use libc::{addrinfo, c_char, c_int, c_void, ifaddrs};
+use libc::{addrinfo, c_char, c_int, c_void};
 
 use super::entry;
-use super::network::{self, BROADCAST, loopback};
+use super::network::{self, loopback};
 
 /// The duration of a lookup without faults.
 const LOOKUP: Duration = Duration::from_micros(200);
@@ -107,54 +107,4 @@ unsafe extern "C" fn getaddrinfo(
     // SAFETY: `result` is writable.
     unsafe { result.write(next) };
     if next.is_null() { libc::EAI_NONAME } else { 0 }
-}
-
-/// Overrides the libc function, whose safety contract it has.
-#[unsafe(no_mangle)]
-unsafe extern "C" fn getifaddrs(result: *mut *mut ifaddrs) -> c_int {
-    type Original = unsafe extern "C" fn(*mut *mut ifaddrs) -> c_int;
-    /// The space for each `sockaddr`.
-    const SLOT: usize = 32;
-    let Some(host) = super::current_host() else {
-        // SAFETY: libc's function has this signature and the same contract.
-        return unsafe {
-            std::mem::transmute::<*mut c_void, Option<Original>>(original(c"getifaddrs"))
-                .map_or(-1, |real| real(result))
-        };
-    };
-    let own = |is_v6| entry::with(|state| state.address(host, is_v6));
-    let mask = IpAddr::from([255, 0, 0, 0]);
-    let interfaces = [
-        [loopback(false), mask],
-        [own(false), mask],
-        [loopback(true), IpAddr::from([0xff_u8; 16])],
-        [own(true), IpAddr::from(Ipv6Addr::from(u128::MAX << 64))],
-    ];
-    let mut sockets = Vec::new();
-    for address in interfaces.into_iter().flat_map(|[address, mask]| [address, mask, BROADCAST.into()]) {
-        sockets.extend(network::encode((address, 0).into()));
-        sockets.resize(sockets.len().next_multiple_of(SLOT), 0);
-    }
-    let list = allocate(interfaces.len() * size_of::<ifaddrs>(), &sockets).cast::<ifaddrs>();
-    for (place, [address, _]) in interfaces.into_iter().enumerate() {
-        let (name, flags) = if address.is_loopback() {
-            (c"lo", libc::IFF_LOOPBACK)
-        } else {
-            (c"eth0", libc::IFF_BROADCAST | libc::IFF_MULTICAST)
-        };
-        // SAFETY: The entries and their addresses share one allocation, which is how glibc's `freeifaddrs` expects them.
-        unsafe {
-            let socket = |slot: usize| list.add(interfaces.len()).byte_add((3 * place + slot) * SLOT).cast();
-            let entry = &mut *list.add(place);
-            (entry.ifa_name, entry.ifa_flags) =
-                (name.as_ptr().cast_mut(), (flags | libc::IFF_UP | libc::IFF_RUNNING) as u32);
-            (entry.ifa_addr, entry.ifa_netmask) = (socket(0), socket(1));
-            entry.ifa_ifu = if address == own(false) { socket(2) } else { std::ptr::null_mut() };
-            entry.ifa_next =
-                if place + 1 < interfaces.len() { list.add(place + 1) } else { std::ptr::null_mut() };
-        }
-    }
-    // SAFETY: `result` is writable.
-    unsafe { result.write(list) };
-    0
 }

@@ -90,10 +90,7 @@ calls! { |k, call|
         call.reply(head, k.own_thread().robust_list as u64).and(call.reply(size, 24u64));
 
     // Sockets.
-    SYS_socket(family: Family, kind: Type, protocol: i32): Simulated => match family {
-        AF_NETLINK if k.program().is_some() => absent(EAFNOSUPPORT, "AF_NETLINK"),
-        _ => k.open_socket(family, kind, protocol),
-    };
+    SYS_socket(family: Family, kind: Type, protocol: i32): Simulated => k.open_socket(family, kind, protocol);
     SYS_socketpair(family: Family, kind: Type, protocol: i32, ends: Address): Simulated => k.socketpair(call, family, kind, protocol, ends);
     SYS_bind(fd: Fd, address: Address, length: usize): Simulated => k.bind(call, fd, address, length);
     SYS_connect(fd: Fd, address: Address, length: usize): Simulated, Restarts => k.connect(call, fd, address, length);

@@ -25,7 +25,9 @@ pub(super) use epoll::milliseconds;
 pub(super) use object::{Object, read, ring, write};
 pub(super) use pipe::Fifo;
 pub(super) use streams::{EXECUTABLE, EXECUTABLE_LINK, Output, RealFile};
-pub(super) use table::{FIRST, close, close_host, close_on_exec, close_range, close_table, dup3};
+pub(super) use table::{
+    FIRST, close, close_host, close_on_exec, close_range, close_table, drop_reference, dup3,
+};
 
 use super::abi::{Call, Result, Stop, errno, when};
 use super::interface::Host;

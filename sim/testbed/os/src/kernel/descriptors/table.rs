@@ -44,6 +44,11 @@ impl Descriptors {
         number
     }
 
+    /// Keeps a description alive until [`drop_reference`], although it may have no descriptor.
+    pub fn add_reference(&mut self, id: Id) {
+        self.all[id].references += 1;
+    }
+
     /// Extends the table of a new process.
     pub fn append_descriptor(&mut self, process: usize, entry: Entry) {
         entry.inspect(|(id, _)| self.all[*id].references += 1);
@@ -220,8 +225,8 @@ pub(crate) fn close_host(kernel: &mut dyn Layer, host: Host, is_silent: bool) {
     }
 }
 
-/// Handles the end of a descriptor of the process with an ID.
-fn drop_reference(kernel: &mut dyn Layer, id: Id, process: usize) {
+/// Ends a reference to a description. For a descriptor, `process` is the ID of its process.
+pub(crate) fn drop_reference(kernel: &mut dyn Layer, id: Id, process: usize) {
     (operations(kernel, id).flush)(kernel, id, process);
     let all = kernel.get::<Descriptors>();
     all.all[id].references -= 1;

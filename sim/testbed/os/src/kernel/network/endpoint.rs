@@ -6,16 +6,21 @@ use libc::{AF_INET, AF_INET6, SOCK_DGRAM};
 
 use super::local::Local;
 use super::message::Envelope;
+use super::netlink::Route;
 use super::tcp::Tcp;
 use super::udp::Udp;
 use super::{Network, options};
 use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, errno, unknown, when};
 use crate::kernel::descriptors::{Descriptors, Id, Object, with_synonyms};
 
+/// The start of a `sockaddr` with the family `AF_UNSPEC`.
+pub(super) const UNSPECIFIED: [u8; 2] = [0; 2];
+
 pub(super) enum Transport {
     Tcp(Tcp),
     Udp(Udp),
     Local(Local),
+    Route(Route),
 }
 
 pub(super) struct Endpoint {
@@ -35,6 +40,7 @@ impl Object for Endpoint {
             Transport::Tcp(tcp) => tcp.readiness(&self.socket),
             Transport::Udp(udp) => udp.readiness(&self.socket),
             Transport::Local(local) => local.readiness(&self.socket, all, id),
+            Transport::Route(route) => route.readiness(),
         })
     }
 
@@ -43,7 +49,7 @@ impl Object for Endpoint {
     }
 
     fn outlives_release(&self) -> bool {
-        !matches!(self.transport, Transport::Udp(_))
+        matches!(self.transport, Transport::Tcp(_) | Transport::Local(_))
     }
 
     fn read(kernel: &mut Network, id: Id, call: &mut Call, buffers: &[Buffer]) -> Result {
@@ -65,11 +71,15 @@ impl Object for Endpoint {
         request: libc::Ioctl,
         address: usize,
     ) -> Option<Result> {
-        let count = match &kernel.endpoint(id).transport {
-            _ if request != libc::FIONREAD => return None,
-            Transport::Tcp(tcp) => tcp.readable(),
-            Transport::Udp(udp) => Ok(udp.readable()),
-            Transport::Local(local) => local.readable(),
+        const SIOCATMARK: libc::Ioctl = 0x8905;
+        let count = match (request, kernel.transport(id)?) {
+            (libc::FIONREAD, Transport::Tcp(tcp)) => tcp.readable(),
+            (libc::FIONREAD, Transport::Udp(udp)) => Ok(udp.readable()),
+            (libc::FIONREAD, Transport::Local(local)) => local.readable(),
+            (libc::TIOCOUTQ, Transport::Tcp(tcp)) => Ok(kernel.unacknowledged_bytes(tcp)),
+            (libc::TIOCOUTQ, Transport::Local(local)) => Ok(local.unread(kernel.socket_of(id), kernel)),
+            (libc::TIOCOUTQ | SIOCATMARK, _) => Ok(0),
+            _ => return kernel.interface_request(call, request, address),
         };
         Some(count.and_then(|count| call.reply(address, count as i32)))
     }
@@ -79,7 +89,7 @@ impl Object for Endpoint {
         match kernel.endpoint(id).transport {
             Transport::Tcp(_) => kernel.close_tcp(id, is_silent),
             Transport::Local(_) => kernel.close_local(id),
-            Transport::Udp(_) => {}
+            Transport::Udp(_) | Transport::Route(_) => {}
         }
     }
 
@@ -137,6 +147,8 @@ pub(super) struct Socket {
     pub family: i32,
     pub kind: i32,
     pub protocol: i32,
+    /// The address that `bind` was given.
+    pub requested: Option<SocketAddr>,
     pub local: Option<SocketAddr>,
     pub remote: Option<SocketAddr>,
     /// The error that the next operation reports, or 0.
@@ -190,7 +202,12 @@ impl Socket {
         let (family, port) =
             (i32::from(u16::from_ne_bytes([head[0], head[1]])), u16::from_be_bytes([head[2], head[3]]));
         match (family, name.get(8..).and_then(<[u8]>::first_chunk::<16>)) {
-            (libc::AF_UNSPEC, _) => unknown(libc::EAFNOSUPPORT, "the address family AF_UNSPEC"),
+            (libc::AF_UNSPEC, _) if is_destination => {
+                unknown(libc::EAFNOSUPPORT, "the address family AF_UNSPEC")
+            }
+            (libc::AF_UNSPEC, _) if self.family == AF_INET && head[4..8] == [0; 4] => {
+                Ok(([0; 4], port).into())
+            }
             (AF_INET, _) if self.family == AF_INET || (is_destination && self.kind == SOCK_DGRAM) => {
                 Ok(([head[4], head[5], head[6], head[7]], port).into())
             }

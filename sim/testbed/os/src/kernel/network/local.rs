@@ -1,15 +1,16 @@
 //! Unix sockets, which connect the threads of one host without a network in between.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use libc::{EPOLLHUP, EPOLLIN, EPOLLOUT};
 
 use super::Network;
-use super::endpoint::{Endpoint, Socket, Transport};
+use super::endpoint::{Endpoint, Socket, Transport, UNSPECIFIED};
 use super::message::Envelope;
-use super::options::SEND_BUFFER;
+use super::options::{CREDENTIALS, SEND_BUFFER};
 use super::udp::DATAGRAM_OVERHEAD;
-use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, capacity, errno, unknown, when};
+use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, USER, capacity, errno, when};
 use crate::kernel::descriptors::{Descriptors, Id};
 use crate::kernel::files::{Inode, Kind, WRITE};
 
@@ -22,6 +23,16 @@ pub(super) enum Shape {
     #[default]
     Stream,
     Datagram,
+    /// A connection that keeps the boundaries of messages.
+    Packets,
+}
+
+struct Datagram {
+    sender: Id,
+    /// The ID of the process that has sent it.
+    process: usize,
+    data: Vec<u8>,
+    rights: Vec<Id>,
 }
 
 /// What a socket is bound to. Each type of socket has its own abstract names.
@@ -40,8 +51,12 @@ pub(super) struct Local {
     /// The value of `sun_path`, including the final zero of a path.
     name: Vec<u8>,
     bytes: VecDeque<u8>,
-    /// Each datagram with its sender.
-    datagrams: VecDeque<(Id, Vec<u8>)>,
+    /// The number of bytes that have been read, and the process that has last added some.
+    consumed: usize,
+    writer: usize,
+    /// The descriptions that are passed with a range of the stream.
+    attachments: VecDeque<(Range<usize>, Vec<Id>)>,
+    datagrams: VecDeque<Datagram>,
     /// The space that this socket's unread datagrams occupy.
     sent_bytes: usize,
     /// The connections that have not been accepted yet, if it is listening.
@@ -62,7 +77,11 @@ fn refuses(all: &Descriptors, receiver: Id, sender: Id) -> bool {
 impl Local {
     pub fn new(kind: i32, process: usize) -> Self {
         Self {
-            shape: if kind == libc::SOCK_DGRAM { Shape::Datagram } else { Shape::Stream },
+            shape: match kind {
+                libc::SOCK_STREAM => Shape::Stream,
+                libc::SOCK_DGRAM => Shape::Datagram,
+                _ => Shape::Packets,
+            },
             process,
             ..Self::default()
         }
@@ -79,7 +98,7 @@ impl Local {
             || !self.datagrams.is_empty()
             || self.backlog.iter().any(|it| !it.is_empty());
         let has_room = self.room(socket, all) > 0 && !self.peer.is_some_and(|peer| refuses(all, peer, id));
-        let is_idle = self.shape == Shape::Stream && self.peer.is_none();
+        let is_idle = self.shape != Shape::Datagram && self.peer.is_none();
         when(has_input, EPOLLIN)
             | socket.readiness()
             | when(!self.is_listening(), when(has_room, EPOLLOUT) | when(is_idle, EPOLLHUP))
@@ -94,8 +113,14 @@ impl Local {
         self.backlog.as_mut().map(VecDeque::pop_front).ok_or(Stop::Errno(code))
     }
 
+    /// The number of bytes that it has sent and its peers have not read.
+    pub fn unread(&self, socket: &Socket, all: &Descriptors) -> usize {
+        socket.option(SEND_BUFFER) as usize - self.room(socket, all)
+    }
+
     pub fn readable(&self) -> Result {
-        let count = self.datagrams.front().map_or(self.bytes.len(), |(_, data)| data.len());
+        let counted = self.datagrams.iter().take(if self.shape == Shape::Datagram { 1 } else { usize::MAX });
+        let count = self.bytes.len() + counted.map(|it| it.data.len()).sum::<usize>();
         if self.is_listening() { errno(libc::EINVAL) } else { Ok(count) }
     }
 }
@@ -104,7 +129,6 @@ impl Local {
 fn decode(name: &[u8]) -> Result<Vec<u8>> {
     match name.strip_prefix(&FAMILY) {
         Some([]) => errno(libc::EINVAL),
-        None if name.starts_with(&[0, 0]) => unknown(libc::EINVAL, "the address family AF_UNSPEC"),
         Some(path @ [0, ..]) if name.len() <= size_of::<libc::sockaddr_un>() => Ok(path.to_vec()),
         Some(path) if name.len() <= size_of::<libc::sockaddr_un>() => {
             Ok(path.iter().copied().take_while(|byte| *byte != 0).chain([0]).collect())
@@ -200,6 +224,10 @@ impl Network {
     }
 
     pub(super) fn connect_local(&mut self, id: Id, name: &[u8]) -> Result {
+        if name.starts_with(&UNSPECIFIED) && self.local(id).shape == Shape::Datagram {
+            self.set_datagram_peer(id, None);
+            return Ok(0);
+        }
         let other = self.find_local(id, name)?;
         if self.local(id).shape == Shape::Datagram {
             if self.local(other).peer.is_some_and(|peer| peer != id) {
@@ -213,7 +241,10 @@ impl Network {
         } else if self.local(id).is_listening() || self.local(id).peer.is_some() {
             return errno(if self.local(id).is_listening() { libc::EINVAL } else { libc::EISCONN });
         }
-        let server = self.describe_socket(libc::AF_UNIX, libc::SOCK_STREAM, 0)?;
+        let kind = self.socket(id).kind;
+        let server = self.describe_socket(libc::AF_UNIX, kind, 0)?;
+        self.socket(server).options =
+            self.socket(other).options.iter().copied().filter(|(key, _)| *key == CREDENTIALS).collect();
         (self.local(server).name, self.local(server).peer) = (self.local(other).name.clone(), Some(id));
         self.local(server).process = self.local(other).process;
         (self.local(id).peer, self.local(id).process) = (Some(server), self.own_id());
@@ -235,7 +266,10 @@ impl Network {
     }
 
     fn pop_datagram(&mut self, id: Id) -> bool {
-        let Some((sender, data)) = self.local(id).datagrams.pop_front() else { return false };
+        let Some(Datagram { sender, data, rights, .. }) = self.local(id).datagrams.pop_front() else {
+            return false;
+        };
+        self.drop_rights(rights);
         self.local(sender).sent_bytes -= data.len() + DATAGRAM_OVERHEAD;
         self.notify(sender, EPOLLOUT);
         if self.local(id).datagrams.len() == DATAGRAMS_MAX {
@@ -255,12 +289,18 @@ impl Network {
         call: &mut Call,
         buffers: &[Buffer],
         flags: i32,
-        name: &[u8],
+        Envelope { name, control, .. }: &Envelope,
     ) -> Result {
+        let rights = if call.progress == 0 { self.rights_in(control)? } else { Vec::new() };
         let (Local { shape, peer, .. }, length) = (&*self.local(id), capacity(buffers));
         let (shape, peer) = (*shape, *peer);
         let peer = match peer {
-            _ if shape == Shape::Datagram => return self.send_local_datagram(id, call, buffers, flags, name),
+            _ if shape == Shape::Datagram => {
+                return self.send_local_datagram(id, call, buffers, flags, name, rights);
+            }
+            Some(_) if shape == Shape::Packets => {
+                return self.send_local_datagram(id, call, buffers, flags, &[], rights);
+            }
             _ if !name.is_empty() => {
                 return errno(if peer.is_some() { libc::EISCONN } else { libc::EOPNOTSUPP });
             }
@@ -273,7 +313,12 @@ impl Network {
         let data = call.memory.gather(buffers, call.progress, self.room_of(id));
         if !data.is_empty() {
             call.progress += data.len();
-            self.local(peer).bytes.extend(data);
+            rights.iter().for_each(|id| self.add_reference(*id));
+            let (process, receiver) = (self.own_id(), self.local(peer));
+            let start = receiver.consumed + receiver.bytes.len();
+            receiver.attachments.extend((!rights.is_empty()).then_some((start..start + data.len(), rights)));
+            receiver.bytes.extend(data);
+            receiver.writer = process;
             self.notify(peer, EPOLLIN);
         }
         if call.progress == length {
@@ -290,6 +335,7 @@ impl Network {
         buffers: &[Buffer],
         flags: i32,
         name: &[u8],
+        rights: Vec<Id>,
     ) -> Result {
         let length = capacity(buffers);
         if length > self.socket(id).option(SEND_BUFFER) as usize - 32 {
@@ -317,7 +363,14 @@ impl Network {
             return self.socket_would_block(id, call, flags, libc::SO_SNDTIMEO);
         }
         self.local(id).sent_bytes += length + DATAGRAM_OVERHEAD;
-        self.local(other).datagrams.push_back((id, call.memory.gather(buffers, 0, length)));
+        rights.iter().for_each(|id| self.add_reference(*id));
+        let datagram = Datagram {
+            sender: id,
+            process: self.own_id(),
+            data: call.memory.gather(buffers, 0, length),
+            rights,
+        };
+        self.local(other).datagrams.push_back(datagram);
         self.notify(other, EPOLLIN);
         Ok(length)
     }
@@ -330,18 +383,38 @@ impl Network {
         flags: i32,
         envelope: &mut Envelope,
     ) -> Result {
-        if self.local(id).shape == Shape::Datagram {
+        if self.local(id).shape != Shape::Stream {
             return self.receive_local_datagram(id, call, buffers, flags, envelope);
         }
         let peer = self.local(id).peer.ok_or(Stop::Errno(libc::EINVAL))?;
         let was_full = self.room_of(peer) < libc::PIPE_BUF;
-        if call.receive_stream(&mut self.local(id).bytes, buffers, flags) > 0 && was_full {
+        let local = self.local(id);
+        // A read ends with the first message that passes descriptors.
+        let (start, attached) = (local.consumed, local.attachments.front().map(|(range, _)| range.clone()));
+        let mut later =
+            attached.as_ref().map(|range| local.bytes.split_off(range.end - start)).unwrap_or_default();
+        let before = if flags & libc::MSG_PEEK == 0 { call.progress } else { 0 };
+        local.consumed += call.receive_stream(&mut local.bytes, buffers, flags);
+        local.bytes.append(&mut later);
+        let (has_consumed, writer) = (local.consumed > start, local.writer);
+        let has_rights = attached.is_some_and(|range| start + call.progress - before > range.start);
+        if has_rights {
+            let rights = local.attachments[0].1.clone();
+            if has_consumed {
+                local.attachments.pop_front();
+            } else {
+                rights.iter().for_each(|id| self.add_reference(*id));
+            }
+            envelope.rights = rights;
+        }
+        if has_consumed && was_full {
             self.notify(peer, EPOLLOUT);
         }
         if call.progress > 0 {
+            self.add_local_control(id, writer, envelope, flags);
             envelope.name = self.local_name(peer, false).filter(|name| *name != FAMILY).unwrap_or_default();
         }
-        if call.has_received(buffers, flags) {
+        if has_rights || call.has_received(buffers, flags) {
             return Ok(call.progress);
         }
         match self.socket(id).take_error() {
@@ -349,6 +422,15 @@ impl Network {
             _ if self.socket(id).is_read_shut => Ok(call.progress),
             _ => self.socket_would_block(id, call, flags, libc::SO_RCVTIMEO),
         }
+    }
+
+    /// Adds the credentials of the process that has sent a message, if the socket asks for them, and its descriptors.
+    fn add_local_control(&mut self, id: Id, process: usize, envelope: &mut Envelope, flags: i32) {
+        if self.socket(id).option(CREDENTIALS) != 0 {
+            let credentials = [process as u32, USER, USER].map(u32::to_ne_bytes).concat();
+            envelope.add_control(libc::SOL_SOCKET, libc::SCM_CREDENTIALS, &credentials);
+        }
+        self.unpack_rights(envelope, flags);
     }
 
     fn receive_local_datagram(
@@ -359,17 +441,23 @@ impl Network {
         flags: i32,
         envelope: &mut Envelope,
     ) -> Result {
-        let blocks = self.may_block(id, flags);
+        let is_connection = self.local(id).shape == Shape::Packets;
+        if is_connection && self.local(id).peer.is_none() {
+            return errno(libc::ENOTCONN);
+        }
         self.socket(id).take_error()?;
-        let Some((sender, data)) = self.local(id).datagrams.front() else {
-            let has_ended = self.socket(id).is_read_shut && blocks;
+        let Some(Datagram { sender, process, data, rights }) = self.local(id).datagrams.front() else {
+            let has_ended = self.socket(id).is_read_shut && (is_connection || self.may_block(id, flags));
             return if has_ended {
                 Ok(0)
             } else {
                 self.socket_would_block(id, call, flags, libc::SO_RCVTIMEO)
             };
         };
-        let (sender, count) = (*sender, envelope.unpack(call, buffers, flags, data));
+        let (sender, process, count) = (*sender, *process, envelope.unpack(call, buffers, flags, data));
+        envelope.rights = rights.clone();
+        envelope.rights.iter().for_each(|id| self.add_reference(*id));
+        self.add_local_control(id, process, envelope, flags);
         envelope.name = self.local_name(sender, false).filter(|name| *name != FAMILY).unwrap_or_default();
         if flags & libc::MSG_PEEK == 0 {
             self.pop_datagram(id);
@@ -380,7 +468,7 @@ impl Network {
     pub(super) fn shutdown_local(&mut self, id: Id, how: i32) -> Result {
         self.socket(id).shut(how);
         self.notify(id, !0);
-        if let Local { shape: Shape::Stream, peer: Some(peer), .. } = *self.local(id) {
+        if let Local { shape: Shape::Stream | Shape::Packets, peer: Some(peer), .. } = *self.local(id) {
             self.socket(peer).shut([libc::SHUT_WR, libc::SHUT_RD, libc::SHUT_RDWR][how as usize]);
             self.notify(peer, !0);
         }
@@ -389,10 +477,12 @@ impl Network {
 
     pub(super) fn close_local(&mut self, id: Id) {
         self.interfaces[self.files.host_of(id)].bindings.retain(|_, bound| *bound != id);
+        let local = self.local(id);
+        let is_reset = !std::mem::take(&mut local.bytes).is_empty() || !local.datagrams.is_empty();
+        std::mem::take(&mut local.attachments).into_iter().for_each(|(_, rights)| self.drop_rights(rights));
         while self.pop_datagram(id) {}
         let local = self.local(id);
         local.is_closed = true;
-        let is_reset = local.shape == Shape::Stream && !std::mem::take(&mut local.bytes).is_empty();
         let peer = local.peer.filter(|_| local.shape != Shape::Datagram);
         let pending = local.backlog.take().unwrap_or_default();
         let clients: Vec<Id> = pending.into_iter().filter_map(|server| self.local(server).peer).collect();

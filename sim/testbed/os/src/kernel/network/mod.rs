@@ -2,8 +2,10 @@
 
 mod endpoint;
 mod holds;
+mod interfaces;
 mod local;
 mod message;
+mod netlink;
 mod options;
 mod routing;
 mod segments;
@@ -18,7 +20,7 @@ use std::net::Ipv4Addr;
 pub(super) use endpoint::encode;
 pub use holds::Hold;
 use routing::Packet;
-pub(super) use routing::{BROADCAST, loopback};
+pub(super) use routing::loopback;
 
 use super::descriptors::Id;
 use super::files::Files;

@@ -1,17 +1,20 @@
-//! Socket options. An option that is not listed here is unsupported.
+//! Socket options. An option that is not listed here is unknown.
 
 use libc::*;
 
 use super::Network;
 use super::endpoint::Socket;
+use super::interfaces::MTU;
 use super::routing::INTERFACE;
-use crate::kernel::abi::{Call, Fd, Result, SECOND, Stop, USER, errno, names, unknown};
+use super::tcp::SEGMENT_BYTES;
+use crate::kernel::abi::{Call, Fd, Result, SECOND, Stop, USER, absent, errno, names, unknown};
 
 /// The level and the name of an option.
 pub(super) type Key = (i32, i32);
 
 pub(super) const SEND_BUFFER: Key = (SOL_SOCKET, SO_SNDBUF);
 pub(super) const RECEIVE_BUFFER: Key = (SOL_SOCKET, SO_RCVBUF);
+pub(super) const CREDENTIALS: Key = (SOL_SOCKET, SO_PASSCRED);
 /// The default of `net.core.rmem_max` and of its relatives.
 const BUFFER_BYTES: i64 = 212_992;
 const TCP_BUFFER_BYTES: i64 = 128 << 10;
@@ -35,7 +38,7 @@ fn describe(key: Key, is_tcp: bool) -> Option<(Values, i64)> {
         (if is_tcp { TCP_BUFFER_BYTES } else { BUFFER_BYTES }, Values::Range(0, i32::MAX.into()));
     Some(match key {
         (SOL_SOCKET, SO_REUSEADDR | SO_REUSEPORT | SO_KEEPALIVE | SO_BROADCAST) => (Values::Flag, 0),
-        (SOL_SOCKET, SO_TIMESTAMPNS) if !is_tcp => (Values::Flag, 0),
+        (SOL_SOCKET, SO_TIMESTAMP | SO_TIMESTAMPNS | SO_PASSCRED) => (Values::Flag, 0),
         (SOL_SOCKET, SO_RCVTIMEO | SO_SNDTIMEO) => (Values::Timeout, 0),
         (SOL_SOCKET, SO_LINGER) => (Values::Linger, -1),
         SEND_BUFFER => (Values::Buffer(4_608), buffer),
@@ -46,8 +49,11 @@ fn describe(key: Key, is_tcp: bool) -> Option<(Values, i64)> {
         (IPPROTO_TCP, TCP_SYNCNT) => (Values::Range(1, 127), 6),
         (IPPROTO_TCP, TCP_USER_TIMEOUT) => (any, 0),
         (IPPROTO_IP, IP_TOS) | (IPPROTO_IPV6, IPV6_TCLASS) => (Values::Range(0, 255), 0),
-        (IPPROTO_IP, IP_PKTINFO | IP_RECVTOS) => (Values::Flag, 0),
-        (IPPROTO_IPV6, IPV6_V6ONLY | IPV6_RECVPKTINFO | IPV6_RECVTCLASS) => (Values::Flag, 0),
+        (IPPROTO_IP, IP_PKTINFO | IP_RECVTOS | IP_RECVTTL | IP_FREEBIND) => (Values::Flag, 0),
+        (
+            IPPROTO_IPV6,
+            IPV6_V6ONLY | IPV6_RECVPKTINFO | IPV6_RECVTCLASS | IPV6_RECVHOPLIMIT | IPV6_FREEBIND,
+        ) => (Values::Flag, 0),
         (IPPROTO_IP, IP_MULTICAST_LOOP) | (IPPROTO_IPV6, IPV6_MULTICAST_LOOP) => (Values::Flag, 1),
         (IPPROTO_IP, IP_MULTICAST_TTL) | (IPPROTO_IPV6, IPV6_MULTICAST_HOPS) => (Values::Range(0, 255), 1),
         (IPPROTO_UDP, UDP_SEGMENT) => (Values::Range(0, 65_535), 0),
@@ -62,12 +68,57 @@ fn describe(key: Key, is_tcp: bool) -> Option<(Values, i64)> {
         (IPPROTO_IP, IP_TTL) => (Values::Range(1, 255), 64),
         (IPPROTO_IPV6, IPV6_UNICAST_HOPS) => (Values::Range(0, 255), 64),
         (IPPROTO_IP, IP_MTU_DISCOVER) | (IPPROTO_IPV6, IPV6_MTU_DISCOVER) => (Values::Range(0, 5), 1),
+        (SOL_SOCKET, SO_DONTROUTE | SO_NO_CHECK | SO_OOBINLINE | SO_RXQ_OVFL | SO_PASSSEC) => {
+            (Values::Flag, 0)
+        }
+        (SOL_SOCKET, SO_RCVLOWAT | SO_SNDLOWAT) => (any, 1),
+        (SOL_SOCKET, SO_INCOMING_CPU | SO_MAX_PACING_RATE) => {
+            (Values::Range(i32::MIN.into(), i32::MAX.into()), -1)
+        }
+        (SOL_SOCKET, SO_BSDCOMPAT | SO_DEBUG | SO_MARK)
+        | (IPPROTO_IP, IP_TRANSPARENT)
+        | (IPPROTO_IPV6, IPV6_TRANSPARENT) => (Values::Range(0, 0), 0),
+        (IPPROTO_TCP, TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_WINDOW_CLAMP) => (any, 0),
+        (IPPROTO_TCP, TCP_MAXSEG) => (Values::Range(0, 32_767), SEGMENT_BYTES.into()),
+        (IPPROTO_TCP, TCP_LINGER2) => (Values::Range(-1, i32::MAX.into()), 60),
+        (IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS | TCP_THIN_DUPACK | TCP_SAVE_SYN) => (Values::Flag, 0),
+        (IPPROTO_IP, IP_RECVERR | IP_BIND_ADDRESS_NO_PORT | IP_RECVOPTS)
+        | (IPPROTO_IPV6, IPV6_RECVERR | IPV6_RECVPATHMTU) => (Values::Flag, 0),
+        (IPPROTO_IP, IP_MULTICAST_ALL) | (IPPROTO_IPV6, IPV6_MULTICAST_ALL) => (Values::Flag, 1),
+        (IPPROTO_IP, IP_MINTTL) | (IPPROTO_IPV6, IPV6_MINHOPCOUNT) => (Values::Range(0, 255), 0),
+        (IPPROTO_IP, IP_MTU) | (IPPROTO_IPV6, IPV6_MTU) => (any, MTU.into()),
+        (IPPROTO_IPV6, IPV6_ADDR_PREFERENCES) | (SOL_NETLINK, _) => (any, 0),
         _ => return None,
     })
 }
 
 fn missing<T>(key: Key) -> Result<T> {
-    unknown(ENOPROTOOPT, format!("the option {}", names::option(key)))
+    let what = format!("the option {}", names::option(key));
+    match key {
+        (IPPROTO_TCP, TCP_FASTOPEN_CONNECT) => absent(EOPNOTSUPP, what),
+        (IPPROTO_TCP, TCP_ULP) => absent(ENOENT, what),
+        // Filters, security modules, netfilter, and the options of recent versions.
+        (
+            SOL_SOCKET,
+            SO_ATTACH_FILTER | SO_DETACH_FILTER | SO_PEERSEC | SO_TIMESTAMPING | SO_LOCK_FILTER..,
+        ) => absent(ENOPROTOOPT, what),
+        (IPPROTO_TCP, TCP_MD5SIG | TCP_CC_INFO..) | (IPPROTO_IP, 50..) | (IPPROTO_IPV6, 80..) => {
+            absent(ENOPROTOOPT, what)
+        }
+        _ => unknown(ENOPROTOOPT, what),
+    }
+}
+
+/// The bytes before the first zero.
+fn name(bytes: &[u8]) -> &[u8] {
+    bytes.split(|byte| *byte == 0).next().unwrap_or_default()
+}
+
+/// Stores as much of an option's value as fits.
+fn store(call: &Call, buffer: usize, length: usize, value: &[u8]) -> Result {
+    let size = value.len().min(call.memory.read::<u32>(length)? as usize);
+    call.memory.write_bytes(buffer, &value[..size]);
+    call.reply(length, size as u32)
 }
 
 impl Socket {
@@ -89,7 +140,8 @@ impl Socket {
     fn has_level(&self, level: i32) -> bool {
         match level {
             SOL_SOCKET => true,
-            IPPROTO_IP => self.family != AF_UNIX,
+            SOL_NETLINK => self.family == AF_NETLINK,
+            IPPROTO_IP => matches!(self.family, AF_INET | AF_INET6),
             IPPROTO_IPV6 => self.family == AF_INET6,
             level => level == self.protocol,
         }
@@ -119,6 +171,21 @@ impl Network {
             (IPPROTO_IPV6, IPV6_ADD_MEMBERSHIP | IPV6_DROP_MEMBERSHIP) => {
                 let group: [u8; 16] = *bytes.first_chunk().ok_or(Stop::Errno(EINVAL))?;
                 return self.set_membership(id, group.into(), key.1 == IPV6_ADD_MEMBERSHIP);
+            }
+            (SOL_SOCKET, SO_MARK | SO_SNDBUFFORCE | SO_RCVBUFFORCE) | (IPPROTO_TCP, TCP_REPAIR) => {
+                return errno(EPERM);
+            }
+            (IPPROTO_IP, IP_TRANSPARENT) | (IPPROTO_IPV6, IPV6_TRANSPARENT)
+                if bytes.iter().any(|byte| *byte != 0) =>
+            {
+                return errno(EPERM);
+            }
+            (IPPROTO_IP, IP_OPTIONS) if bytes.is_empty() => return Ok(0),
+            (IPPROTO_TCP, TCP_CONGESTION) => {
+                return if matches!(name(bytes), b"cubic" | b"reno") { Ok(0) } else { errno(ENOENT) };
+            }
+            (SOL_SOCKET, SO_BINDTODEVICE) => {
+                return if matches!(name(bytes), b"" | b"lo" | b"eth0") { Ok(0) } else { errno(ENODEV) };
             }
             // Only one interface leads to other hosts.
             (IPPROTO_IP, IP_MULTICAST_IF) if bytes.first().is_some_and(|first| *first != 127) => {
@@ -177,12 +244,20 @@ impl Network {
             _ if !socket.has_level(key.0) => {
                 return errno(if socket.family == AF_INET6 { ENOPROTOOPT } else { EOPNOTSUPP });
             }
+            (IPPROTO_TCP, TCP_INFO) => return store(call, buffer, length, &self.tcp_information(id)),
+            (IPPROTO_TCP, TCP_CONGESTION) => {
+                return store(call, buffer, length, b"cubic\0\0\0\0\0\0\0\0\0\0\0");
+            }
+            (SOL_SOCKET, SO_BINDTODEVICE | SO_PEERGROUPS) | (IPPROTO_IP, IP_OPTIONS) => Vec::new(),
+            (SOL_SOCKET, SO_COOKIE) => vec![id as i32, 0],
+            (IPPROTO_IP, IP_MULTICAST_IF) | (IPPROTO_IPV6, IPV6_MULTICAST_IF) => vec![0],
             (SOL_SOCKET, SO_ERROR) => vec![std::mem::take(&mut socket.error)],
             (SOL_SOCKET, SO_TYPE) => vec![socket.kind],
             (SOL_SOCKET, SO_DOMAIN) => vec![socket.family],
             (SOL_SOCKET, SO_PROTOCOL) => vec![socket.protocol],
             (SOL_SOCKET, SO_ACCEPTCONN) => vec![i32::from(is_listening)],
             (SOL_SOCKET, SO_PEERCRED) if socket.family == AF_UNIX => vec![process, USER as i32, USER as i32],
+            (SOL_SOCKET, SO_PEERCRED) => vec![0, -1, -1],
             key => match (describe(key, false).map_or_else(|| missing(key), Ok)?.0, socket.option(key)) {
                 (Values::Linger, seconds) => vec![i32::from(seconds >= 0), seconds.max(0) as i32],
                 (Values::Timeout, time) => {
@@ -192,9 +267,6 @@ impl Network {
                 (_, value) => vec![value as i32],
             },
         };
-        let bytes: Vec<u8> = numbers.into_iter().flat_map(i32::to_ne_bytes).collect();
-        let size = bytes.len().min(call.memory.read::<u32>(length)? as usize);
-        call.memory.write_sized(buffer, length, &bytes[..size]);
-        Ok(0)
+        store(call, buffer, length, &numbers.into_iter().flat_map(i32::to_ne_bytes).collect::<Vec<u8>>())
     }
 }

@@ -90,7 +90,10 @@ impl Network {
     /// Binds a socket to a port, or to a free port if it is 0. Returns that port.
     pub(super) fn bind_port(&mut self, id: Id, mut address: SocketAddr) -> Result<u16> {
         let (host, protocol) = (self.host_of(id), self.socket(id).protocol);
+        let is_free = self.socket(id).has(libc::IPPROTO_IP, libc::IP_FREEBIND)
+            || self.socket(id).has(libc::IPPROTO_IPV6, libc::IPV6_FREEBIND);
         if self.route(host, address.ip()) != Some(host)
+            && !is_free
             && !address.ip().is_multicast()
             && !is_broadcast(address.ip())
         {

@@ -2,25 +2,51 @@
 
 use std::mem::offset_of;
 
-use libc::{AF_INET, AF_INET6, AF_UNIX, IPPROTO_TCP, IPPROTO_UDP, SOCK_DGRAM, SOCK_STREAM, msghdr};
+use libc::{
+    AF_INET, AF_INET6, AF_NETLINK, AF_UNIX, IPPROTO_TCP, IPPROTO_UDP, SOCK_DGRAM, SOCK_STREAM, msghdr,
+};
 
 use super::Network;
 use super::endpoint::{Endpoint, Socket, Transport};
 use super::local::Local;
-use super::message::{Envelope, control_messages};
-use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, check_flags, errno, names, unknown, when};
+use super::message::Envelope;
+use super::netlink::Route;
+use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, absent, check_flags, errno, names, unknown, when};
 use crate::kernel::descriptors::Id;
 
 /// The bits of a socket's type, without its flags.
 const TYPE_MASK: i32 = 0xf;
-const SEND_FLAGS: i32 = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | libc::MSG_CONFIRM | libc::MSG_EOR;
-const RECEIVE_FLAGS: i32 =
-    libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | libc::MSG_PEEK | libc::MSG_WAITALL | libc::MSG_CMSG_CLOEXEC;
+/// The default of `net.core.optmem_max`.
+const CONTROL_BYTES_MAX: usize = 20_480;
 
+/// The result of `socket` for a kind that is not simulated.
+fn refuse<T>(family: i32, kind: i32, protocol: i32) -> Result<T> {
+    use libc::{EPROTONOSUPPORT, IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_MPTCP, IPPROTO_SCTP, IPPROTO_UDPLITE};
+    match (family, kind, protocol) {
+        (_, 11.., _) => errno(libc::EINVAL),
+        // Only root may use raw packets.
+        (AF_INET | AF_INET6, libc::SOCK_RAW, 1..) | (libc::AF_PACKET, ..) => errno(libc::EPERM),
+        (AF_INET | AF_INET6, SOCK_DGRAM, IPPROTO_ICMP | IPPROTO_ICMPV6) => errno(libc::EACCES),
+        (AF_INET | AF_INET6, _, IPPROTO_MPTCP | IPPROTO_SCTP | IPPROTO_UDPLITE) => {
+            absent(EPROTONOSUPPORT, format!("the protocol {}", names::of(names::PROTOCOLS, protocol)))
+        }
+        (AF_NETLINK, libc::SOCK_RAW | SOCK_DGRAM, _) => {
+            absent(EPROTONOSUPPORT, format!("the netlink protocol {protocol}"))
+        }
+        (AF_INET | AF_INET6, SOCK_STREAM | SOCK_DGRAM | libc::SOCK_RAW, _) | (AF_UNIX, _, 2..) => {
+            errno(EPROTONOSUPPORT)
+        }
+        (AF_INET | AF_INET6 | AF_UNIX | AF_NETLINK, ..) => errno(libc::ESOCKTNOSUPPORT),
+        _ => absent(libc::EAFNOSUPPORT, format!("the family {}", names::of(names::FAMILIES, family))),
+    }
+}
+
+/// Linux ignores the flags that have no meaning for a call.
 #[inline]
-fn check_message_flags(flags: i32, known: i32) -> Result<()> {
-    match flags & !known {
+fn check_message_flags(flags: i32, missing: i32) -> Result<()> {
+    match flags & missing {
         0 => Ok(()),
+        libc::MSG_FASTOPEN => absent(libc::EOPNOTSUPP, "the flag MSG_FASTOPEN"),
         other => unknown(libc::EOPNOTSUPP, format!("the flag {}", names::flags(names::MESSAGE_FLAGS, other))),
     }
 }
@@ -42,12 +68,13 @@ impl Network {
             (AF_INET | AF_INET6, SOCK_DGRAM, 0 | IPPROTO_UDP) => {
                 (Transport::Udp(Default::default()), IPPROTO_UDP)
             }
-            (AF_UNIX, SOCK_STREAM | SOCK_DGRAM, 0) => (Transport::Local(Local::new(kind, self.own_id())), 0),
-            _ => {
-                let (family, kind) =
-                    (names::of(names::FAMILIES, family), names::of(names::SOCKET_TYPES, kind));
-                return unknown(libc::EAFNOSUPPORT, format!("{family}, {kind} and the protocol {protocol}"));
+            (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | libc::SOCK_SEQPACKET, 0 | AF_UNIX) => {
+                (Transport::Local(Local::new(kind, self.own_id())), 0)
             }
+            (AF_NETLINK, libc::SOCK_RAW | SOCK_DGRAM, libc::NETLINK_ROUTE) => {
+                (Transport::Route(Route::new(self.own_id())), 0)
+            }
+            _ => return refuse(family, kind, protocol),
         };
         Ok(self.describe(
             host,
@@ -73,19 +100,25 @@ impl Network {
         let socket = self.socket(id);
         if socket.family == AF_UNIX {
             return self.bind_local(id, &name);
+        } else if socket.family == AF_NETLINK {
+            return self.bind_route(id, &name);
         }
         let address = socket.decode(&name, false)?;
         if socket.local.is_some() || (address.is_ipv4() && socket.is_v6_only()) {
             return errno(libc::EINVAL);
         }
-        self.bind_port(id, address).map(|_| 0)
+        self.bind_port(id, address)?;
+        self.socket(id).requested = Some(address);
+        Ok(0)
     }
 
     pub fn connect(&mut self, call: &mut Call, descriptor: Fd, address: usize, length: usize) -> Result {
         let (id, name) = (self.lookup_socket(descriptor)?, call.memory.socket_address(address, length)?);
-        match self.socket(id).protocol {
+        let Socket { family, protocol, .. } = *self.socket(id);
+        match protocol {
             IPPROTO_TCP => self.connect_tcp(id, call, &name),
             IPPROTO_UDP => self.connect_udp(id, &name),
+            _ if family == AF_NETLINK => Ok(0),
             _ => self.connect_local(id, &name),
         }
     }
@@ -93,7 +126,7 @@ impl Network {
     pub fn listen(&mut self, descriptor: Fd) -> Result {
         let id = self.lookup_socket(descriptor)?;
         match self.socket(id) {
-            Socket { kind: SOCK_DGRAM, .. } => errno(libc::EOPNOTSUPP),
+            Socket { kind: SOCK_DGRAM | libc::SOCK_RAW, .. } => errno(libc::EOPNOTSUPP),
             Socket { family: AF_UNIX, .. } => self.listen_local(id),
             _ => self.listen_tcp(id),
         }
@@ -154,6 +187,7 @@ impl Network {
         let id = self.lookup_socket(descriptor)?;
         let name = match &*self.endpoint(id) {
             it if is_peer && matches!(&it.transport, Transport::Tcp(tcp) if !tcp.is_open(&it.socket)) => None,
+            Endpoint { transport: Transport::Route(route), .. } => Some(route.name(is_peer)),
             _ if is_peer => self.peer_name(id),
             it if it.socket.family == AF_UNIX => self.local_name(id, false),
             it => Some(it.socket.encode(it.socket.local.unwrap_or(it.socket.wildcard()))),
@@ -170,18 +204,20 @@ impl Network {
         flags: i32,
         envelope: &Envelope,
     ) -> Result {
-        let Socket { kind, protocol, .. } = *self.socket(id);
-        check_message_flags(flags, SEND_FLAGS | when(kind == SOCK_STREAM, libc::MSG_MORE))?;
-        let is_plain = envelope.control.is_empty() || protocol == IPPROTO_UDP;
+        let Socket { family, kind, protocol, .. } = *self.socket(id);
+        check_message_flags(
+            flags,
+            libc::MSG_OOB | libc::MSG_FASTOPEN | when(protocol == IPPROTO_UDP, libc::MSG_MORE),
+        )?;
         let result = match protocol {
-            _ if !is_plain => unknown(libc::EINVAL, "a control message"),
             IPPROTO_TCP => self.send_tcp(id, call, buffers, flags),
             IPPROTO_UDP => self.send_udp(id, call, buffers, envelope),
-            _ => self.send_local(id, call, buffers, flags, &envelope.name),
+            _ if family == AF_NETLINK => self.send_route(id, call, buffers),
+            _ => self.send_local(id, call, buffers, flags, envelope),
         };
         if matches!(result, Err(Stop::Errno(libc::EPIPE)))
             && flags & libc::MSG_NOSIGNAL == 0
-            && kind != SOCK_DGRAM
+            && kind == SOCK_STREAM
         {
             return self.raise(libc::SIGPIPE, -libc::EPIPE as isize);
         }
@@ -196,9 +232,14 @@ impl Network {
         flags: i32,
         envelope: &mut Envelope,
     ) -> Result {
-        let Socket { kind, protocol, .. } = *self.socket(id);
-        check_message_flags(flags, RECEIVE_FLAGS | when(kind == SOCK_DGRAM, libc::MSG_TRUNC))?;
+        let Socket { family, protocol, .. } = *self.socket(id);
+        check_message_flags(flags, when(protocol == IPPROTO_TCP, libc::MSG_TRUNC))?;
         match protocol {
+            // No urgent data is ever sent, and no error is ever queued.
+            _ if flags & (libc::MSG_OOB | libc::MSG_ERRQUEUE) != 0 => {
+                errno(if flags & libc::MSG_OOB != 0 { libc::EINVAL } else { libc::EAGAIN })
+            }
+            0 if family == AF_NETLINK => self.receive_route(id, call, buffers, flags, envelope),
             IPPROTO_TCP => self.receive_tcp(id, call, buffers, flags),
             IPPROTO_UDP => self.receive_udp(id, call, buffers, flags, envelope),
             _ => self.receive_local(id, call, buffers, flags, envelope),
@@ -247,21 +288,21 @@ impl Network {
         let room = if control == 0 { 0 } else { header.msg_controllen };
         if is_send {
             envelope.name = call.memory.socket_address(name, header.msg_namelen as usize)?;
+            if room > CONTROL_BYTES_MAX {
+                return errno(libc::ENOBUFS);
+            }
             envelope.control = call.memory.bytes(control, room).into_owned();
             return self.send(id, call, &buffers, flags, &envelope);
         }
+        envelope.room = room;
         let count = self.receive(id, call, &buffers, flags, &mut envelope)?;
         call.memory.write_sized(name, address + offset_of!(msghdr, msg_namelen), &envelope.name);
-        let mut fitting = 0;
-        for (.., end) in control_messages(&envelope.control).filter(|(.., end)| *end <= room) {
-            fitting = end;
-        }
-        call.memory.write_bytes(control, &envelope.control[..fitting]);
-        call.memory.write(address + offset_of!(msghdr, msg_controllen), fitting as u64);
-        let flags = envelope.flags
-            | (flags & libc::MSG_CMSG_CLOEXEC)
-            | when(fitting < envelope.control.len(), libc::MSG_CTRUNC);
-        call.memory.write(address + offset_of!(msghdr, msg_flags), flags);
+        call.memory.write_bytes(control, &envelope.control);
+        call.memory.write(address + offset_of!(msghdr, msg_controllen), envelope.control.len() as u64);
+        call.memory.write(
+            address + offset_of!(msghdr, msg_flags),
+            envelope.flags | (flags & libc::MSG_CMSG_CLOEXEC),
+        );
         Ok(count)
     }
 
@@ -276,9 +317,8 @@ impl Network {
         is_send: bool,
     ) -> Result {
         let id = self.lookup_socket(descriptor)?;
-        if !is_send && timeout != 0 {
-            return unknown(libc::EINVAL, "a timeout");
-        }
+        // Linux checks the timeout only after each message, so it never ends a wait.
+        let count = if call.memory.duration(timeout)? == Some(0) { count.min(1) } else { count };
         while call.messages < count as usize {
             let address = array + call.messages * size_of::<libc::mmsghdr>();
             let has_enough = call.messages > 0 && flags & libc::MSG_WAITFORONE != 0;

@@ -12,6 +12,9 @@ use crate::kernel::abi::{Buffer, Call, Result, Stop, capacity, errno, when};
 use crate::kernel::descriptors::Id;
 use crate::kernel::interface::{Event, Host};
 
+/// The size of a segment on Ethernet, for programs that ask.
+pub(super) const SEGMENT_BYTES: u32 = 1_448;
+
 pub(super) enum Segment {
     Syn,
     SynAck,
@@ -100,6 +103,32 @@ impl Network {
 
     pub(super) fn tcp(&mut self, id: Id) -> &mut Tcp {
         self.connection(id).0
+    }
+
+    /// The sent bytes that have not reached the receive buffer of the peer.
+    pub(super) fn unacknowledged_bytes(&self, tcp: &Tcp) -> usize {
+        let Some(Transport::Tcp(peer)) = tcp.peer.and_then(|peer| self.transport(peer)) else { return 0 };
+        tcp.unread.saturating_sub(peer.received.len())
+    }
+
+    /// The value of `TCP_INFO`. Its counters are 0.
+    pub(super) fn tcp_information(&mut self, id: Id) -> Vec<u8> {
+        let (host, (tcp, socket)) = (self.host_of(id), self.connection(id));
+        // The states of linux/tcp_states.h.
+        let state = match (tcp.phase, socket.is_write_shut, tcp.has_fin) {
+            (Phase::Connected, false, false) => 1,
+            (Phase::Connecting, ..) => 2,
+            (Phase::Connected, true, false) => 5,
+            (Phase::Connected, false, true) => 8,
+            (Phase::Listening, ..) => 10,
+            _ => 7,
+        };
+        let latency = tcp.remote_host.map_or(0, |remote| self.interfaces[host].links[remote].latency.0);
+        let mut words = [0u32; 58];
+        // The state, the retransmission timeout, the segment sizes, the round-trip time and the congestion window.
+        [words[0], words[2], words[4], words[5], words[17], words[20]] =
+            [state, 200_000, SEGMENT_BYTES, SEGMENT_BYTES, (latency / 500) as u32, 10];
+        words.map(u32::to_ne_bytes).concat()
     }
 
     pub(super) fn listen_tcp(&mut self, id: Id) -> Result {

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use libc::{IPPROTO_IP, IPPROTO_IPV6, IPPROTO_UDP, SOL_SOCKET};
 
 use super::Network;
-use super::endpoint::{Endpoint, Socket, Transport};
+use super::endpoint::{Endpoint, Socket, Transport, UNSPECIFIED};
 use super::message::{Envelope, control_messages};
 use super::options::RECEIVE_BUFFER;
 use super::routing::{INTERFACE, Packet, Payload, is_broadcast};
@@ -25,6 +25,8 @@ pub(super) struct Datagram {
     destination: SocketAddr,
     /// The type of service or traffic class, which includes the ECN bits.
     class: u8,
+    /// The time to live or hop limit.
+    hops: i32,
     pub data: Vec<u8>,
 }
 
@@ -74,6 +76,16 @@ impl Network {
     }
 
     pub(super) fn connect_udp(&mut self, id: Id, name: &[u8]) -> Result {
+        if name.starts_with(&UNSPECIFIED) {
+            // The socket keeps only what `bind` has chosen.
+            let socket = self.socket(id);
+            let kept = socket.requested.filter(|it| it.port() != 0);
+            if kept.is_none() {
+                self.release_port(id);
+            }
+            (self.socket(id).local, self.socket(id).remote) = (kept, None);
+            return Ok(0);
+        }
         let ((source, remote), socket) = (self.datagram_endpoints(id, name)?, self.socket(id));
         (socket.local, socket.remote) = (Some(source), Some(remote));
         Ok(0)
@@ -106,7 +118,9 @@ impl Network {
             return errno(libc::EPIPE);
         }
         let class_key = if is_v6 { (IPPROTO_IPV6, libc::IPV6_TCLASS) } else { (IPPROTO_IP, libc::IP_TOS) };
-        let mut class = socket.option(class_key) as u8;
+        let hops_key =
+            if is_v6 { (IPPROTO_IPV6, libc::IPV6_UNICAST_HOPS) } else { (IPPROTO_IP, libc::IP_TTL) };
+        let (mut class, mut hops) = (socket.option(class_key) as u8, socket.option(hops_key) as i32);
         let mut segment = socket.option((IPPROTO_UDP, libc::UDP_SEGMENT)) as usize;
         for (key, data, _) in control_messages(&envelope.control) {
             let chosen: Option<IpAddr> = match (key, data) {
@@ -116,6 +130,14 @@ impl Network {
                 ((IPPROTO_IPV6, libc::IPV6_PKTINFO), _) => {
                     data.first_chunk::<16>().map(|ip| IpAddr::from(*ip).to_canonical())
                 }
+                ((IPPROTO_IP, libc::IP_TTL) | (IPPROTO_IPV6, libc::IPV6_HOPLIMIT), [first, _, _, _]) => {
+                    hops = (*first).into();
+                    None
+                }
+                ((IPPROTO_IPV6, libc::IPV6_TCLASS | libc::IPV6_HOPLIMIT), _) if data.len() != 4 => {
+                    return errno(libc::EINVAL);
+                }
+                ((SOL_SOCKET, libc::SCM_RIGHTS | libc::SCM_CREDENTIALS), _) => None,
                 ((IPPROTO_IP, libc::IP_TOS) | (IPPROTO_IPV6, libc::IPV6_TCLASS), [first, ..]) => {
                     class = if key == class_key { *first } else { class };
                     None
@@ -135,8 +157,13 @@ impl Network {
         let (segment, receivers) =
             (if segment == 0 { length.max(1) } else { segment }, self.receivers(id, destination.ip()));
         for start in (0..length.max(1)).step_by(segment) {
-            let datagram =
-                Datagram { source, destination, class, data: call.memory.gather(buffers, start, segment) };
+            let datagram = Datagram {
+                source,
+                destination,
+                class,
+                hops,
+                data: call.memory.gather(buffers, start, segment),
+            };
             self.trace(Event::Sent(from, &datagram.data));
             receivers.iter().for_each(|to| self.send_datagram(id, *to, datagram.clone()));
         }
@@ -242,6 +269,9 @@ impl Network {
         if socket.has(SOL_SOCKET, libc::SO_TIMESTAMPNS) {
             let time = [arrived / SECOND, arrived % SECOND].map(u64::to_ne_bytes).concat();
             envelope.add_control(SOL_SOCKET, libc::SCM_TIMESTAMPNS, &time);
+        } else if socket.has(SOL_SOCKET, libc::SO_TIMESTAMP) {
+            let time = [arrived / SECOND, arrived % SECOND / 1_000].map(u64::to_ne_bytes).concat();
+            envelope.add_control(SOL_SOCKET, libc::SCM_TIMESTAMP, &time);
         }
         let target = datagram.destination.ip();
         let interface = if target.is_loopback() { 1 } else { INTERFACE }.to_ne_bytes();
@@ -258,11 +288,22 @@ impl Network {
                     &[interface, local.octets(), ip.octets()].concat(),
                 );
             }
+            if socket.has(IPPROTO_IP, libc::IP_RECVTTL) {
+                envelope.add_control(IPPROTO_IP, libc::IP_TTL, &datagram.hops.to_ne_bytes());
+            }
             if socket.has(IPPROTO_IP, libc::IP_RECVTOS) {
                 envelope.add_control(IPPROTO_IP, libc::IP_TOS, &[datagram.class]);
             }
-        } else if socket.has(IPPROTO_IPV6, libc::IPV6_RECVTCLASS) {
-            envelope.add_control(IPPROTO_IPV6, libc::IPV6_TCLASS, &i32::from(datagram.class).to_ne_bytes());
+        } else {
+            let fields = [
+                (libc::IPV6_RECVHOPLIMIT, libc::IPV6_HOPLIMIT, datagram.hops),
+                (libc::IPV6_RECVTCLASS, libc::IPV6_TCLASS, datagram.class.into()),
+            ];
+            for (_, kind, value) in
+                fields.into_iter().filter(|(option, ..)| socket.has(IPPROTO_IPV6, *option))
+            {
+                envelope.add_control(IPPROTO_IPV6, kind, &value.to_ne_bytes());
+            }
         }
         let count = envelope.unpack(call, buffers, flags, &datagram.data);
         if flags & libc::MSG_PEEK == 0 {

@@ -1,0 +1,109 @@
+//! The two network interfaces of a host, and the requests of `ioctl` that describe them.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use libc::*;
+
+use super::Network;
+use super::endpoint::encode;
+use super::routing::{BROADCAST, INTERFACE, loopback};
+use crate::kernel::abi::{Call, Result, Stop, absent, errno};
+
+pub(super) const MTU: i32 = 1_500;
+/// The length of the prefix of both IPv4 networks.
+pub(super) const PREFIX: u8 = 8;
+
+pub(super) struct Device {
+    pub name: &'static str,
+    pub index: i32,
+    pub flags: i32,
+    pub mtu: i32,
+    /// The type of the hardware, and its address.
+    pub hardware: (u16, Vec<u8>),
+    pub v4: IpAddr,
+    /// The IPv6 address, with the length of its prefix.
+    pub v6: (IpAddr, u8),
+}
+
+impl Network {
+    /// The interfaces of the calling host.
+    pub(super) fn devices(&self) -> [Device; 2] {
+        let (host, up) = (self.host(), IFF_UP | IFF_RUNNING);
+        let hardware = (ARPHRD_ETHER, [&[2, 0][..], &self.ipv4_address(host).octets()].concat());
+        let (v4, v6) = (self.address(host, false), (self.address(host, true), 64));
+        [
+            Device {
+                name: "lo",
+                index: 1,
+                flags: up | IFF_LOOPBACK,
+                mtu: 65_536,
+                hardware: (ARPHRD_LOOPBACK, vec![0; 6]),
+                v4: loopback(false),
+                v6: (loopback(true), 128),
+            },
+            Device {
+                name: "eth0",
+                index: INTERFACE,
+                flags: up | IFF_BROADCAST | IFF_MULTICAST,
+                mtu: MTU,
+                hardware,
+                v4,
+                v6,
+            },
+        ]
+    }
+
+    /// Returns `None` if the request does not ask about interfaces.
+    pub(super) fn interface_request(&self, call: &Call, request: Ioctl, address: usize) -> Option<Result> {
+        let socket = |ip: IpAddr| encode((ip, 0).into());
+        // The part of an `ifreq` that follows the name.
+        let answer = |it: &Device| match request {
+            SIOCGIFCONF | SIOCGIFADDR | SIOCGIFDSTADDR => Some(socket(it.v4)),
+            SIOCGIFNETMASK => Some(socket(Ipv4Addr::from(u32::MAX << (32 - PREFIX)).into())),
+            SIOCGIFBRDADDR => {
+                Some(socket(if it.v4.is_loopback() { Ipv4Addr::UNSPECIFIED } else { BROADCAST }.into()))
+            }
+            SIOCGIFHWADDR => Some([&it.hardware.0.to_ne_bytes()[..], &it.hardware.1].concat()),
+            SIOCGIFFLAGS => Some(it.flags.to_ne_bytes().into()),
+            SIOCGIFNAME | SIOCGIFINDEX => Some(it.index.to_ne_bytes().into()),
+            SIOCGIFMTU => Some(it.mtu.to_ne_bytes().into()),
+            SIOCGIFMETRIC | SIOCGIFTXQLEN | SIOCGIFMAP => Some(Vec::new()),
+            _ => None,
+        };
+        let record = |it: &Device| {
+            let mut bytes = [format!("{:\0<IFNAMSIZ$}", it.name).into_bytes(), answer(it)?].concat();
+            bytes.resize(size_of::<ifreq>(), 0);
+            Some(bytes)
+        };
+        if request == SIOCETHTOOL {
+            return Some(absent(EOPNOTSUPP, "the request SIOCETHTOOL"));
+        }
+        let devices = self.devices();
+        let records = [record(&devices[0])?, record(&devices[1])?];
+        Some(if request == SIOCGIFCONF {
+            list(call, address, &records.concat())
+        } else {
+            describe(call, request, address, &devices, &records)
+        })
+    }
+}
+
+/// Fills an `ifconf`. Without a buffer, it only gets the length.
+fn list(call: &Call, address: usize, records: &[u8]) -> Result {
+    let [room, buffer] = call.memory.read::<[u64; 2]>(address)?.map(|word| word as usize);
+    let length = records.len().min(room as u32 as usize / size_of::<ifreq>() * size_of::<ifreq>());
+    call.memory.write_bytes(buffer, &records[..if buffer == 0 { 0 } else { length }]);
+    call.reply(address, if buffer == 0 { records.len() } else { length } as i32)
+}
+
+/// Fills an `ifreq` that names an interface, or has its index.
+fn describe(call: &Call, request: Ioctl, address: usize, devices: &[Device], records: &[Vec<u8>]) -> Result {
+    let (name, index) =
+        (call.memory.read::<[u8; IFNAMSIZ]>(address)?, call.memory.read::<i32>(address + IFNAMSIZ)?);
+    let name = name.split(|byte| *byte == 0).next().ok_or(Stop::Errno(EINVAL))?;
+    let is_wanted =
+        |it: &Device| if request == SIOCGIFNAME { it.index == index } else { it.name.as_bytes() == name };
+    let Some(place) = devices.iter().position(is_wanted) else { return errno(ENODEV) };
+    call.memory.write_bytes(address, &records[place]);
+    Ok(0)
+}
