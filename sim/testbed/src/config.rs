@@ -28,6 +28,8 @@ pub(crate) struct Config {
     pub roles: Vec<(String, Vec<usize>)>,
     /// The roles that random faults do not hit.
     pub exempt: Vec<String>,
+    /// Whether it runs on the simulated kernel.
+    pub has_kernel: bool,
     pub has_script: bool,
     pub has_sparse_ids: bool,
     pub network: Network,
@@ -75,6 +77,7 @@ impl Config {
             member_role: None,
             roles: Vec::new(),
             exempt: Vec::new(),
+            has_kernel: false,
             has_script: false,
             has_sparse_ids: false,
             network: Network::Datagrams,

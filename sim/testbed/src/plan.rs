@@ -41,6 +41,10 @@ pub(crate) struct Plan {
     /// Whether a system call that is not simulated returns an error, and does not fail the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues_on_unknown: bool,
+    /// Whether the digest covers the output, the written data and the exit statuses on the simulated kernel. Plans from
+    /// release 6d821b65 and earlier have a digest without them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub digests_effects: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -28,6 +28,7 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         (config.fault_phase.as_millis() as u64, config.latency_max.as_micros() as u64);
     let mut plan = Plan {
         continues_on_unknown: false,
+        digests_effects: config.has_kernel,
         members,
         spares,
         others: Vec::new(),

@@ -147,6 +147,12 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         }
     };
     output::line(out, comparison)?;
+    if test.config.has_kernel && !artifact.case.plan.digests_effects {
+        output::line(
+            out,
+            "note: the artifact has the older digest, which does not cover output, written data or exit statuses",
+        )?;
+    }
     for difference in artifact.environment.iter().flat_map(|it| it.differences(&outcome.files)) {
         output::line(out, format!("note: {}", eraft_checker::text::message(&difference)))?;
     }

@@ -133,7 +133,8 @@ pub(super) fn run<W: Workload>(
         has_restarted: AtomicBool::new(false),
         shares_statics: !programs.is_isolated && programs.external.is_none(),
         external: programs.external.clone(),
-        last_lines: Mutex::default(),
+        lines: Mutex::default(),
+        failed_starts: Mutex::default(),
     });
     let _ = RUN.set(shared.clone());
     report_panics(shared.clone());
@@ -209,6 +210,10 @@ pub(super) fn run<W: Workload>(
     lock(&clients).finish(&mut observer);
     if let Some(external) = &programs.external {
         require_an_answer(&mut observer);
+        shared.check_restart_loops(&mut observer, origin + plan.fault_phase_ms * MS);
+        for host in 0..shared.nodes.len() {
+            shared.record_data(&mut observer, host, "mapped", || driver.kernel.hash_stores(host));
+        }
         let files = external
             .inputs
             .iter()
@@ -328,7 +333,13 @@ impl Driver<'_> {
             }
             let restarts =
                 self.processes.iter().map(|process| process.restart_at).filter(|at| *at > kernel::now());
-            match self.kernel.run_until(restarts.fold(limit.min(self.faults.next_at()), u64::min)) {
+            let halt = self.kernel.run_until(restarts.fold(limit.min(self.faults.next_at()), u64::min));
+            if let Some(Halt::Exited(host, status)) = halt.as_ref().filter(|_| self.plan.digests_effects) {
+                self.shared.observe(|it| {
+                    it.record(self.shared.node(*host), "exit", format!("{status:?}").as_bytes())
+                });
+            }
+            match halt {
                 None => match self.shared.observe(|observer| self.faults.due(observer)) {
                     Some(step) => self.step(step)?,
                     None if kernel::now() >= limit => return Ok(true),
@@ -530,6 +541,8 @@ impl Driver<'_> {
         let (handle, sender) = Node::new(self.shared.clone(), Identity::new(host, process.starts));
         self.shared.has_restarted.fetch_or(process.starts > 0, Ordering::Relaxed);
         (process.starts, process.actions, process.has_lost_power) = (process.starts + 1, Some(sender), false);
+        lock(&self.shared.lines).remove(&host);
+        lock(&self.shared.failed_starts).remove(&host);
         self.shared.has_disk_error.fetch_and(!(1 << host), Ordering::Relaxed);
         self.shared.observe(|observer| observer.node_started(node));
         let main = match self.programs.is_isolated {

@@ -2,6 +2,7 @@
 
 mod client;
 mod engine;
+mod lines;
 mod node;
 mod processes;
 #[cfg(feature = "programs")]
@@ -9,9 +10,11 @@ pub(crate) mod programs;
 mod reports;
 mod runtime;
 mod shared;
+mod warnings;
 mod wire;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -61,10 +64,13 @@ struct Programs {
 #[derive(Clone, Default)]
 struct External {
     mounts: Vec<PathBuf>,
+    /// The directories of the programs that the test names.
+    directories: BTreeSet<String>,
     /// The real files from which the test was read.
     inputs: Vec<PathBuf>,
     /// A role, a label, and the text in a program's output that gives its node this label.
     labels: Vec<[String; 3]>,
+    fails_on_warnings: bool,
 }
 
 impl Programs {
@@ -93,7 +99,7 @@ impl Sim<()> {
     /// Starts the description of a test of a service that uses tokio, or threads and `std`, for its I/O.
     pub fn tokio(name: &str) -> Sim<Tokio> {
         let mut config = Config::new(name, |_, _| true);
-        (config.sizes, config.clients) = (Vec::new(), 0);
+        (config.sizes, config.clients, config.has_kernel) = (Vec::new(), 0, true);
         let clients = with_clients::<NoOperations>(program(|_| async { Ok(()) }));
         Sim {
             config,

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use eraft_testbed_os::kernel::{self, Event, Host};
 
-use super::{External, wire};
+use super::lines::Lines;
+use super::{External, processes, wire};
 use crate::events::Class;
 use crate::observer::{Observer, WORLD};
 use crate::outcome::Remark;
@@ -17,8 +18,6 @@ use crate::{NodeId, output};
 pub(super) const STATICS_HINT: &str = "; if something is already initialized or locked, or hangs, the cause may be that statics \
     survive a restart and are shared by all nodes: add `Sim::process_per_node`, or start loggers, metrics and thread \
     pools once in `Sim::setup`, and open files below `Node::data_dir`";
-/// A message quotes at most this much of a program's output.
-const QUOTED_BYTES_MAX: usize = 300;
 
 /// The stream of output for system calls, whose lines must not join an incomplete one of the program.
 const CALLS: i32 = 3;
@@ -61,8 +60,10 @@ pub(super) struct Shared {
     /// Whether the nodes run in this process.
     pub shares_statics: bool,
     pub external: Option<External>,
-    /// In a test of external programs, the last line that each host has printed.
-    pub last_lines: Mutex<BTreeMap<Host, String>>,
+    /// In a test of external programs, the output of each host.
+    pub lines: Mutex<BTreeMap<Host, Lines>>,
+    /// For each host whose program is restarted, the times of its last consecutive failures, and the last one's description.
+    pub failed_starts: Mutex<BTreeMap<Host, (Vec<u64>, String)>>,
 }
 
 impl Shared {
@@ -109,21 +110,29 @@ impl Shared {
         let (now, hosts) = (observer.now, self.nodes.len() + self.clients);
         match event {
             Event::Output(host, stream, bytes) => {
+                if self.plan.digests_effects {
+                    observer.record(self.node(host), "output", bytes);
+                }
                 if observer.wants_output {
                     output::write(&self.lane(host), now, stream, bytes);
                 }
                 if let Some(external) = &self.external {
-                    self.read_output(external, host, &String::from_utf8_lossy(bytes), observer);
+                    self.read_output(external, host, stream, bytes, observer);
                 }
             }
             Event::Call(host, line) => output::write(&self.lane(host), now, CALLS, (line + "\n").as_bytes()),
             Event::Absent(call) => observer.remark(Remark::Absent, call),
             Event::Unknown(call) => observer.remark(Remark::Unknown, call),
-            Event::DiskFull(host) => observer.remark(
-                Remark::Warning,
-                format!("the disk of {} is full; raise `disk_size`", self.lane(host)),
-            ),
-            Event::Written(..) => {}
+            Event::DiskFull(host) => self.warn(observer, host, "disk", "the disk is full; raise `disk_size`"),
+            Event::Written(host, bytes) => {
+                self.record_data(observer, host, "write", || xxhash_rust::xxh3::xxh3_64(bytes))
+            }
+            Event::Ended(host, exit) => {
+                if self.plan.digests_effects {
+                    observer.record(self.node(host), "exit", processes::describe(exit.status).as_bytes());
+                }
+                self.check_exit(observer, host, &exit);
+            }
             Event::Changed(host, operation) => observer.notice(self.node(host), Class::Disk, operation),
             // The setup host is not part of the run.
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)
@@ -175,16 +184,33 @@ impl Shared {
     }
 
     /// Finds labels in the output of a program, and keeps its last line.
-    fn read_output(&self, external: &External, host: Host, text: &str, observer: &mut Observer) {
+    fn read_output(
+        &self,
+        external: &External,
+        host: Host,
+        stream: i32,
+        bytes: &[u8],
+        observer: &mut Observer,
+    ) {
         let node = self.node(host);
-        for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        lock(&self.lines).entry(host).or_default().add(stream, bytes, |line, before| {
             let mut labels =
                 external.labels.iter().filter(|[role, ..]| self.plan.roles.get(&node) == Some(role));
-            if let Some([_, label, _]) = labels.find(|[.., text]| line.contains(text)) {
+            if let Some([_, label, _]) =
+                labels.find(|[.., text]| line.contains(text) && !before.contains(text))
+            {
                 observer.label(node, label);
             }
-            let head = &line.as_bytes()[..line.len().min(QUOTED_BYTES_MAX)];
-            lock(&self.last_lines).insert(host, String::from_utf8_lossy(head).into_owned());
+        });
+    }
+
+    /// Adds the hash of some data to the digest.
+    pub fn record_data(&self, observer: &mut Observer, host: Host, kind: &str, hash: impl FnOnce() -> u64) {
+        if self.plan.digests_effects {
+            let hash = hash();
+            observer.record_as(self.node(host), kind, &hash.to_le_bytes(), || {
+                format!("data with the hash {hash:016x}")
+            });
         }
     }
 

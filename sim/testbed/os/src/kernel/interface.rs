@@ -1,6 +1,7 @@
 //! The types that the driver and the kernel exchange.
 
 use std::io;
+use std::process::ExitStatus;
 
 /// The position of a host, in the order in which hosts were added.
 pub type Host = usize;
@@ -83,6 +84,28 @@ pub struct Options {
     pub traces_calls: bool,
 }
 
+/// The end of a program.
+#[derive(Debug)]
+pub struct Exit {
+    /// The name of its executable.
+    pub name: String,
+    /// Its status.
+    pub status: ExitStatus,
+    /// Who learns it.
+    pub origin: Origin,
+}
+
+/// Who learns the status of a program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The thread that has its [`Child`](super::Child).
+    Started,
+    /// Its parent.
+    Child,
+    /// Nobody, because its parent has ended.
+    Daemon,
+}
+
 /// An event that the kernel reports to its tracer.
 #[derive(Debug)]
 pub enum Event<'a> {
@@ -103,6 +126,8 @@ pub enum Event<'a> {
     DiskFull(Host),
     /// A host has written data to a file on its disk.
     Written(Host, &'a [u8]),
+    /// A program has ended, other than with its host.
+    Ended(Host, Exit),
     /// A call has failed because it asks for a feature that real kernels may lack too.
     Absent(String),
     /// A call that is not simulated has failed, under [`Options::continues_at_unknown`].

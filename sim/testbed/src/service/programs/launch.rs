@@ -79,13 +79,25 @@ impl Launch {
         let name = arguments
             .first()
             .ok_or_else(|| Invalid::at(&hosts.command, "the command is empty; name a program"))?;
-        let executable = search::executable(name, directory).ok_or_else(|| {
+        let installed = |name: &str| {
+            hosts
+                .files
+                .keys()
+                .map(|path| Path::new("/data").join(path))
+                .find(|it| *it == Path::new("/data").join(name))
+        };
+        let executable = search::executable(name, directory).or_else(|| installed(name)).ok_or_else(|| {
             let fix = "install it and add it to PATH, or give its path relative to this file; a script without \
                        the executable bit needs its interpreter, as in `python3 client.py`";
             Invalid::at(&hosts.command, format!("cannot find the program `{name}`; {fix}"))
         })?;
-        external.mounts.extend(search::installation(&executable));
-        let path = format!("{}:{}", executable.parent().unwrap_or(directory).display(), search::SYSTEM_PATH);
+        let helpers = search::helpers(&executable, &arguments[1..]);
+        let real =
+            helpers.iter().chain(installed(name).is_none_or(|it| it != executable).then_some(&executable));
+        external.mounts.extend(real.flat_map(|it| search::installation(it)));
+        let parent = |it: &PathBuf| it.parent().unwrap_or(directory).display().to_string();
+        external.directories.extend(helpers.iter().chain([&executable]).map(parent));
+        let path = format!("{}:{}", parent(&executable), search::SYSTEM_PATH);
         let mut launch = Self {
             executable,
             arguments,
@@ -171,12 +183,21 @@ impl Launch {
                 );
             }
         }
-        let environment = self.environment.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
-        let start = Start::Executable(
-            self.executable.clone(),
-            self.arguments.iter().map(fill).collect(),
-            environment,
-        );
+        let mut environment: Vec<_> =
+            self.environment.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
+        // The default `PATH` follows the other defaults. The programs of all hosts are at its end.
+        let path = &mut environment[ENVIRONMENT.len()].1;
+        for directory in shared.external.iter().flat_map(|it| &it.directories) {
+            if path.split(':').all(|it| it != directory) {
+                *path += &format!(":{directory}");
+            }
+        }
+        let mut arguments: Vec<String> = self.arguments.iter().map(fill).collect();
+        // Programs such as Python find their installation through this path, and the working directory is another one.
+        if arguments[0].contains('/') {
+            arguments[0] = self.executable.display().to_string();
+        }
+        let start = Start::Executable(self.executable.clone(), arguments, environment);
         let (child, [errors, _]) = processes::spawn(&start, streams)?;
         match processes::receive::<String>(&errors) {
             Some(error) => Err(format!("cannot execute {}: {error}", self.executable.display()).into()),
@@ -226,13 +247,25 @@ impl Launch {
             if is_terminating || !self.restarts {
                 return Ok(());
             }
+            self.count_failure(&node.shared, node.identity.host, status);
             tokio::time::sleep(RESTART_DELAY).await;
         }
     }
 
+    fn count_failure(&self, shared: &Shared, host: Host, status: ExitStatus) {
+        let (mut all, text) =
+            (lock(&shared.failed_starts), format!("{} {}", self.arguments[0], processes::describe(status)));
+        let (mut times, _) = all.remove(&host).unwrap_or_default();
+        times.push(kernel::now());
+        all.extend((!status.success()).then_some((host, (times, text))));
+    }
+
     /// Describes the unexpected end of the calling host's program.
     pub fn describe_exit(&self, shared: &Shared, status: ExitStatus) -> String {
-        let line = kernel::current_host().and_then(|host| lock(&shared.last_lines).remove(&host));
+        let line = kernel::current_host()
+            .and_then(|host| lock(&shared.lines).remove(&host))
+            .map(|lines| lines.last)
+            .filter(|line| !line.is_empty());
         let line = line.map_or_else(String::new, |line| format!("; its last output was: {line}"));
         format!("{} {}{line}", self.arguments[0], processes::describe(status))
     }

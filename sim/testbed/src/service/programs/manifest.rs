@@ -69,6 +69,7 @@ pub(super) struct Manifest {
     pub disk_model: Disk,
     pub sector_size: Option<Spanned<usize>>,
     pub disk_size: Option<Size>,
+    pub fail_on_warnings: bool,
     pub mounts: Vec<Spanned<PathBuf>>,
 }
 
@@ -93,6 +94,7 @@ impl Default for Manifest {
             disk_model: Disk::Linux,
             sector_size: None,
             disk_size: None,
+            fail_on_warnings: false,
             mounts: Vec::new(),
         }
     }

@@ -43,7 +43,11 @@ fn set<T>(
 
 fn parse(path: &str, text: &str) -> Result<Test, Invalid> {
     let (manifest, directory) = (Manifest::parse(text)?, Path::new(path).parent().unwrap_or(Path::new("")));
-    let mut external = External { inputs: vec![path.into()], ..External::default() };
+    let mut external = External {
+        inputs: vec![path.into()],
+        fails_on_warnings: manifest.fail_on_warnings,
+        ..External::default()
+    };
     external.mounts = search::mounts(&manifest.mounts, directory)?;
     let (mut sim, is_maelstrom) = (Sim::tokio(path), manifest.protocol == Protocol::Maelstrom);
     let services = Arc::<maelstrom::Services>::default();

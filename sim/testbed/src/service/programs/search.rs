@@ -1,5 +1,7 @@
 //! Finds programs on the real machine, and chooses the real files that the hosts see.
 
+use std::collections::BTreeSet;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +31,11 @@ pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/
 /// Returns the system's mounts, and those that the file in `directory` names.
 pub(super) fn mounts(named: &[Spanned<PathBuf>], directory: &Path) -> Result<Vec<PathBuf>, Invalid> {
     let mut mounts: Vec<PathBuf> = SYSTEM.map(PathBuf::from).into();
+    // Debian's Java links to its settings.
+    let settings = Path::new("/etc").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    mounts.extend(
+        settings.filter(|path| path.to_string_lossy().starts_with("/etc/java-")).collect::<BTreeSet<_>>(),
+    );
     for mount in named {
         let path = directory.join(mount.get_ref());
         let failed = |why: &dyn std::fmt::Display| {
@@ -65,4 +72,25 @@ pub(super) fn installation(executable: &Path) -> Vec<PathBuf> {
         mounts.extend(prefix.into_iter().flat_map(|prefix| INSTALLATION.map(|name| prefix.join(name))));
     }
     mounts
+}
+
+/// The other programs that a command probably runs: the interpreter of a script, and those that the arguments name, as in
+/// `sh -c '…'`.
+pub(super) fn helpers(program: &Path, arguments: &[String]) -> Vec<PathBuf> {
+    let mut head = Vec::new();
+    let _ = std::fs::File::open(program).and_then(|file| file.take(256).read_to_end(&mut head));
+    let line = String::from_utf8_lossy(&head)
+        .lines()
+        .next()
+        .and_then(|line| Some(line.strip_prefix("#!")?.to_owned()));
+    let is_separator = |it: char| it.is_whitespace() || ";&|()`\"'".contains(it);
+    let names = arguments.iter().flat_map(|it| it.split(is_separator)).filter(|word| !word.contains('/'));
+    let is_system =
+        |name: &&str| SYSTEM_PATH.split(':').any(|directory| Path::new(directory).join(name).exists());
+    let names = line
+        .iter()
+        .flat_map(|line| line.split_whitespace())
+        .chain(names)
+        .filter(|it| it.starts_with('/') || !is_system(it));
+    names.filter_map(|name| executable(name, Path::new("/"))).collect()
 }

@@ -58,6 +58,7 @@ impl Envelope {
 impl Network {
     /// Checks the control messages for a Unix socket, and returns the descriptions that they pass.
     pub(super) fn rights_in(&self, control: &[u8]) -> Result<Vec<Id>> {
+        let own = [self.own_id() as u32, USER, USER].map(u32::to_ne_bytes).concat();
         let (mut rights, mut checked) = (Vec::new(), 0);
         for (key, data, end) in control_messages(control) {
             let numbers = data.as_chunks().0.iter().map(|bytes| i32::from_ne_bytes(*bytes));
@@ -65,10 +66,9 @@ impl Network {
                 (libc::SOL_SOCKET, libc::SCM_RIGHTS) => {
                     rights.extend(numbers.map(|fd| self.lookup(Fd(fd))).collect::<Result<Vec<_>>>()?);
                 }
-                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if data.len() == size_of::<libc::ucred>() => {
-                    if !numbers.eq([self.own_id() as i32, USER as i32, USER as i32]) {
-                        return errno(libc::EPERM);
-                    }
+                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if data == own => {}
+                (libc::SOL_SOCKET, libc::SCM_CREDENTIALS) if data.len() == own.len() => {
+                    return errno(libc::EPERM);
                 }
                 (libc::SOL_SOCKET, _) => return errno(libc::EINVAL),
                 _ => {}

@@ -2,13 +2,15 @@
 
 use std::io;
 use std::os::fd::RawFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 
 use libc::*;
 
 use super::{Ending, Next, Processes, Task, Traced};
 use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
 use crate::kernel::descriptors;
-use crate::kernel::interface::Host;
+use crate::kernel::interface::{Event, Exit, Host, Origin};
 use crate::kernel::native::context;
 use crate::kernel::native::tracee::{self, Tracee, plain_call};
 use crate::kernel::signals::Signal;
@@ -227,6 +229,14 @@ impl Processes {
         self.destroy(number, status);
         let Process { id, host, .. } = *self.process(number);
         self.tasks[number].suspends_parent = false;
+        let name = String::from_utf8_lossy(
+            self.executable(number).rsplit(|byte| *byte == b'/').next().unwrap_or_default(),
+        )
+        .into_owned();
+        let origin = self.tasks[number]
+            .parent
+            .map_or(Origin::Started, |_| self.parent(number).map_or(Origin::Daemon, |_| Origin::Child));
+        self.trace(Event::Ended(host, Exit { name, status: ExitStatus::from_raw(status), origin }));
         descriptors::close_table(self, number);
         self.release_children(number);
         let Some(parent) = self.tasks[number].parent else { return self.wake_host(host) };
