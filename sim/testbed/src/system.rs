@@ -182,7 +182,7 @@ impl Test {
     }
 }
 
-fn seconds_max() -> u32 {
+pub(crate) fn seconds_max() -> u32 {
     static SECONDS: OnceLock<u32> = OnceLock::new();
     let read = || std::env::var(TIMEOUT_VARIABLE).ok().and_then(|text| text.parse().ok());
     *SECONDS.get_or_init(|| read().unwrap_or(RUN_SECONDS_MAX))

@@ -110,6 +110,16 @@ impl Responder {
     }
 }
 
+/// Gives the run of this process `seconds` from now, if it has a time limit.
+pub fn renew_time_limit(seconds: u32) {
+    // SAFETY: `alarm` takes no pointers.
+    unsafe {
+        if libc::alarm(seconds) == 0 {
+            libc::alarm(0);
+        }
+    }
+}
+
 /// Fails if the process has a second thread, because a forked process could then inherit a held lock.
 pub fn check_single_thread() -> io::Result<()> {
     if std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() > 1) {

@@ -541,6 +541,10 @@ impl Driver<'_> {
         let (handle, sender) = Node::new(self.shared.clone(), Identity::new(host, process.starts));
         self.shared.has_restarted.fetch_or(process.starts > 0, Ordering::Relaxed);
         (process.starts, process.actions, process.has_lost_power) = (process.starts + 1, Some(sender), false);
+        // A large server needs much of the limit for each start, and the plan bounds the number of starts.
+        if self.programs.external.is_some() {
+            eraft_testbed_os::process::renew_time_limit(crate::system::seconds_max());
+        }
         lock(&self.shared.lines).remove(&host);
         lock(&self.shared.failed_starts).remove(&host);
         self.shared.has_disk_error.fetch_and(!(1 << host), Ordering::Relaxed);

@@ -65,6 +65,7 @@ struct Programs {
 struct External {
     mounts: Vec<PathBuf>,
     /// The directories of the programs that the test names.
+    #[cfg_attr(not(feature = "programs"), expect(dead_code))]
     directories: BTreeSet<String>,
     /// The real files from which the test was read.
     inputs: Vec<PathBuf>,

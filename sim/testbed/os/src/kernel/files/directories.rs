@@ -59,11 +59,9 @@ impl Files {
             [(place, None)] => self.report_name((host, place.existing()?), Some(&place.name), None),
             [(place, Some(inode))] => self.report_name((host, *inode), None, Some(&place.name)),
             [(from, left), (to, _)] => {
-                self.report_name((host, from.existing()?), Some(&from.name), Some(&to.name));
-                let new_name = left.map(|_| &from.name);
-                to.inode.inspect(|other| {
-                    self.report_name((host, *other), new_name.and(Some(&to.name)), new_name)
-                });
+                let replaced = to.inode.filter(|_| left.is_none());
+                self.report_rename((host, from.existing()?), &from.name, &to.name, replaced);
+                left.inspect(|exchanged| self.report_rename((host, *exchanged), &to.name, &from.name, None));
             }
             _ => {}
         }

@@ -81,11 +81,11 @@ impl Files {
         removed.len()
     }
 
-    /// An event that equals the last one is merged with it.
+    /// An event that equals the last one, except for its cookie, is merged with it.
     fn queue_event(&mut self, instance: Id, event: Vec<u8>) {
         let Some(Inotify { events, .. }) = self.get_mut(instance) else { return };
         let event = if events.len() < EVENTS_MAX { event } else { record(-1, IN_Q_OVERFLOW, 0, b"") };
-        if events.back() != Some(&event) {
+        if events.back().is_none_or(|last| last[..8] != event[..8] || last[12..] != event[12..]) {
             events.push_back(event);
             self.notify(instance, EPOLLIN);
         }
@@ -116,16 +116,21 @@ impl Files {
         }
     }
 
-    /// Reports that a file has lost a name, got one, or both.
+    pub(super) fn report_rename(&mut self, found: Found, old: &Name, new: &Name, replaced: Option<Inode>) {
+        let (host, flag) = (found.0, self.directory_flag(found));
+        self.renames += 1;
+        self.report_to((host, old.0), IN_MOVED_FROM | flag, self.renames, &old.1);
+        self.report_to((host, new.0), IN_MOVED_TO | flag, self.renames, &new.1);
+        replaced.inspect(|inode| self.report_to((host, *inode), IN_ATTRIB | flag, 0, b""));
+        self.report_to(found, IN_MOVE_SELF, 0, b"");
+        replaced.inspect(|inode| self.report_if_gone((host, *inode)));
+    }
+
+    /// Reports that a file has lost a name or got one.
     pub(super) fn report_name(&mut self, found: Found, old: Option<&Name>, new: Option<&Name>) {
         let (host, flag) = (found.0, self.directory_flag(found));
         if self.disks[host].watches.is_empty() {
             return;
-        } else if let Some((old, new)) = old.zip(new) {
-            self.renames += 1;
-            self.report_to((host, old.0), IN_MOVED_FROM | flag, self.renames, &old.1);
-            self.report_to((host, new.0), IN_MOVED_TO | flag, self.renames, &new.1);
-            return self.report_to(found, IN_MOVE_SELF, 0, b"");
         } else if flag == 0 {
             // Its number of links has changed.
             self.report_to(found, IN_ATTRIB, 0, b"");
@@ -137,7 +142,8 @@ impl Files {
 
     /// Ends the watches of a file that has no name and is not open.
     pub(super) fn report_if_gone(&mut self, found: Found) {
-        if self.disks[found.0].links(found.1) + self.inode(found).holds == 0 {
+        let disk = &self.disks[found.0];
+        if !disk.watches.is_empty() && disk.links(found.1) + self.inode(found).holds == 0 {
             self.report_to(found, IN_DELETE_SELF, 0, b"");
             self.remove_watches(found.0, |watch| watch.inode == found.1);
         }

@@ -59,6 +59,9 @@ pub(crate) fn copy(
     let files = kernel.get::<Files>();
     let (source, target) = (files.lookup_usable(from.0)?, files.lookup_usable(to.0)?);
     let offset = call.memory.read::<u64>(from.1).ok().map(|it| it as usize);
+    if offset.is_some_and(|offset| (offset as isize) < 0) {
+        return errno(libc::EINVAL);
+    }
     let is_range = call.number == libc::SYS_copy_file_range;
     match files.get::<OpenFile>(target) {
         Some(open) if open.flags & O_APPEND != 0 => {

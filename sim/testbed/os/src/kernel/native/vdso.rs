@@ -8,8 +8,8 @@ use super::mirror::Mirror;
 use crate::clock::Clock;
 use crate::kernel::abi::{MONOTONIC_CLOCKS, PAGE, Plain, SECOND, WALL_CLOCKS};
 
-/// The address in each program. The image of the vDSO comes first.
-pub(crate) const BASE: usize = 0x6000_0000_0000;
+/// The address in each program, which lies in the range that sanitizers leave to it. The image of the vDSO comes first.
+pub(crate) const BASE: usize = 0x7e90_0000_0000;
 /// The offsets of [`functions`], of their data, and of the path and the arguments for a real system call.
 const CODE: usize = 8 * PAGE;
 const DATA: usize = CODE + PAGE;

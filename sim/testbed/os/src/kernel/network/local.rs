@@ -393,11 +393,13 @@ impl Network {
         let (start, attached) = (local.consumed, local.attachments.front().map(|(range, _)| range.clone()));
         let mut later =
             attached.as_ref().map(|range| local.bytes.split_off(range.end - start)).unwrap_or_default();
-        let before = if flags & libc::MSG_PEEK == 0 { call.progress } else { 0 };
         local.consumed += call.receive_stream(&mut local.bytes, buffers, flags);
         local.bytes.append(&mut later);
         let (has_consumed, writer) = (local.consumed > start, local.writer);
-        let has_rights = attached.is_some_and(|range| start + call.progress - before > range.start);
+        // As on Linux, a peek also finds the descriptors of a later message.
+        let has_rights = attached.is_some_and(|range| {
+            local.consumed > range.start || flags & libc::MSG_PEEK != 0 && call.progress > 0
+        });
         if has_rights {
             let rights = local.attachments[0].1.clone();
             if has_consumed {

@@ -44,7 +44,7 @@ impl Processes {
             && self.actions().has_flag(signal.number, libc::SA_RESTART);
         let has_handler = self.actions().has_handler(signal.number);
         if !has_handler {
-            // The process ends, or it stops and then continues to wait.
+            // The process exits, or it stops and then continues to wait.
             self.deliver_signal(signal);
             return None;
         }

@@ -13,7 +13,7 @@ const CONSTANT_FILES: [(&str, &str); 25] = [
     ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files"),
     (
         "/proc/cpuinfo",
-        "processor\t: 0\nmodel name\t: simulated\ncpu MHz\t\t: 1000.000\nphysical id\t: 0\ncore id\t\t: 0\ncpu cores\t: 1\n",
+        "processor\t: 0\nmodel name\t: simulated\ncpu MHz\t\t: 1000.000\nphysical id\t: 0\ncore id\t\t: 0\ncpu cores\t: 1\nflags\t\t: fpu tsc cx8 cmov mmx fxsr sse sse2 lm\n",
     ),
     ("/proc/filesystems", "\text4\nnodev\tproc\nnodev\ttmpfs"),
     ("/proc/version", "Linux version 6.1.0 (simulated)"),

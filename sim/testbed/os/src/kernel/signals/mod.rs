@@ -1,7 +1,7 @@
 //! Signal handlers, masks, pending signals, and the timers that send signals.
 //!
 //! Libraries install a handler once and remember that in a static, so all threads in this process share the handlers,
-//! whatever their host. They get a signal only from themselves, and at once.
+//! whatever their host. They get a signal only from themselves, and immediately.
 //!
 //! Each program has its own handlers. Its signals stay pending here until a thread that does not block them returns from a
 //! system call, or would wait in one. Only then does the real thread get one, so the handler runs at the same point in
@@ -118,7 +118,7 @@ impl Signals {
         std::mem::take(&mut self.own().has_arrivals)
     }
 
-    /// Whether a call that would return at once must first let a signal through its mask.
+    /// Whether a call that would return immediately must first let a signal through its mask.
     #[inline]
     pub fn is_interrupted(&self, call: &Call) -> bool {
         let is_unblocked = |mask: u64| {

@@ -14,6 +14,9 @@ use crate::kernel::native::mirror;
 /// Linux follows a robust list for this many entries.
 const ROBUST_ENTRIES_MAX: usize = 2_048;
 
+/// The default of Linux, in nanoseconds.
+const TIMER_SLACK: u64 = 50_000;
+
 /// The program, unless it is this process, and the address.
 type Key = (Option<usize>, usize);
 
@@ -117,7 +120,17 @@ impl Scheduler {
     }
 
     fn sleep_on_futex(&mut self, call: &mut Call, futex: Futex, timeout: Option<u64>) -> Result {
-        if self.has_expired(call, timeout) {
+        // Linux wakes a thread after its deadline, not at it. Ruby repeats a wait until the clock has passed the deadline.
+        let now = self.now;
+        if call.attempts == 0
+            && timeout == Some(0)
+            && self.own_thread().timed_out_at == Some(now)
+            && self.program.is_some()
+        {
+            self.block(Some(self.time(self.host, false) + TIMER_SLACK));
+            return Err(Stop::Retry);
+        } else if self.has_expired(call, timeout) {
+            self.own_thread().timed_out_at = Some(now);
             return errno(ETIMEDOUT);
         }
         let sleeper =

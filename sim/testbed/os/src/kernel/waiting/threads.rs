@@ -29,6 +29,8 @@ pub(crate) struct Thread {
     pub(super) waits: u64,
     /// Whether a futex wake has ended the last wait.
     pub(super) was_signalled: bool,
+    /// The time at which its last wait on a futex timed out.
+    pub(super) timed_out_at: Option<u64>,
     /// The last instant at which the thread made a system call, and how many it made then.
     pub(super) spins: (u64, u32),
 }
