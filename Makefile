@@ -115,7 +115,7 @@ fuzz-production: setup ## fuzz the production build on the testbed's simulated k
 adapters: ## find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters
 
-programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run their controls, and follow the tutorial
+programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorial
 	@scripts/programs
 	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md
 
