@@ -160,23 +160,20 @@ pub(crate) unsafe fn system_call(number: i64, arguments: [usize; 6], resume: usi
         libc::SYS_futex => before_futex(arguments[1]),
         _ => {}
     }
-    // SAFETY: The caller guarantees the arguments.
-    unsafe { simulate(number, arguments, resume) }
+    // SAFETY: The caller guarantees the arguments, and the token does not outlive the call.
+    unsafe { simulate(&mut Call::new(number, arguments, resume, Memory::new())) }
 }
 
 /// The part of [`system_call`] that needs the state. It has the same contract.
 #[inline(never)]
-unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
-    // SAFETY: The caller guarantees the arguments, and the token does not outlive the call.
-    let mut call = Call::new(number, arguments, resume, unsafe { Memory::new() });
+unsafe fn simulate(call: &mut Call) -> isize {
     loop {
-        match try_with(|state| calls::execute(state, &mut call, |_, _, result| result))
-            .unwrap_or(Err(Stop::Real))
+        match try_with(|state| calls::execute(state, call, |_, _, result| result)).unwrap_or(Err(Stop::Real))
         {
             Ok(result) => return result as isize,
             Err(Stop::Errno(code)) => return -code as isize,
             // SAFETY: The caller guarantees the arguments. The kernel only replaces descriptors and flags among them.
-            Err(Stop::Real) => return unsafe { raw::syscall(number, call.arguments) },
+            Err(Stop::Real) => return unsafe { raw::syscall(call.number, call.arguments) },
             Err(Stop::Retry) => reschedule(),
             Err(Stop::Yield(result)) => {
                 reschedule();
@@ -193,7 +190,7 @@ unsafe fn simulate(number: i64, arguments: [usize; 6], resume: usize) -> isize {
                 let backtrace = unsimulated(|| Backtrace::force_capture().to_string());
                 halt(Halt::Unsupported {
                     host: with(|state| state.host()),
-                    call: calls::describe(&call, &gap),
+                    call: calls::describe(call, &gap),
                     backtrace,
                 })
             }

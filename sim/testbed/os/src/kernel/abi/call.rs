@@ -68,6 +68,7 @@ impl Call {
     }
 
     /// Continues to fill the buffers from a stream. Returns the number of bytes that it has removed from the stream.
+    #[inline(always)]
     pub fn receive_stream(&mut self, stream: &mut VecDeque<u8>, buffers: &[Buffer], flags: i32) -> usize {
         if flags & MSG_PEEK != 0 {
             self.progress = self.memory.scatter(buffers, stream.make_contiguous());
@@ -76,8 +77,15 @@ impl Call {
         let (before, mut skipped) = (self.progress, self.progress);
         for (address, length) in buffers {
             let rest = (address + skipped.min(*length), length.saturating_sub(skipped));
-            let count = self.memory.scatter(&[rest], stream.make_contiguous());
-            stream.drain(..count);
+            if !stream.as_slices().1.is_empty() {
+                stream.make_contiguous();
+            }
+            let count = self.memory.scatter(&[rest], stream.as_slices().0);
+            if count == stream.len() {
+                stream.clear();
+            } else {
+                stream.drain(..count);
+            }
             (self.progress, skipped) = (self.progress + count, skipped.saturating_sub(*length));
         }
         self.progress - before

@@ -142,6 +142,7 @@ impl Memory {
         }
     }
 
+    #[inline]
     pub fn write_bytes(&self, address: usize, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.store(address, bytes.as_ptr(), bytes.len());
@@ -219,6 +220,7 @@ impl Memory {
     }
 
     /// Copies as much of `bytes` as fits into the buffers, and returns that length.
+    #[inline]
     pub fn scatter(&self, buffers: &[Buffer], bytes: &[u8]) -> usize {
         buffers.iter().fold(0, |copied, (address, length)| {
             let end = bytes.len().min(length.saturating_add(copied));
@@ -228,6 +230,7 @@ impl Memory {
     }
 
     /// Reads a `sockaddr`, which is empty if the address is null.
+    #[inline]
     pub fn socket_address(&self, address: usize, length: usize) -> Result<Vec<u8>> {
         match length as u32 as usize {
             _ if address == 0 => Ok(Vec::new()),
@@ -237,6 +240,7 @@ impl Memory {
     }
 
     /// Stores a value in a buffer whose size is at `length`, and replaces that size by the value's.
+    #[inline]
     pub fn write_sized(&self, address: usize, length: usize, value: &[u8]) {
         if address != 0
             && let Ok(size) = self.read::<u32>(length)
@@ -261,6 +265,7 @@ pub(crate) fn timespec(nanoseconds: u64) -> libc::timespec {
 /// The address and the length of a buffer.
 pub(crate) type Buffer = (usize, usize);
 
+#[inline]
 pub(crate) fn capacity(buffers: &[Buffer]) -> usize {
     buffers.iter().fold(0, |sum: usize, (_, length)| sum.saturating_add(*length)).min(TRANSFER_BYTES_MAX)
 }

@@ -105,17 +105,20 @@ pub(crate) fn is_native(number: i64, arguments: [usize; 6]) -> bool {
         || (number == libc::SYS_mmap && arguments[3] as i32 & libc::MAP_ANONYMOUS != 0)
 }
 
-#[inline]
+#[inline(always)]
 fn handle(kernel: &mut Processes, call: &mut Call) -> Result {
     let declaration = declaration(call.number);
     let result = match declaration.status {
         Status::Programs if kernel.program().is_none() => unknown(libc::ENOSYS, ""),
         _ => (declaration.handler)(kernel, call),
     };
+    // The usual results are built again, because copying a whole one right after its parts were stored stalls the processor.
     match result {
-        Err(stop @ (Stop::Absent(_) | Stop::Unknown(_))) => Err(report(kernel, call, stop)),
+        Ok(value) => Ok(value),
+        Err(Stop::Errno(code)) => Err(Stop::Errno(code)),
+        Err(Stop::Retry) => Err(Stop::Retry),
         Err(Stop::Stale(inode)) => handle_generated(kernel, call, inode),
-        result => result,
+        Err(stop) => Err(report(kernel, call, stop)),
     }
 }
 

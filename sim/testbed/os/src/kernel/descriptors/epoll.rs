@@ -57,6 +57,7 @@ impl Descriptors {
         }
     }
 
+    #[inline]
     fn epoll(&mut self, id: Id) -> Result<&mut Epoll> {
         self.expect(id)
     }

@@ -17,8 +17,6 @@ mod streams;
 mod table;
 mod timer;
 
-use std::any::Any;
-
 pub(super) use control::ioctl;
 pub(super) use device::Device;
 pub(super) use epoll::milliseconds;
@@ -40,9 +38,10 @@ pub(crate) type Id = usize;
 
 struct Description {
     host: Host,
-    object: Box<dyn Object>,
-    operations: &'static object::Operations,
+    object: object::Boxed,
     is_nonblocking: bool,
+    /// Whether it was opened with `O_PATH`.
+    is_path: bool,
     /// The number of descriptors that refer to it.
     references: usize,
     waiters: Vec<Waiter>,
@@ -71,12 +70,12 @@ impl Descriptors {
     /// Creates a description that has no descriptor yet.
     pub fn describe<T: Object>(&mut self, host: Host, object: T) -> Id {
         let (is_nonblocking, references, waiters, watchers, owner) = Default::default();
-        let (object, operations) = (Box::new(object), object::Operations::of::<T>());
+        let (is_path, object) = (object.flags() & libc::O_PATH != 0, object::Boxed::new(object));
         self.all.push(Description {
             host,
             object,
-            operations,
             is_nonblocking,
+            is_path,
             references,
             waiters,
             watchers,
@@ -101,12 +100,12 @@ impl Descriptors {
     /// The object of a description, if it is of this kind.
     #[inline]
     pub fn get<T: Object>(&self, id: Id) -> Option<&T> {
-        (&*self.all[id].object as &dyn Any).downcast_ref()
+        self.all[id].object.downcast_ref()
     }
 
     #[inline]
     pub fn get_mut<T: Object>(&mut self, id: Id) -> Option<&mut T> {
-        (&mut *self.all[id].object as &mut dyn Any).downcast_mut()
+        self.all[id].object.downcast_mut()
     }
 
     /// Like [`Self::get_mut`], but fails with `EINVAL`, as calls do for a descriptor of another kind.
@@ -142,11 +141,14 @@ impl Descriptors {
     }
 
     /// Blocks the calling thread until one of the descriptions changes, or until the deadline of the call.
+    #[inline(always)]
     fn wait_on<T>(&mut self, ids: &[Id], call: &Call) -> Result<T> {
         let waiter = self.block(call.deadline);
         for id in ids {
             let waiters = &mut self.all[*id].waiters;
-            waiters.retain(|other| other.thread != waiter.thread);
+            if !waiters.is_empty() {
+                waiters.retain(|other| other.thread != waiter.thread);
+            }
             waiters.push(waiter);
         }
         Err(Stop::Retry)

@@ -1,6 +1,7 @@
 //! The interface of a kind of open file description.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
+use std::ops::Deref;
 
 use libc::{EINVAL, EIO, EPOLLIN, EPOLLOUT};
 
@@ -117,7 +118,7 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    pub fn of<T: Object>() -> &'static Self {
+    fn of<T: Object>() -> &'static Self {
         &const {
             Self {
                 read: |kernel, id, call, buffers| T::read(kernel.get(), id, call, buffers),
@@ -133,10 +134,48 @@ impl Operations {
     }
 }
 
+/// An object of any kind. It keeps the type, because asking the object would cost an indirect call on every access.
+pub(super) struct Boxed {
+    object: Box<dyn Object>,
+    kind: TypeId,
+    operations: &'static Operations,
+}
+
+impl Boxed {
+    pub fn new<T: Object>(object: T) -> Self {
+        Self { object: Box::new(object), kind: TypeId::of::<T>(), operations: Operations::of::<T>() }
+    }
+
+    #[inline]
+    pub fn downcast_ref<T: Object>(&self) -> Option<&T> {
+        // SAFETY: `kind` is the type of the object.
+        (self.kind == TypeId::of::<T>()).then(|| unsafe { &*(&raw const *self.object).cast() })
+    }
+
+    #[inline]
+    pub fn downcast_mut<T: Object>(&mut self) -> Option<&mut T> {
+        // SAFETY: `kind` is the type of the object.
+        (self.kind == TypeId::of::<T>()).then(|| unsafe { &mut *(&raw mut *self.object).cast() })
+    }
+
+    pub fn set_flags(&mut self, flags: i32) {
+        self.object.set_flags(flags);
+    }
+}
+
+impl Deref for Boxed {
+    type Target = dyn Object;
+
+    #[inline]
+    fn deref(&self) -> &dyn Object {
+        &*self.object
+    }
+}
+
 /// `kernel` must be a subsystem at or above that of every kind. This holds for all functions that take a [`Layer`].
 #[inline]
 pub(super) fn operations(kernel: &mut dyn Layer, id: Id) -> &'static Operations {
-    kernel.get::<Descriptors>().all[id].operations
+    kernel.get::<Descriptors>().all[id].object.operations
 }
 
 #[inline]

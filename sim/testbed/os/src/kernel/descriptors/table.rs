@@ -2,7 +2,7 @@
 
 use libc::{EBADF, EINVAL, EMFILE, O_CLOEXEC, RLIMIT_NOFILE};
 
-use super::object::{Closed, Operations, operations};
+use super::object::{Boxed, Closed, operations};
 use super::{Descriptors, Id, Object};
 use crate::kernel::abi::{Fd, Result, errno, unknown};
 use crate::kernel::interface::Host;
@@ -136,7 +136,7 @@ impl Descriptors {
     #[inline]
     pub fn lookup_usable(&self, fd: Fd) -> Result<Id> {
         let id = self.lookup(fd)?;
-        if self.all[id].object.flags() & libc::O_PATH != 0 { errno(EBADF) } else { Ok(id) }
+        if self.all[id].is_path { errno(EBADF) } else { Ok(id) }
     }
 
     /// The entry of an open descriptor. The standard streams of the shared table cannot be changed, because all hosts use them.
@@ -240,6 +240,6 @@ fn release(kernel: &mut dyn Layer, id: Id, is_silent: bool) {
     (operations(kernel, id).release)(kernel, id, is_silent);
     let description = &mut kernel.get::<Descriptors>().all[id];
     if !description.object.outlives_release() {
-        (description.object, description.operations) = (Box::new(Closed), Operations::of::<Closed>());
+        description.object = Boxed::new(Closed);
     }
 }

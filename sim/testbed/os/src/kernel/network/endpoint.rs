@@ -111,11 +111,13 @@ impl Network {
         &mut self.endpoint(id).socket
     }
 
+    #[inline]
     pub(super) fn socket_of(&self, id: Id) -> &Socket {
         &self.get::<Endpoint>(id).expect(IS_SOCKET).socket
     }
 
     /// Returns `None` if the description is not a socket.
+    #[inline]
     pub(super) fn transport(&self, id: Id) -> Option<&Transport> {
         self.get::<Endpoint>(id).map(|endpoint| &endpoint.transport)
     }

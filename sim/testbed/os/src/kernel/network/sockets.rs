@@ -215,15 +215,16 @@ impl Network {
             _ if family == AF_NETLINK => self.send_route(id, call, buffers),
             _ => self.send_local(id, call, buffers, flags, envelope),
         };
-        if matches!(result, Err(Stop::Errno(libc::EPIPE)))
-            && flags & libc::MSG_NOSIGNAL == 0
-            && kind == SOCK_STREAM
-        {
-            return self.raise(libc::SIGPIPE, -libc::EPIPE as isize);
+        match result {
+            Ok(count) => Ok(count),
+            Err(Stop::Errno(libc::EPIPE)) if flags & libc::MSG_NOSIGNAL == 0 && kind == SOCK_STREAM => {
+                self.raise(libc::SIGPIPE, -libc::EPIPE as isize)
+            }
+            Err(stop) => Err(stop),
         }
-        result
     }
 
+    #[inline(always)]
     pub(super) fn receive(
         &mut self,
         id: Id,

@@ -101,6 +101,7 @@ impl Network {
         }
     }
 
+    #[inline]
     pub(super) fn tcp(&mut self, id: Id) -> &mut Tcp {
         self.connection(id).0
     }
