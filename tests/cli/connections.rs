@@ -63,19 +63,18 @@ fn more_clients_than_open_files_are_told_so_and_the_cluster_goes_on() {
         (0..FILES).map(|_| Client::new(options.clone(), around(), None)).collect()
     });
     let ask_all = || runtime.block_on(join_all(clients.iter().map(|client| client.get("a".into()))));
-    // A busy machine serves fewer clients within their deadline.
+    let says_why = |answer: &Outcome<_>| matches!(answer, Outcome::Refused(why) if why.detail.contains("client connections"));
+    // A busy machine serves fewer clients within their deadline, and their last attempts may all time out.
     let answers = wait_until(|| {
         let answers = ask_all();
         let served = answers.iter().filter(|answer| **answer == Outcome::Ok(Some("0".into()))).count();
         assert!(served < usize::from(FILES), "{served}");
-        if served >= 50 { Ok(answers) } else { Err(served) }
+        if served >= 50 && answers.iter().any(says_why) { Ok(answers) } else { Err(answers) }
     });
     for answer in &answers {
         let Outcome::Refused(refused) = answer else { continue };
         assert!(refused.unavailable, "it is worth trying again: {refused:?}");
     }
-    let says_why = |answer: &Outcome<_>| matches!(answer, Outcome::Refused(why) if why.detail.contains("client connections"));
-    assert!(answers.iter().any(says_why), "{answers:?}");
 
     // A peer can connect all the same.
     servers[2].child.kill().unwrap();
