@@ -25,7 +25,7 @@ pub(super) fn handle(kernel: &mut Processes, call: &mut Call) -> Result {
         Err(Stop::Real) => "? (native)".to_owned(),
         Err(_) => "?".to_owned(),
     };
-    if kernel.is_guest() {
+    if kernel.is_guest() && !kernel.only_supervises() {
         kernel.trace(Event::Call(
             host,
             format!("[{thread}] {}({}) = {ending}", name(call.number), arguments.join(", ")),

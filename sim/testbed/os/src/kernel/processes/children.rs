@@ -10,6 +10,11 @@ use crate::kernel::signals::Signal;
 const OPTIONS: i32 = WNOHANG | WSTOPPED | WCONTINUED | __WALL | __WCLONE | __WNOTHREAD;
 
 impl Processes {
+    /// Whether the calling thread is in this process, although the code of its host runs in programs.
+    pub fn only_supervises(&self) -> bool {
+        self.program().is_none() && self.populations[self.host()].ids > 0
+    }
+
     pub(super) fn reap(&mut self, number: usize) {
         self.populations[self.network.process(number).host].programs.retain(|other| *other != number);
     }

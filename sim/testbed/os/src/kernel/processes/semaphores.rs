@@ -6,7 +6,7 @@ use libc::*;
 
 use super::Processes;
 use super::ipc::Registry;
-use crate::kernel::abi::{Call, Plain, Result, SECOND, Stop, errno, unknown};
+use crate::kernel::abi::{Call, Plain, Result, SECOND, Stop, errno, names, unknown};
 use crate::kernel::waiting::Waiter;
 
 /// The defaults of `SEMMSL`, `SEMOPM` and `SEMVMX`.
@@ -80,7 +80,7 @@ impl Processes {
 
     pub fn semctl(&mut self, call: &Call, id: i32, place: i32, command: i32, argument: usize) -> Result {
         if !matches!(command, IPC_STAT | IPC_SET | IPC_RMID | GETVAL | GETALL | SETVAL | SETALL) {
-            return unknown(EINVAL, format!("the command {command}"));
+            return unknown(EINVAL, format!("the command {}", names::of(names::SEMAPHORE_COMMANDS, command)));
         }
         let (entry, place) = (self.sets().get(id)?, place as usize);
         let changes = match command {

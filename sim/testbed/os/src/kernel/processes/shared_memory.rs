@@ -5,7 +5,7 @@ use libc::*;
 use super::Processes;
 use super::ipc::Registry;
 use super::system::MEMORY_BYTES;
-use crate::kernel::abi::{Call, PAGE, Plain, Result, absent, errno, unknown, when};
+use crate::kernel::abi::{Call, PAGE, Plain, Result, absent, errno, names, unknown, when};
 use crate::kernel::files::Found;
 use crate::kernel::interface::Host;
 use crate::kernel::native::mirror::{self, Mapping};
@@ -112,7 +112,7 @@ impl Processes {
     pub fn shmctl(&mut self, call: &Call, id: i32, command: i32, address: usize) -> Result {
         self.destroy_removed_segments();
         if !matches!(command, IPC_STAT | IPC_SET | IPC_RMID | SHM_LOCK | SHM_UNLOCK) {
-            return unknown(EINVAL, format!("the command {command}"));
+            return unknown(EINVAL, format!("the command {}", names::of(names::SEGMENT_COMMANDS, command)));
         }
         let entry = self.segments().get(id)?;
         match command {
