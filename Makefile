@@ -115,9 +115,9 @@ fuzz-production: setup ## fuzz the production build on the testbed's simulated k
 adapters: ## find, shrink and draw known bugs of published crates, and run their controls
 	@scripts/adapters
 
-programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorial
+programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
 	@scripts/programs
-	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md
+	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md
 
 bench-search: ## compare guided and random search on the hard bugs that it was not tuned on
 	@scripts/bench-search

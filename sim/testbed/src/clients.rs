@@ -135,12 +135,12 @@ impl<W: Workload> Clients<W> {
             }
             self.open_final -= usize::from(call.planned.is_final);
             if call.planned.is_final && self.recovery.is_some() {
-                let (op, node) = (&call.op, observer.name(call.first_node));
+                let (op, node) = (W::describe_request(&call.op), observer.name(call.first_node));
                 let how = if call.ended.is_some() { "was rejected" } else { "got no answer" };
                 let after = call.began.unwrap_or(0).saturating_sub(self.faults_end) as f64 / 1e9;
                 let attempts = eraft_testbed_core::plural::count(call.attempts as u64, "attempt");
                 let message = format!(
-                    "request {id}, {op:?}, {how} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
+                    "request {id}, {op}, {how} in {attempts}; it was sent to {node} {after:.1} s after the faults had ended"
                 );
                 if let Some(drawing) = &mut observer.drawing {
                     drawing.cause = call.began;
@@ -162,14 +162,16 @@ impl<W: Workload> Clients<W> {
             call.first_node = node;
         }
         call.attempts += 1;
-        observer.event(node, "request", format_args!("request {id}: {:?}", call.op));
+        let shown = || format!("request {id}: {}", W::describe_request(&call.op));
+        observer.event_shown_as(node, "request", format_args!("request {id}: {:?}", call.op), shown);
         Some((node, call.op.clone()))
     }
 
     /// Records a result. It also counts if it arrives after the timeout.
     pub fn answer(&mut self, id: RequestId, node: NodeId, ret: W::Ret, observer: &mut Observer) {
         let Some(call) = self.calls.get_mut(&id).filter(|call| call.ended.is_none()) else { return };
-        observer.event(node, "answer", format_args!("answer {id}: {ret:?}"));
+        let shown = || format!("answer {id}: {}", W::describe_result(&call.op, &ret));
+        observer.event_shown_as(node, "answer", format_args!("answer {id}: {ret:?}"), shown);
         self.open_final -= usize::from(call.planned.is_final && !call.has_given_up);
         self.history.events.push((id, observer.now, Event::Ok(call.op.clone(), ret.clone())));
         (call.ended, call.answered_by) = (Some((observer.now, Some(ret))), Some(node));
@@ -243,6 +245,12 @@ impl<W: Workload> Clients<W> {
             Findings::Malformed(Some(id), error) => {
                 ("isolation", format!("{}: {error}", request(*id)), false)
             }
+            #[cfg(feature = "programs")]
+            Findings::Violation(oracle, message, ids) => (
+                *oracle,
+                ids.iter().fold(message.clone(), |text, id| format!("{text}; {}", request(*id))),
+                false,
+            ),
             Findings::Malformed(None, error) => ("isolation", error.to_string(), false),
         };
         observer.violate_history(oracle, message, is_undecided);
@@ -289,15 +297,15 @@ impl<W: Workload> Call<W> {
 
     fn describe(&self, observer: &Observer) -> String {
         let result = match &self.ended {
-            Some((_, Some(ret))) => format!("{ret:?}"),
+            Some((_, Some(ret))) => W::describe_result(&self.op, ret),
             Some((_, None)) => "rejected".to_owned(),
             None => "no answer".to_owned(),
         };
         let retried =
             if self.attempts > 1 { format!(" ({} attempts)", self.attempts) } else { String::new() };
         format!(
-            "{:?} at {}{retried} -> {result}",
-            self.op,
+            "{} at {}{retried} -> {result}",
+            W::describe_request(&self.op),
             observer.name(self.answered_by.unwrap_or(self.first_node))
         )
     }

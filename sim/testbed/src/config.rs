@@ -1,9 +1,12 @@
 //! The settings of a test, from which plans are generated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::NodeId;
-use crate::plan::{FaultKind, Plan};
+use crate::commands::Command;
+use crate::plan::{FaultKind, NODES_MAX, Plan, role_names};
+use crate::swarm::Generate;
 
 /// The guarantees that a sans-IO protocol expects from its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +69,21 @@ pub(crate) struct Config {
         expect(dead_code, reason = "only the simulated kernel has such disks")
     )]
     pub disk_bytes: Option<usize>,
+    /// Whether a test file describes it.
+    pub has_programs: bool,
+    pub has_switches: bool,
+    pub counts_from_zero: bool,
+    pub commands: Vec<Command>,
+    pub invocations_max: u64,
+    #[cfg_attr(
+        not(feature = "tokio"),
+        expect(dead_code, reason = "only the simulated kernel runs commands")
+    )]
+    pub command_timeout: Duration,
+    /// In a crash test, the number of file operations of the workload command.
+    pub crash_points: Option<u64>,
+    /// Generates the final operations, which then go to all members in turn.
+    pub final_operation: Option<Generate>,
 }
 
 impl Config {
@@ -102,6 +120,14 @@ impl Config {
             seeds: 100,
             sector_bytes: None,
             disk_bytes: None,
+            has_programs: false,
+            has_switches: false,
+            counts_from_zero: false,
+            commands: Vec::new(),
+            invocations_max: 16,
+            command_timeout: Duration::from_secs(60),
+            crash_points: None,
+            final_operation: None,
         }
     }
 
@@ -123,17 +149,34 @@ impl Config {
     fn validate_roles(&self) -> Result<(), String> {
         let names: Vec<&String> =
             self.member_role.iter().chain(self.roles.iter().map(|(name, _)| name)).collect();
-        for (place, name) in names.iter().enumerate() {
+        let sizes =
+            self.member_role.iter().map(|_| &self.sizes).chain(self.roles.iter().map(|(_, sizes)| sizes));
+        let mut owners = BTreeMap::new();
+        for (place, (name, sizes)) in names.iter().zip(sizes).enumerate() {
             let is_host_name = name.starts_with(|it: char| it.is_ascii_lowercase())
-                && name.ends_with(|it: char| it.is_ascii_lowercase())
+                && !name.ends_with('-')
                 && name.chars().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-');
-            if !is_host_name || name.len() > 60 || ["n", "c", "localhost", "setup"].contains(&name.as_str()) {
+            if !is_host_name || name.len() > 60 {
                 return Err(format!(
-                    "role `{name}`: use 2 to 60 lower-case letters, with digits or hyphens only between them, \
-                     other than `localhost` and `setup`"
+                    "role `{name}`: use up to 60 lower-case letters, digits and hyphens, beginning with a letter \
+                     and not ending with a hyphen"
+                ));
+            } else if ["n", "c"].contains(&name.trim_end_matches(|it: char| it.is_ascii_digit()))
+                || ["localhost", "setup"].contains(&name.as_str())
+            {
+                return Err(format!(
+                    "role `{name}`: `n` and `c` with any number, `localhost` and `setup` are reserved; choose another name"
                 ));
             } else if names[..place].contains(name) {
                 return Err(format!("two roles are named `{name}`; rename one"));
+            }
+            let count = sizes.last().map_or(0, |size| *size.min(&NODES_MAX));
+            for host in (1..=count).flat_map(|number| role_names(name, count, number)) {
+                if let Some(other) = owners.insert(host.clone(), name) {
+                    return Err(format!(
+                        "the roles `{other}` and `{name}` both have a host `{host}`; rename one"
+                    ));
+                }
             }
         }
         if let Some((name, _)) = self.roles.iter().find(|(_, sizes)| sizes.is_empty()) {
@@ -171,7 +214,7 @@ impl Config {
 
     /// Describes the first setting that is out of range.
     pub fn validate(&self) -> Result<(), String> {
-        use crate::plan::{DURATION_MAX, NODES_MAX, OPERATIONS_MAX};
+        use crate::plan::{DURATION_MAX, INVOCATIONS_MAX, OPERATIONS_MAX};
         self.validate_roles()?;
         let others = self.roles.iter().filter_map(|(_, sizes)| sizes.last().copied());
         let largest =
@@ -187,6 +230,9 @@ impl Config {
         }
         if self.operations_max > OPERATIONS_MAX {
             return Err(format!("operations({}): use at most {OPERATIONS_MAX}", self.operations_max));
+        }
+        if !(1..=INVOCATIONS_MAX).contains(&self.invocations_max) {
+            return Err(format!("use from 1 to {INVOCATIONS_MAX} invocations"));
         }
         if let Some(bytes) = self.sector_bytes.filter(|bytes| !bytes.is_power_of_two() || *bytes > 4_096) {
             return Err(format!("sector_size({bytes}): use a power of two from 1 to 4096"));

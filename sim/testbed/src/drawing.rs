@@ -6,11 +6,11 @@ use eraft_checker::text::message;
 use eraft_testbed_core::timeline::lexicon::Words;
 use eraft_testbed_core::timeline::{Asked, Colour, Column, Family, Page, Scene, States};
 
-use crate::NodeId;
 use crate::events::message_kind;
 use crate::outcome::Outcome;
-use crate::output::Line;
+use crate::output::{Line, is_sdk_banner};
 use crate::plan::{FaultKind, Plan};
+use crate::{NodeId, routine};
 
 /// The colors of message kinds, which are used in turn.
 const MESSAGE_COLOURS: [Colour; 6] =
@@ -18,8 +18,10 @@ const MESSAGE_COLOURS: [Colour; 6] =
 /// The colors of labels other than the leader's.
 const LABEL_COLOURS: [Colour; 5] =
     [Colour::LightGrey, Colour::Amber, Colour::Teal, Colour::Purple, Colour::Blue];
-/// The maximum number of restarts and changes of label in the evidence.
+/// The evidence has at most this many events of each sort of context, such as restarts or lost messages.
 const CONTEXT_MAX: usize = 12;
+/// Only this many of the last switches are drawn.
+const SWITCHES_MAX: usize = 50;
 /// The oracles that wait for a time after the faults.
 const LIVENESS: [&str; 2] = ["recovery", "convergence"];
 /// The first column of a node's state, and the text of a field that has no value.
@@ -95,6 +97,32 @@ impl Drawing {
         if !matches!(kind, FaultKind::Crash | FaultKind::Kill | FaultKind::Move) {
             let lanes: Vec<&str> = nodes.iter().map(|node| self.names[node].as_str()).collect();
             self.scene.begin(now / 1_000, &lanes, kind.id(), &format!("fault {place}"), text);
+            self.event(now, nodes.first().copied().unwrap_or_default(), "fault", text);
+        }
+    }
+
+    #[cfg(feature = "tokio")]
+    pub fn begin_command(&mut self, now: u64, node: NodeId, label: u32, text: &str) {
+        let lane = format!("{} commands", self.names[&node]);
+        self.scene.begin(now / 1_000, &[&lane], "operation", &format!("command {label}"), &message(text));
+    }
+
+    #[cfg(feature = "tokio")]
+    pub fn end_command(&mut self, now: u64, label: u32, how: &str) {
+        self.scene.finish(now / 1_000, &format!("command {label}"), &message(how));
+    }
+
+    fn add_switches(&mut self, outcome: &Outcome) {
+        for taken in &outcome.switches[outcome.switches.len().saturating_sub(SWITCHES_MAX)..] {
+            self.scene.begin(
+                taken.began,
+                &[&self.names[&taken.node]],
+                "switch",
+                "switch",
+                &message(&taken.text),
+            );
+            self.scene.finish(taken.ended.min(self.scene.end), "switch", "");
+            self.event(taken.began * 1_000, taken.node, "switch", &taken.text);
         }
     }
 
@@ -127,22 +155,32 @@ impl Drawing {
 
     /// Adds the lines that the hosts have printed.
     pub fn add_output(&mut self, lines: Vec<Line>) {
-        for line in lines.iter().filter(|line| !line.text.trim().is_empty()) {
-            self.scene.happened(line.at / 1_000, &line.host, "output", &message(&line.text), 0, (0, 0));
+        for line in lines.iter().filter(|line| !line.text.trim().is_empty() && !is_sdk_banner(&line.text)) {
+            // A command's lines have its name after that of the host.
+            let (host, prefix) = line
+                .host
+                .split_once('/')
+                .map_or((&*line.host, String::new()), |(host, it)| (host, format!("{it}: ")));
+            self.scene.happened(line.at / 1_000, host, "output", &message(&(prefix + &line.text)), 0, (0, 0));
         }
-        self.scene.happenings.sort_by_key(|event| event.at);
     }
 
-    /// The interval from the first fault or conflicting operation to the violation, in microseconds. A liveness violation is
+    /// The interval from the first fault, switch or conflicting operation to the violation, in microseconds. A liveness violation is
     /// reported long after its cause, so the interval then ends with the faults.
     fn opening(&self, outcome: &Outcome) -> Option<(u64, u64)> {
-        let first = outcome.hits.values().map(|hit| hit.began).min()?;
+        let switches = outcome.switches.iter().rev().take(CONTEXT_MAX).map(|taken| taken.began);
+        let first = outcome.hits.values().map(|hit| hit.began).chain(switches).min()?;
         let conflicting = self.operations.iter().filter(|operation| operation.role.is_some());
         let times: Vec<u64> = conflicting.flat_map(|it| [it.begin, it.end.unwrap_or(it.begin)]).collect();
         let is_liveness = outcome.violation.as_ref().is_some_and(|it| LIVENESS.contains(&it.oracle.as_str()));
         let last = match times.iter().max() {
             _ if is_liveness => outcome.hits.values().map(|hit| hit.ended.unwrap_or(hit.began)).max()?,
             Some(last) => first.max(*last),
+            // A final check fails long after the commands that have caused its failure.
+            None if outcome.violation.as_ref().is_some_and(|it| it.oracle == "check") => {
+                let faults = outcome.hits.values().map(|hit| hit.ended.unwrap_or(hit.began));
+                faults.chain(outcome.switches.iter().map(|taken| taken.ended)).max()?
+            }
             None => self.scene.end,
         };
         let first = times.into_iter().fold(first, u64::min);
@@ -154,6 +192,9 @@ impl Drawing {
     pub fn render(mut self, mut page: Page, now: u64, outcome: &Outcome, leader_label: &str) -> String {
         self.scene.close(now / 1_000);
         self.scene.flights.sort_by_key(|flight| flight.ended);
+        self.add_switches(outcome);
+        routine::note_losses(&mut self.scene);
+        self.scene.happenings.sort_by_key(|event| event.at);
         let is_unplaceable = |operation: &&Asked| operation.role == Some(eraft_checker::Role::Unplaceable);
         self.scene.trim(self.operations.iter().find(is_unplaceable).map(|operation| operation.begin));
         page.evidence = self.evidence();
@@ -187,23 +228,35 @@ impl Drawing {
             family.is_hidden = is_hidden;
             page.families.push(family);
         }
+        if routine::fold(&mut self.scene) {
+            let mut family = Family::new("routine traffic", &[routine::ROUTINE], Some(Colour::Grey));
+            family.is_hidden = true;
+            page.families.push(family);
+        }
         page.families.push(Family::new("log", &["decided"], None));
         page.families.push(Family::new("output", &["output"], None));
         (page.nodes, page.states) = (self.nodes, Some(self.states));
         page.render(&self.scene, &self.operations)
     }
 
-    /// Selects the violation, the decisions that contradict each other, what power losses have undone, and the last restarts and changes of label.
+    /// Selects the violation, the decisions that contradict each other, and what power losses have undone. Their context is the
+    /// last faults, lost messages, switches, commands, restarts and changes of label before the violation.
     fn evidence(&self) -> Vec<usize> {
-        let (mut evidence, mut context) = (Vec::new(), 0);
+        let conflicting = self.operations.iter().filter(|operation| operation.role.is_some());
+        let end = conflicting.filter_map(|operation| operation.end).max().unwrap_or(u64::MAX);
+        let (mut evidence, mut context) = (Vec::new(), [0; 4]);
         for (place, event) in self.scene.happenings.iter().enumerate().rev() {
+            let mut is_recent = |sort: usize| {
+                context[sort] += usize::from(event.at <= end);
+                event.at <= end && context[sort] <= CONTEXT_MAX
+            };
             let is_evidence = match self.scene.kinds.word(event.kind) {
                 "violation" | "lost" => true,
                 "decided" => self.disputed == Some(event.indexes.0),
-                "label" | "down" | "up" | "action" if event.at > 0 => {
-                    context += 1;
-                    context <= CONTEXT_MAX
-                }
+                "label" | "down" | "up" | "action" if event.at > 0 => is_recent(0),
+                "fault" | "call" => is_recent(1),
+                routine::DROPPED => is_recent(2),
+                "switch" | "command" => is_recent(3),
                 _ => false,
             };
             evidence.extend(is_evidence.then_some(place));

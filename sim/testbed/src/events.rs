@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::system::lock;
 
+const ANY_OPERATION: &str = "operation";
+
 /// Something that happens on a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Event {
@@ -26,6 +28,7 @@ pub(crate) enum Class {
     Assertion,
     Action,
     Node,
+    Switch,
 }
 
 impl Event {
@@ -58,8 +61,12 @@ impl Event {
         Self::new(Class::Assertion, description)
     }
 
+    pub(crate) fn any_disk_operation() -> Self {
+        Self::disk(ANY_OPERATION)
+    }
+
     pub(crate) fn is(&self, class: Class, name: &str) -> bool {
-        self.class == class && self.name == name
+        self.class == class && (self.name == name || (class == Class::Disk && self.name == ANY_OPERATION))
     }
 }
 
@@ -75,6 +82,7 @@ impl fmt::Display for Event {
             Class::Assertion => write!(f, "reaches `{name}`"),
             Class::Action => write!(f, "begins the action {name}"),
             Class::Node => f.write_str(name),
+            Class::Switch => f.write_str("holds a thread back"),
         }
     }
 }

@@ -59,13 +59,25 @@ pub(crate) struct Faults<'a> {
     count: u64,
     /// The end of the fault phase, in nanoseconds.
     end: u64,
+    /// No fault begins before this time.
+    quiet_until: u64,
     latencies: Rng,
 }
 
 impl<'a> Faults<'a> {
     pub fn new(config: &'a Config, plan: &'a Plan, seed: u64) -> Self {
         let (all, latencies) = (plan.faults.clone(), Rng::new(seed, "links"));
-        Self { config, plan, all, active: Vec::new(), steps: BinaryHeap::new(), count: 0, end: 0, latencies }
+        Self {
+            config,
+            plan,
+            all,
+            active: Vec::new(),
+            steps: BinaryHeap::new(),
+            count: 0,
+            end: 0,
+            quiet_until: 0,
+            latencies,
+        }
     }
 
     /// Schedules the plan, whose times count from `origin`. The faults that a script has left end with the fault phase.
@@ -134,7 +146,7 @@ impl<'a> Faults<'a> {
             (None, _) => {}
         }
         let nodes = self.targets(place, source, observer);
-        if nodes.is_empty() {
+        if nodes.is_empty() || observer.now < self.quiet_until {
             return None;
         }
         fault.until.iter().for_each(|event| observer.triggers.watch(event, 0, Purpose::End(place)));
@@ -196,6 +208,14 @@ impl<'a> Faults<'a> {
         let is_armed =
             |active: &&mut Active| active.kind == FaultKind::CrashAtSync && active.nodes.contains(&node);
         self.active.iter_mut().filter(is_armed).for_each(|active| active.crashed.push(node));
+    }
+
+    /// Ends all active faults, and lets none begin before `until`.
+    #[cfg(feature = "tokio")]
+    pub fn suspend(&mut self, now: u64, until: u64) {
+        self.quiet_until = self.quiet_until.max(until);
+        let places: Vec<usize> = self.active.iter().map(|active| active.place).collect();
+        places.into_iter().for_each(|place| self.push(now, Step::End(place)));
     }
 
     /// Makes the fault that has begun last hit all nodes.

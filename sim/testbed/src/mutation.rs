@@ -2,10 +2,13 @@
 
 use eraft_testbed_core::Case;
 
+use crate::commands::{self, Stage};
 use crate::config::Config;
 use crate::coverage::Occurrences;
 use crate::events::{Class, Event};
-use crate::plan::{Action, Fault, FaultKind, Messages, Operation, Plan, Trigger};
+use crate::plan::{
+    Action, Fault, FaultKind, INVOCATIONS_MAX, Invocation, Messages, Operation, Plan, Trigger,
+};
 use crate::swarm::{self, Generate};
 use crate::{NodeId, Rng};
 
@@ -16,7 +19,7 @@ const TIED_MAX: u64 = 8;
 /// The maximum number of changes in one continuation.
 const CHANGES_MAX: u64 = 4;
 /// The faults that have an immediate effect, so that their exact moment matters.
-const ABRUPT: [FaultKind; 8] = [
+pub(crate) const ABRUPT: [FaultKind; 8] = [
     FaultKind::Crash,
     FaultKind::CrashAtSync,
     FaultKind::Kill,
@@ -60,6 +63,7 @@ pub(crate) fn continuation(
     plan.faults.retain(|fault| fault.at_ms < end_ms);
     plan.actions.retain(|action| action.at_ms < end_ms);
     plan.operations.retain(|operation| operation.is_final || operation.at_us / 1_000 < end_ms);
+    plan.invocations.retain(|invocation| invocation.at_us / 1_000 < end_ms);
     if rng.percent(50) || plan.faults.len() >= FAULTS_MAX {
         plan.faults.retain(|fault| fault.at_ms < at_ms || fault.is_lasting);
     }
@@ -102,6 +106,7 @@ impl<'a> Mutation<'a> {
             55..70 => self.fault(|kind| !kind.is_hold()),
             70..80 => return self.end_fault(),
             80..90 if !self.config.actions.is_empty() => return self.add_action(),
+            80..95 if !self.plan.invocations.is_empty() => return self.repeat_invocation(),
             _ => return self.add_operation(),
         };
         self.plan.faults.extend(fault.filter(|_| self.plan.faults.len() < FAULTS_MAX));
@@ -193,6 +198,19 @@ impl<'a> Mutation<'a> {
             let (name, node, subject) =
                 (rng.pick(&self.config.actions), rng.pick(&plan.members), rng.pick(&plan.servers()));
             plan.actions.push(Action { name, at_ms: self.at_ms, node, subject });
+        }
+    }
+
+    /// Starts another copy of one of the plan's commands.
+    fn repeat_invocation(&mut self) {
+        let (all, config) = (&mut self.plan.invocations, self.config);
+        let (id, model) = (1 + all.iter().map(|it| it.id).max().unwrap_or(0), self.rng.pick(all));
+        let stage = config.commands[commands::workloads(config)[model.workload]].stage;
+        if stage != Stage::Singleton
+            && (all.len() as u64) < config.invocations_max
+            && u64::from(id) <= INVOCATIONS_MAX
+        {
+            all.push(Invocation { id, at_us: self.at_ms * 1_000 + self.rng.below(1_000), ..model });
         }
     }
 

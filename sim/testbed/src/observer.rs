@@ -22,7 +22,7 @@ use crate::{NodeId, Rng};
 
 /// The lane of events that belong to no node.
 pub(crate) const WORLD: NodeId = 0;
-/// The maximum number of different remarks of a run.
+/// The maximum number of different remarks of each kind in a run.
 const REMARKS_MAX: usize = 100;
 const SECOND: u64 = 1_000_000_000;
 
@@ -57,6 +57,8 @@ pub(crate) struct Observer {
     pub wants_output: bool,
     /// Whether that output includes the system calls.
     pub wants_calls: bool,
+    /// Whether the run has only the `prepare` commands, and returns their files.
+    pub is_preparation: bool,
     coverage: Option<Coverage>,
     /// The fault phase in nanoseconds, once the plan has begun.
     fault_phase: Range<u64>,
@@ -94,6 +96,7 @@ impl Observer {
             wants_events,
             wants_output: false,
             wants_calls: false,
+            is_preparation: false,
             coverage: None,
             fault_phase: 0..0,
             durability: config.durable_copies.map(|copies| Durability::new(copies.unwrap_or(majority))),
@@ -122,7 +125,7 @@ impl Observer {
 
     /// Notes that the plan's times count from now, which is a whole millisecond.
     pub fn begin_plan(&mut self, plan: &Plan) {
-        self.outcome.origin_ms = self.now / MS;
+        (self.outcome.origin_ms, self.outcome.disk_operations) = (self.now / MS, (0, 0));
         self.fault_phase = self.now..self.now + plan.fault_phase_ms * MS;
     }
 
@@ -177,9 +180,14 @@ impl Observer {
 
     #[cfg_attr(not(feature = "tokio"), expect(dead_code, reason = "only the simulated kernel has remarks"))]
     pub fn remark(&mut self, remark: Remark, text: String) {
-        if self.outcome.remarks.len() < REMARKS_MAX {
-            self.outcome.remarks.insert((remark, text));
-        }
+        let is_full =
+            self.outcome.remarks.iter().filter(|(other, _)| *other == remark).count() >= REMARKS_MAX;
+        let text = if is_full {
+            format!("more than {REMARKS_MAX} in one run; the others are not listed")
+        } else {
+            text
+        };
+        self.outcome.remarks.insert((remark, text));
     }
 
     /// Returns a new generator, which depends on the seed, the node and the number of its earlier generators.
@@ -199,6 +207,22 @@ impl Observer {
             drawing.event(self.now, node, kind, &buffer);
         }
         self.text = buffer;
+    }
+
+    /// Like [`Self::event`], but the timeline shows another text.
+    pub fn event_shown_as(
+        &mut self,
+        node: NodeId,
+        kind: &str,
+        text: fmt::Arguments<'_>,
+        shown: impl FnOnce() -> String,
+    ) {
+        let drawing = self.drawing.take();
+        self.event(node, kind, text);
+        self.drawing = drawing;
+        if let Some(drawing) = &mut self.drawing {
+            drawing.event(self.now, node, kind, &shown());
+        }
     }
 
     /// Fails the run, unless it has already failed.
@@ -443,6 +467,9 @@ impl Observer {
             (events.checkpoints, events.trail) = (digest.checkpoints().to_vec(), digest.trail().clone());
         }
         let mut outcome = std::mem::take(&mut self.outcome);
+        if outcome.violation.is_none() && !self.wants_output {
+            outcome.switches.clear();
+        }
         (outcome.events, outcome.sim_seconds) = (events, self.now as f64 / 1e9);
         outcome.reached = self.coverage.take().map(Coverage::finish).unwrap_or_default();
         outcome.assertions = registry::sites().map(registry::Site::counts).collect();

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 use crate::coverage::Reached;
+use crate::plan::Switch;
+use crate::property::Property;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
@@ -33,6 +35,13 @@ pub(crate) struct Outcome {
     pub calls: Vec<(u64, String)>,
     /// For each assertion, how often it was evaluated and how often it held.
     pub assertions: Vec<(u64, u64)>,
+    /// The properties that programs have stated, and the test's commands, by their names.
+    pub properties: BTreeMap<String, Property>,
+    /// The start time in microseconds and the description of each command.
+    pub commands: Vec<(u64, String)>,
+    pub switches: Vec<Taken>,
+    /// The number of disk operations from the start of the plan to the final checks, and the time of the last one in microseconds.
+    pub disk_operations: (u64, u64),
     /// In a failed or replayed run of programs, the real files that it has used.
     pub files: Vec<String>,
     /// What the user should know about the run, whatever its verdict.
@@ -69,6 +78,16 @@ pub(crate) struct Hit {
     pub text: String,
     pub began: u64,
     pub ended: Option<u64>,
+}
+
+/// A switch as it has happened. Times are in microseconds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Taken {
+    pub switch: Switch,
+    pub node: NodeId,
+    pub began: u64,
+    pub ended: u64,
+    pub text: String,
 }
 
 /// The oracle for a run that exceeds its limit of real time.

@@ -110,6 +110,11 @@ impl Output {
     }
 }
 
+/// Whether a line is the one that the Antithesis SDK for Python prints on standard output when it is imported.
+pub(crate) fn is_sdk_banner(line: &str) -> bool {
+    line.starts_with("Assertion output will be sent to: ")
+}
+
 /// Removes the escape sequences with which loggers set colors.
 fn without_colors(text: &str) -> String {
     let mut parts = text.split("\x1b[");

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eraft_testbed_core::digest::hex;
 use serde::{Deserialize, Serialize};
 
 use crate::events::Event;
@@ -10,6 +11,7 @@ use crate::{NodeId, RequestId};
 
 pub(crate) const NODES_MAX: usize = 64;
 pub(crate) const OPERATIONS_MAX: u64 = 100_000;
+pub(crate) const INVOCATIONS_MAX: u64 = 10_000;
 /// The limit of all times and durations. It keeps the arithmetic in nanoseconds from overflowing.
 pub(crate) const DURATION_MAX: Duration = Duration::from_secs(86_400);
 /// Nanoseconds per millisecond.
@@ -45,6 +47,57 @@ pub(crate) struct Plan {
     /// release 6d821b65 and earlier have a digest without them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub digests_effects: bool,
+    /// Whether programs can state properties, a triggered fault stops them immediately, and Maelstrom's services can be weak.
+    /// Plans from release 6d821b65 and earlier run without these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tests_applications: bool,
+    /// Whether the nodes are called `n0`, `n1` and so on, as in Maelstrom.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub counts_from_zero: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invocations: Vec<Invocation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switching: Option<Switching>,
+    /// The switches besides those of `switching`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub switches: Vec<Switch>,
+}
+
+/// One start of a workload command. It waits while its node is not ready.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Invocation {
+    pub id: u32,
+    pub at_us: u64,
+    pub node: NodeId,
+    /// The position of the command among the test's workload commands.
+    pub workload: usize,
+}
+
+/// The random switches of the fault phase. Each holds a thread back after a system call.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Switching {
+    /// The mean number of calls for each switch.
+    pub one_in: u64,
+    pub hold_us_max: u64,
+    pub calls: Calls,
+}
+
+/// The calls that can have a switch: those that transfer data or name files, all that other threads can notice, or all.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Calls {
+    Data,
+    Shared,
+    All,
+}
+
+/// A switch after one particular call.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Switch {
+    /// The kernel's hash of the thread and the call.
+    #[serde(with = "hex")]
+    pub point: u64,
+    pub hold_us: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -225,12 +278,18 @@ impl Plan {
     /// All host names of a node. Messages and timelines use the first one.
     pub fn host_names(&self, node: NodeId) -> Vec<String> {
         let Some(role) = self.roles.get(&node) else { return vec![host_name(node)] };
-        let (peers, name) = (self.with_role(role), host_name(node));
-        match 1 + peers.iter().position(|peer| *peer == node).unwrap_or_default() {
-            1 if peers.len() == 1 => vec![role.clone(), format!("{role}1"), name],
-            1 => vec![format!("{role}1"), role.clone(), name],
-            number => vec![format!("{role}{number}"), name],
+        let peers = self.with_role(role);
+        let names = role_names(role, peers.len(), self.number(node));
+        match self.counts_from_zero {
+            true => [vec![host_name(node - 1)], names].concat(),
+            false => [names, vec![host_name(node)]].concat(),
         }
+    }
+
+    /// The position of a node among those with its role, counted from 1.
+    pub fn number(&self, node: NodeId) -> usize {
+        let role = self.roles.get(&node);
+        self.roles.range(..=node).filter(|(_, other)| Some(*other) == role).count()
     }
 
     /// The name of a node in messages and timelines.
@@ -242,9 +301,9 @@ impl Plan {
         nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
     }
 
-    /// The number of faults, and the number of operations and actions.
+    /// The number of faults, and the number of operations, actions and invocations.
     pub fn size(&self) -> (usize, usize) {
-        (self.faults.len(), self.operations.len() + self.actions.len())
+        (self.faults.len(), self.operations.len() + self.actions.len() + self.invocations.len())
     }
 
     /// Describes the first inconsistency in a plan that was read from a file.
@@ -278,6 +337,16 @@ impl Plan {
         };
         wrong("operations", self.operations.iter().position(is_invalid), why)?;
         let mut ids = BTreeSet::new();
+        let is_invalid = |it: &Invocation| {
+            let is_new = (1..=INVOCATIONS_MAX).contains(&it.id.into()) && ids.insert(it.id);
+            !is_new || !is_time(it.at_us / 1_000) || !distinct.contains(&it.node)
+        };
+        wrong("invocations", self.invocations.iter().position(is_invalid), why)?;
+        wrong("switches", self.switches.iter().position(|it| !is_time(it.hold_us / 1_000)), why)?;
+        if self.switching.is_some_and(|it| !is_time(it.hold_us_max / 1_000)) {
+            return Err("switching: hold_us_max exceeds the limit of one day".to_owned());
+        }
+        let mut ids = BTreeSet::new();
         wrong("operations", self.operations.iter().position(|it| !ids.insert(it.id)), "repeats an ID")
     }
 }
@@ -285,4 +354,15 @@ impl Plan {
 /// The host name that every node has, whatever its role.
 pub(crate) fn host_name(node: NodeId) -> String {
     format!("n{node}")
+}
+
+/// The host names of the node with a `number` among `count` nodes of a role. A hyphen separates the number from a digit.
+pub(crate) fn role_names(role: &str, count: usize, number: usize) -> Vec<String> {
+    let numbered =
+        format!("{role}{}{number}", if role.ends_with(|it: char| it.is_ascii_digit()) { "-" } else { "" });
+    match number {
+        1 if count == 1 => vec![role.to_owned(), numbered],
+        1 => vec![numbered, role.to_owned()],
+        _ => vec![numbered],
+    }
 }

@@ -3,11 +3,11 @@
 use eraft_testbed_core::RunError;
 use eraft_testbed_core::shrink::Search;
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, FaultKind, Plan};
 use crate::system::AsSubject;
+use crate::{NodeId, switches};
 
 /// While a plan has more faults and operations than this, removals are also tried with other seeds. A removal shifts message
 /// timings, and another seed may restore the interleaving that matters.
@@ -17,7 +17,9 @@ const OTHER_SEEDS: u64 = 8;
 /// The passes that only remove faults, operations and unusual settings.
 pub(crate) fn quick_round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
     search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
+    search.each(|plan, _| edit(plan, |plan| plan.switching = None))?;
     remove_parts(search, 0)?;
+    remove_switches(search)?;
     search.each(|plan, _| simpler_kinds(plan))?;
     search.each(simpler_settings)
 }
@@ -26,7 +28,9 @@ pub(crate) fn quick_round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), 
 pub(crate) fn round(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
     let config = &search.subject.0.config;
     search.each(|plan, outcome| edit(plan, |plan| drop_unused(plan, outcome)))?;
+    search.each(|plan, _| edit(plan, |plan| plan.switching = None))?;
     remove_parts(search, 0)?;
+    remove_switches(search)?;
     search.each(|plan, _| fewer_nodes(plan, config))?;
     search.each(simpler_settings)?;
     search.each(|plan, _| simpler_kinds(plan))?;
@@ -54,7 +58,22 @@ fn remove_parts(search: &mut Search<'_, AsSubject<'_>>, other_seeds: u64) -> Res
         other_seeds,
         |plan| plan.operations.len(),
         |plan, range| with(plan, |it| _ = it.operations.drain(range)),
+    )?;
+    search.remove(
+        other_seeds,
+        |plan| plan.invocations.len(),
+        |plan, range| with(plan, |it| _ = it.invocations.drain(range)),
     )
+}
+
+fn remove_switches(search: &mut Search<'_, AsSubject<'_>>) -> Result<(), RunError> {
+    search.each(|plan, outcome| edit(plan, |plan| *plan = switches::listed(plan, outcome)))?;
+    search.remove(
+        0,
+        |plan| plan.switches.len(),
+        |plan, range| with(plan, |it| _ = it.switches.drain(range)),
+    )?;
+    search.each(|plan, _| switches::alone(plan))
 }
 
 fn with(plan: &Plan, change: impl FnOnce(&mut Plan)) -> Plan {
@@ -79,6 +98,7 @@ fn drop_unused(plan: &mut Plan, outcome: &Outcome) {
     }
     plan.faults.retain(|fault| fault.at_ms <= end_ms);
     plan.actions.retain(|action| action.at_ms <= end_ms);
+    plan.invocations.retain(|invocation| invocation.at_us / 1_000 <= end_ms);
     let ends_early = end_ms < plan.fault_phase_ms;
     plan.operations.retain(|it| if it.is_final { !ends_early } else { it.at_us / 1_000 <= end_ms });
 }
@@ -172,6 +192,7 @@ fn shorter(plan: &Plan) -> Vec<Plan> {
     let faults = plan.faults.iter().flat_map(|fault| [fault.at_ms, fault.at_ms + fault.duration_ms]);
     let operations = plan.operations.iter().filter(|it| !it.is_final).map(|it| it.at_us / 1_000);
     let actions = plan.actions.iter().map(|action| action.at_ms);
+    let actions = actions.chain(plan.invocations.iter().map(|invocation| invocation.at_us / 1_000));
     let mut times: Vec<u64> =
         faults.chain(operations).chain(actions).chain([0, plan.fault_phase_ms]).collect();
     times.sort_unstable();
@@ -182,8 +203,9 @@ fn shorter(plan: &Plan) -> Vec<Plan> {
                 let (begin, end) = (moved(fault.at_ms), moved(fault.at_ms + fault.duration_ms));
                 (fault.at_ms, fault.duration_ms) = (begin, end - begin);
             }
-            for operation in plan.operations.iter_mut().filter(|operation| !operation.is_final) {
-                operation.at_us = moved(operation.at_us / 1_000) * 1_000 + operation.at_us % 1_000;
+            let operations = plan.operations.iter_mut().filter(|it| !it.is_final).map(|it| &mut it.at_us);
+            for at_us in operations.chain(plan.invocations.iter_mut().map(|it| &mut it.at_us)) {
+                *at_us = moved(*at_us / 1_000) * 1_000 + *at_us % 1_000;
             }
             plan.actions.iter_mut().for_each(|action| action.at_ms = moved(action.at_ms));
             plan.fault_phase_ms = moved(plan.fault_phase_ms);

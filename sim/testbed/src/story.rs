@@ -1,13 +1,11 @@
 //! Describes a plan in sentences.
 
-use eraft_testbed_core::plural::count;
-
 use crate::NodeId;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, FaultKind, Plan};
 
-/// A plan with more operations than this is summarized.
-const OPERATIONS_LISTED_MAX: usize = 20;
+/// More operations, commands or switches than this are only counted.
+const LISTED_MAX: usize = 20;
 
 /// Describes `fault` as it hits `nodes`. `source` is the node of the event that has triggered it.
 pub(crate) fn fault(plan: &Plan, fault: &Fault, nodes: &[NodeId], source: Option<NodeId>) -> String {
@@ -65,6 +63,19 @@ pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
     )];
     let (origin, mut events) = (outcome.origin_ms * 1_000, Vec::new());
     let (end, faults_end) = ((outcome.sim_seconds * 1e6) as u64, origin + plan.fault_phase_ms * 1_000);
+    let switches =
+        outcome.switches.iter().map(|it| (it.began, format!("{}: {}", plan.name(it.node), it.text)));
+    for (number, what, listed) in [
+        (plan.operations.len(), "client operations", outcome.calls.clone()),
+        (outcome.commands.len(), "commands", outcome.commands.clone()),
+        (outcome.switches.len(), "thread switches", switches.collect()),
+    ] {
+        if number > LISTED_MAX {
+            story.push(format!("{number} {what}"));
+        } else {
+            events.extend(listed);
+        }
+    }
     for (place, hit) in &outcome.hits {
         let planned = plan.faults.get(*place);
         let due = planned.map(|it| faults_end.min(hit.began + it.duration_ms * 1_000));
@@ -87,11 +98,6 @@ pub(crate) fn of(plan: &Plan, outcome: &Outcome) -> Vec<String> {
             .iter()
             .map(|it| (origin + it.at_ms * 1_000, format!("{} {}", it.name, plan.name(it.subject)))),
     );
-    if plan.operations.len() > OPERATIONS_LISTED_MAX {
-        story.push(count(plan.operations.len() as u64, "client operation"));
-    } else {
-        events.extend(outcome.calls.iter().cloned());
-    }
     if !outcome.hits.is_empty() && faults_end < end {
         let which = if plan.faults.iter().any(|fault| fault.is_lasting) { "all other" } else { "all" };
         events.push((faults_end, format!("{which} faults have ended")));

@@ -4,7 +4,7 @@
 
 use crate::config::Config;
 use crate::plan::{Action, Fault, FaultKind, Operation, Plan};
-use crate::{NodeId, Rng};
+use crate::{NodeId, Rng, commands, switches};
 
 const FAULTS_MAX: u64 = 16;
 const ACTIONS_MAX: u64 = 8;
@@ -29,6 +29,11 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
     let mut plan = Plan {
         continues_on_unknown: false,
         digests_effects: config.has_kernel,
+        tests_applications: config.has_programs,
+        counts_from_zero: config.counts_from_zero,
+        invocations: Vec::new(),
+        switching: None,
+        switches: Vec::new(),
         members,
         spares,
         others: Vec::new(),
@@ -47,6 +52,13 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
     let fewest = config.operations_max / 8;
     plan.operations = operations(config, &plan, generate, fewest, &mut Rng::new(seed, "operations"));
     plan.actions = actions(config, &plan, ACTIONS_MAX, &mut Rng::new(seed, "actions"));
+    match config.crash_points {
+        Some(points) => commands::crash(config, &mut plan, points, seed),
+        None => commands::invoke(config, &mut plan, &mut Rng::new(seed, "invocations")),
+    }
+    if config.has_switches {
+        switches::add(config, &mut plan, &mut Rng::new(seed, "switches"));
+    }
     plan
 }
 
@@ -172,6 +184,9 @@ fn operations(
     starts.sort_unstable();
     let operation = |(id, (is_final, at_us))| {
         let (client, node) = (1 + rng.below(config.clients), rng.pick(&plan.members));
+        let in_turn = plan.members[id as usize % plan.members.len()];
+        let (generate, node) =
+            config.final_operation.filter(|_| is_final).map_or((generate, node), |it| (it, in_turn));
         Some(Operation { id, at_us, is_final, client, node, op: generate(rng, id)? })
     };
     (1..).zip(starts).filter_map(operation).collect()

@@ -1,5 +1,6 @@
 //! Executes the runs of a test, each in its own process.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,13 +13,14 @@ use eraft_testbed_os::ambient;
 use eraft_testbed_os::process::{self, Ended, Worker};
 use serde::{Deserialize, Serialize};
 
+use crate::commands::Stage;
 use crate::config::Config;
 use crate::drawing::Drawing;
 use crate::observer::Observer;
 use crate::outcome::{Outcome, STUCK, violation};
-use crate::plan::Plan;
+use crate::plan::{Invocation, Plan};
 use crate::swarm::{self, Generate};
-use crate::{Rng, Workload, backtrace, output, story};
+use crate::{Rng, Workload, backtrace, commands, output, prepared, story};
 
 /// The variable that makes the test binary a worker. Its value is the name of the test.
 pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
@@ -40,6 +42,8 @@ pub struct Test {
     idle_workers: Mutex<Vec<Worker>>,
     /// Whether the tested code's standard output and error are shown.
     shows_output: AtomicBool,
+    /// The result of the preparation, once it has run: the file for the workers if there is one, or else a failed run.
+    prepared: OnceLock<Result<Result<Option<File>, Outcome>, RunError>>,
 }
 
 /// The additional result that a run returns in [`Outcome::attachment`].
@@ -55,6 +59,10 @@ pub(crate) enum Attachment {
     },
     /// The timeline, with the commands that reproduce the run.
     Timeline(Vec<String>),
+    /// The [`prepared`] files. The output of their commands may be printed.
+    Preparation {
+        is_shown: bool,
+    },
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,6 +84,7 @@ impl Test {
             engine: Box::new(engine),
             idle_workers: Mutex::default(),
             shows_output: AtomicBool::new(false),
+            prepared: OnceLock::new(),
         }
     }
 
@@ -91,6 +100,17 @@ impl Test {
     /// Checks a plan that was read from a file.
     pub(crate) fn validate(&self, plan: &Plan) -> Result<(), String> {
         plan.validate()?;
+        let workloads = commands::workloads(&self.config);
+        let role = |it: &Invocation| Some(&self.config.commands[*workloads.get(it.workload)?].role);
+        if let Some(place) = plan
+            .invocations
+            .iter()
+            .position(|it| role(it).is_none_or(|role| plan.roles.get(&it.node) != Some(role)))
+        {
+            return Err(format!(
+                "invocations[{place}] names a workload command that its host no longer has; restore the test file"
+            ));
+        }
         plan.operations.iter().enumerate().try_for_each(|(place, operation)| {
             (self.validate)(&operation.op).map_err(|error| {
                 format!("operations[{place}] does not belong to this test's workload: {error}")
@@ -98,12 +118,47 @@ impl Test {
         })
     }
 
+    /// Runs the `prepare` commands, unless that has been done. Their seed is always 0, so every machine gets the same files.
+    pub(crate) fn prepare(&self) -> Result<&Result<Option<File>, Outcome>, RunError> {
+        let run = || {
+            if self.config.commands.iter().all(|command| command.stage != Stage::Prepare) {
+                return Ok(Ok(None));
+            }
+            let attachment = Attachment::Preparation { is_shown: self.shows_output.load(Ordering::Relaxed) };
+            let outcome = self.execute_with(&self.case(0), &attachment, None)?;
+            lock(&self.idle_workers).clear();
+            if outcome.violation.is_some() {
+                return Ok(Err(outcome));
+            }
+            let failed = |error| {
+                RunError::Internal(format!(
+                    "cannot keep the prepared files in {}: {error}",
+                    std::env::temp_dir().display()
+                ))
+            };
+            prepared::keep(&outcome.attachment).map(|file| Ok(Some(file))).map_err(failed)
+        };
+        self.prepared.get_or_init(run).as_ref().map_err(Clone::clone)
+    }
+
     /// Runs a case in a new process.
     pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
+        match self.prepare()? {
+            Ok(files) => self.execute_with(case, attachment, files.as_ref()),
+            Err(failed) => Ok(failed.clone()),
+        }
+    }
+
+    fn execute_with(
+        &self,
+        case: &Case<Plan>,
+        attachment: &Attachment,
+        files: Option<&File>,
+    ) -> Result<Outcome, RunError> {
         let failed = |error: &dyn std::fmt::Display| RunError::Internal(format!("worker process: {error}"));
         let request = serde_json::to_vec(&(case, attachment)).map_err(|error| failed(&error))?;
         let idle = lock(&self.idle_workers).pop();
-        let mut worker = idle.map_or_else(|| self.spawn_worker(), Ok).map_err(|error| failed(&error))?;
+        let mut worker = idle.map_or_else(|| self.spawn_worker(files), Ok).map_err(|error| failed(&error))?;
         let ended = worker.run(&request, seconds_max()).map_err(|error| failed(&error))?;
         let mut outcome = match &ended.response {
             Some(response) => {
@@ -120,9 +175,10 @@ impl Test {
         Ok(outcome)
     }
 
-    fn spawn_worker(&self) -> io::Result<Worker> {
+    fn spawn_worker(&self, files: Option<&File>) -> io::Result<Worker> {
         let mut command = Command::new(std::env::current_exe()?);
         command.env(WORKER_VARIABLE, &self.config.name);
+        files.into_iter().for_each(|file| prepared::pass(file, &mut command));
         if !self.shows_output.load(Ordering::Relaxed) {
             command.stdout(Stdio::null()).stderr(Stdio::null());
         }
@@ -131,6 +187,7 @@ impl Test {
 
     /// The main function of a worker.
     pub(crate) fn serve(&self) -> io::Result<()> {
+        prepared::receive()?;
         process::serve(|request, responder| {
             let Ok((case, attachment)) = serde_json::from_slice::<(Case<Plan>, Attachment)>(&request) else {
                 return;
@@ -159,16 +216,20 @@ impl Test {
         let mut observer = Observer::new(&self.config, case, sink, drawing);
         if matches!(attachment, Attachment::Coverage | Attachment::Trace) {
             observer.collect_coverage(case.seed);
-        } else if matches!(attachment, Attachment::Replay { .. } | Attachment::Timeline(_)) {
-            output::capture(matches!(attachment, Attachment::Replay { .. }))
+        } else if matches!(
+            attachment,
+            Attachment::Replay { .. } | Attachment::Timeline(_) | Attachment::Preparation { is_shown: true }
+        ) {
+            output::capture(!matches!(attachment, Attachment::Timeline(_)))
                 .map_err(|error| error.to_string())?;
             observer.wants_output = true;
             observer.wants_calls = matches!(attachment, Attachment::Replay { strace: true });
         }
+        observer.is_preparation = matches!(attachment, Attachment::Preparation { .. });
         let mut observer = (self.engine)(&self.config, case, observer)?;
         let lines = output::finish();
         let mut outcome = observer.finish();
-        outcome.attachment = std::mem::take(&mut lock(&trace.0));
+        outcome.attachment.append(&mut lock(&trace.0));
         if let (Attachment::Timeline(again), Some(mut drawing)) = (attachment, observer.drawing) {
             let mut page = Page::default();
             page.title = format!("{}, seed {}", self.config.name, case.seed);

@@ -115,6 +115,14 @@ impl<S: TransactionSettings> Workload for Transactions<S> {
     fn check(history: &History<Self>) -> Option<Checked> {
         Some(history.isolated(S::consistency(), Vec::clone, |_, result| result.clone()))
     }
+
+    fn describe_request(ops: &Vec<MicroOp>) -> String {
+        serde_json::json!(ops).to_string()
+    }
+
+    fn describe_result(_: &Vec<MicroOp>, ops: &Vec<MicroOp>) -> String {
+        Self::describe_request(ops)
+    }
 }
 
 #[cfg(test)]
@@ -144,7 +152,7 @@ mod tests {
                 Ok(report.anomalies.iter().map(|one| one.anomaly.to_string()).collect())
             }
             Findings::Malformed(_, error) => Err(error),
-            Findings::Linearizability(report) => panic!("{report}"),
+            other => panic!("{other:?}"),
         }
     }
 

@@ -27,6 +27,16 @@ pub trait Workload: Sized + 'static {
     fn check(_history: &History<Self>) -> Option<Checked> {
         None
     }
+
+    /// The text of a request in messages and timelines. The default is its `Debug` form.
+    fn describe_request(op: &Self::Op) -> String {
+        format!("{op:?}")
+    }
+
+    /// The text of a result in messages and timelines. The default is its `Debug` form.
+    fn describe_result(_op: &Self::Op, ret: &Self::Ret) -> String {
+        format!("{ret:?}")
+    }
 }
 
 /// An event of a history.
@@ -59,6 +69,23 @@ pub(crate) enum Findings {
     Isolation(transactions::Report),
     /// The operations do not form a history of transactions, because of this one if it is known.
     Malformed(Option<RequestId>, transactions::Error),
+    /// A workload's own check has failed: the oracle, the message, and the operations that show it.
+    #[cfg(feature = "programs")]
+    Violation(&'static str, String, Vec<RequestId>),
+}
+
+/// The interval that marks an operation as part of an anomaly.
+fn conflict(process: RequestId, text: String) -> Interval {
+    let (partition, invoked_ns, returned_ns, place, state) = Default::default();
+    Interval { process, partition, text, invoked_ns, returned_ns, place, state, role: Some(Role::Conflict) }
+}
+
+#[cfg(feature = "programs")]
+impl Checked {
+    pub(crate) fn violation(oracle: &'static str, message: String, requests: Vec<RequestId>) -> Self {
+        let intervals = requests.iter().map(|id| conflict(*id, String::new())).collect();
+        Self { findings: Findings::Violation(oracle, message, requests), intervals }
+    }
 }
 
 impl<W: Workload> History<W> {
@@ -115,16 +142,7 @@ impl<W: Workload> History<W> {
                 return Checked { findings: Findings::Malformed(id, error), intervals: Vec::new() };
             }
         };
-        let interval = |member: &transactions::Member| Interval {
-            process: member.process,
-            partition: String::new(),
-            text: member.operations.clone(),
-            invoked_ns: None,
-            returned_ns: None,
-            place: None,
-            state: None,
-            role: Some(Role::Conflict),
-        };
+        let interval = |member: &transactions::Member| conflict(member.process, member.operations.clone());
         let intervals =
             report.anomalies.iter().take(1).flat_map(|first| &first.transactions).map(interval).collect();
         Checked { findings: Findings::Isolation(report), intervals }

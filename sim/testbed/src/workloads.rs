@@ -14,7 +14,7 @@ use crate::{Checked, History, RequestId, Rng, Workload};
 /// Few keys make operations conflict often.
 const KEYS: u64 = 3;
 
-fn value(number: u64) -> Value {
+pub(crate) fn value(number: u64) -> Value {
     Value::from(number.to_string().as_str())
 }
 
@@ -87,6 +87,20 @@ impl Workload for Registers {
         };
         Some(history.linearizable(&Register::plain(), op, ret))
     }
+
+    fn describe_request(op: &RegisterOp) -> String {
+        match op {
+            RegisterOp::Read { key } => format!("read key {key}"),
+            RegisterOp::Write { key, value } => format!("write {value} to key {key}"),
+        }
+    }
+
+    fn describe_result(_: &RegisterOp, ret: &RegisterRet) -> String {
+        match ret {
+            RegisterRet::Value(read) => serde_json::json!(read).to_string(),
+            RegisterRet::Done => "ok".to_owned(),
+        }
+    }
 }
 
 /// Appends to a few lists and reads of them, checked for linearizability. Nothing is overwritten, so a later read reveals a
@@ -134,5 +148,16 @@ impl Workload for Lists {
         let ret =
             |_: &ListOp, ret: &Self::Ret| ret.as_ref().map(|list| list.iter().copied().map(value).collect());
         Some(history.linearizable(&list::ListAppend::new(), op, ret))
+    }
+
+    fn describe_request(op: &ListOp) -> String {
+        match op {
+            ListOp::Read { key } => format!("read key {key}"),
+            ListOp::Append { key, element } => format!("append {element} to key {key}"),
+        }
+    }
+
+    fn describe_result(_: &ListOp, ret: &Self::Ret) -> String {
+        ret.as_ref().map_or_else(|| "ok".to_owned(), |list| format!("{list:?}"))
     }
 }

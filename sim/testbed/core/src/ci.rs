@@ -84,13 +84,20 @@ impl Suite {
         self.add(kind, problem(NonSuccessKind::Failure, kind, message), None);
     }
 
+    /// Adds a check of the whole campaign that has passed, or that has been `skipped` for a reason.
+    pub fn add_check(&mut self, name: &str, skipped: Option<&str>) {
+        let mut status = skipped.map_or_else(TestCaseStatus::success, |_| TestCaseStatus::skipped());
+        status.set_message(xml_safe(skipped.unwrap_or_default()));
+        self.add(name, status, None);
+    }
+
     /// Adds an error that kept the campaign from finishing.
     pub fn add_error(&mut self, name: &str, kind: &str, message: &str) {
         self.add(name, problem(NonSuccessKind::Error, kind, message), None);
     }
 
     fn add(&mut self, name: &str, status: TestCaseStatus, seconds: Option<f64>) {
-        let mut case = TestCase::new(name, status);
+        let mut case = TestCase::new(xml_safe(name), status);
         case.set_classname(self.name.as_str());
         case.time = seconds.map(duration);
         self.suite.add_test_case(case);

@@ -5,16 +5,16 @@ use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
 use clap::Args;
 use eraft_testbed_core::failure::Failure;
-use eraft_testbed_core::plural::count;
+use eraft_testbed_core::plural::{count, count_of};
 use eraft_testbed_core::shrink::{Effort, SECONDS_MAX, Search, ShrinkError};
 use eraft_testbed_core::trace::Reader;
 use eraft_testbed_core::{RunResult, files, output};
 
 use super::paths;
+use super::progress::Progress;
 use crate::artifact::Artifact;
 use crate::observer::describe;
 use crate::outcome::{Events, Outcome};
@@ -122,8 +122,10 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     test.show_output();
     let attachment = Attachment::Replay { strace: arguments.strace };
     let outcome = match arguments.in_process {
-        true => test.run_here(&artifact.case, attachment).map_err(Failure::internal)?,
-        false => test.execute(&artifact.case, &attachment)?,
+        true if test.prepare()?.is_ok() => {
+            test.run_here(&artifact.case, attachment).map_err(Failure::internal)?
+        }
+        _ => test.execute(&artifact.case, &attachment)?,
     };
     let mut reader = Reader::new(outcome.attachment.as_slice()).ok();
     let records: Vec<_> = std::iter::from_fn(|| reader.as_mut()?.read().ok()?).collect();
@@ -159,10 +161,27 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     Ok(outcome.verdict().exit_code())
 }
 
-fn size(plan: &Plan) -> String {
+pub(super) fn size(plan: &Plan, outcome: Option<&Outcome>) -> String {
     let (faults, operations) = plan.size();
     let nodes = count(plan.nodes().len() as u64, "node");
-    format!("{}, {}, {nodes}", count(faults as u64, "fault"), count(operations as u64, "operation"))
+    let switches = match outcome.map_or(plan.switches.len(), |outcome| outcome.switches.len()) as u64 {
+        0 => String::new(),
+        number => format!(", {}", count_of(number, "switch", "switches")),
+    };
+    format!("{}, {}{switches}, {nodes}", count(faults as u64, "fault"), count(operations as u64, "operation"))
+}
+
+/// The callback of a search, which shows its progress, and ends it after a time.
+pub(super) fn watch_shrinking(seconds: u64) -> impl Fn(u64, &Plan) -> ControlFlow<()> + Sync {
+    let progress = Progress::new();
+    move |runs, plan| {
+        progress.show(|| format!("shrunk to {} in {}", size(plan, None), count(runs, "run")));
+        if progress.elapsed().as_secs() < seconds {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
 }
 
 pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
@@ -171,22 +190,20 @@ pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -
         |why: &dyn std::fmt::Display| Failure::usage(format!("{}: {why}", arguments.artifact.display()));
     let wanted =
         artifact.violation.as_ref().ok_or_else(|| named(&"the run passed, so there is nothing to shrink"))?;
-    let (subject, begun) = (AsSubject(test), Instant::now());
+    let (subject, progress) = (AsSubject(test), watch_shrinking(arguments.seconds));
     let effort = Effort { jobs: super::jobs(arguments.jobs), runs_max: SHRINK_RUNS_MAX };
-    let progress = |_, _: &Plan| match begun.elapsed().as_secs() < arguments.seconds {
-        true => ControlFlow::Continue(()),
-        false => ControlFlow::Break(()),
-    };
     let mut search =
         match Search::new(&subject, artifact.case.clone(), &wanted.fingerprint, effort, &progress) {
             Err(ShrinkError::Run(error)) => return Err(error.into()),
             search => search.map_err(|error| named(&error))?,
         };
+    let before = size(&artifact.case.plan, Some(&search.outcome));
     search.repeat(crate::shrink::round)?;
     search.confirm()?;
+    Progress::clear();
     let path = arguments.out.clone().unwrap_or_else(|| arguments.artifact.with_extension("min.json"));
     Artifact::new(&artifact.test, artifact.found_by, &search.best, &search.outcome).write(&path)?;
-    let (before, after) = (size(&artifact.case.plan), size(&search.best.plan));
+    let after = size(&search.best.plan, Some(&search.outcome));
     let limit = if search.is_over() { ", stopped at the limit" } else { "" };
     output::line(out, format!("shrunk from {before} to {after} ({}{limit})", count(search.runs, "run")))?;
     print_run(out, &search.best.plan, &search.outcome)?;

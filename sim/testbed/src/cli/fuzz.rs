@@ -3,29 +3,33 @@
 use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueEnum};
 use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
 use eraft_testbed_core::seeds::{Seeds, Shard};
 use eraft_testbed_core::trace::{self, Reader, Record};
-use eraft_testbed_core::{Case, RunError, RunResult, campaign, ci, files, output};
+use eraft_testbed_core::{Case, RunError, RunResult, campaign, files, output};
 
 use super::groups::Grouper;
+use super::progress::Progress;
 use super::proposals::{LAG, Proposals};
+use super::report::Exhibit;
 use super::tally::{self, Failed, Group, Tally};
 use super::{merge, paths};
-use crate::Rng;
 use crate::artifact::Artifact;
 use crate::guide::Guide;
 use crate::observer::describe;
 use crate::outcome::{Outcome, violation};
 use crate::plan::Plan;
 use crate::system::{Attachment, Test};
+use crate::{Rng, story};
 
 const CHECK_DETERMINISM_PERCENT: u8 = 5;
 /// The length of a campaign that has neither `--seeds` nor `--seconds`.
 const SECONDS_DEFAULT: u64 = 60;
+const SHRINK_SECONDS_DEFAULT: u64 = 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Strategy {
@@ -64,6 +68,12 @@ pub(super) struct Arguments {
     /// The maximum number of groups for each kind of failure. With 0, only the first failure gets an artifact.
     #[arg(long, value_name = "COUNT", default_value_t = 8, requires = "keep_going")]
     groups: usize,
+    /// The time for shrinking the failure that ends the campaign, for the report. The default is 20 for a test file, and else 0.
+    #[arg(long, value_name = "SECONDS", conflicts_with = "keep_going")]
+    shrink_seconds: Option<u64>,
+    /// Fail if a property was never reached or never true, or if a command never succeeded.
+    #[arg(long, conflicts_with = "shard")]
+    fail_unreached: bool,
     /// The share of seeds that run twice, to check that they repeat.
     #[arg(long, value_name = "PERCENT", default_value_t = CHECK_DETERMINISM_PERCENT)]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=100))]
@@ -71,7 +81,7 @@ pub(super) struct Arguments {
     /// Let a system call that is not simulated return the usual error, and list all such calls at the end.
     #[arg(long)]
     continue_on_unknown: bool,
-    /// The directory for artifacts. The default is target/testbed.
+    /// The directory for artifacts and the HTML report. The default is target/testbed.
     #[arg(long, value_name = "DIRECTORY")]
     out: Option<PathBuf>,
     /// Write a JUnit report.
@@ -83,6 +93,9 @@ pub(super) struct Arguments {
     /// List every counter in the summary.
     #[arg(long)]
     details: bool,
+    /// Whether plain `cargo test` runs it, which needs neither progress nor a report.
+    #[arg(skip)]
+    is_in_harness: bool,
 }
 
 impl Arguments {
@@ -91,8 +104,15 @@ impl Arguments {
         Self {
             seeds: Some(Seeds::new(0, Some(seeds))),
             check_determinism: CHECK_DETERMINISM_PERCENT,
+            is_in_harness: true,
             ..Self::default()
         }
+    }
+
+    /// The campaign of a crash test, whose plans are already as small as they can be.
+    #[cfg(feature = "programs")]
+    pub(super) fn sweep(seeds: u64, jobs: Option<u16>, out: Option<PathBuf>, junit: Option<PathBuf>) -> Self {
+        Self { jobs, out, junit, shrink_seconds: Some(0), is_in_harness: false, ..Self::fixed(seeds) }
     }
 
     fn stops_at(&self, fingerprint: &str) -> bool {
@@ -110,10 +130,7 @@ pub(super) fn execute(arguments: &Arguments, tests: &[Test], out: &mut impl Writ
         None => tests,
     };
     let tallies = tests.iter().map(|test| run(arguments, test, out)).collect::<Result<Vec<_>, _>>()?;
-    if let Some(path) = &arguments.junit {
-        ci::junit(path, "eraft-testbed", tallies.iter().map(Tally::suite))?;
-    }
-    Ok(tally::exit_code(&tallies))
+    tally::conclude(&tallies, arguments.junit.as_deref(), arguments.fail_unreached)
 }
 
 /// One run of a campaign.
@@ -138,8 +155,10 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
         (seed < end.unwrap_or(u64::MAX)).then_some(seed)
     };
     let limit = arguments.seconds.or(end.is_none().then_some(SECONDS_DEFAULT)).map(Duration::from_secs);
-    let guides = arguments.search == Strategy::Guided && seed_at(LAG).is_some();
-    let (begun, proposals, jobs) = (Instant::now(), Proposals::default(), super::jobs(arguments.jobs));
+    // The seeds of a crash test already cover all of its cases.
+    let guides =
+        arguments.search == Strategy::Guided && seed_at(LAG).is_some() && test.config.crash_points.is_none();
+    let (progress, proposals, jobs) = (Progress::new(), Proposals::default(), super::jobs(arguments.jobs));
     let work = |position: u64| {
         let seed = seed_at(position)?;
         let proposal = if guides { proposals.take(position)? } else { None };
@@ -160,9 +179,9 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
     };
     let (mut tally, mut guide, mut failure) =
         (Tally::new(&test.config.name, first, shard), Guide::default(), None);
-    let mut grouper =
-        Grouper { test, jobs, limit: if arguments.keep_going { arguments.groups } else { 0 }, runs: 0 };
-    let is_stopped = || limit.is_some_and(|limit| begun.elapsed() >= limit);
+    let groups = if arguments.keep_going { arguments.groups } else { 0 };
+    let (mut grouper, mut last) = (Grouper { test, jobs, limit: groups, runs: 0, seconds: u64::MAX }, None);
+    let is_stopped = || limit.is_some_and(|limit| progress.elapsed() >= limit);
     campaign::run(jobs, 0, is_stopped, work, |run: Run| {
         tally.add(run.seed, &run.case.plan, &run.outcome);
         tally.guided.0 += u64::from(run.is_guided);
@@ -171,7 +190,10 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
             .err();
         if failure.is_some() || run.outcome.fingerprint().is_some_and(|kind| arguments.stops_at(kind)) {
             proposals.close();
+            last = Some(run);
             return ControlFlow::Break(());
+        } else if !arguments.is_in_harness {
+            progress.show(|| format!("{}, {} failed", count(tally.runs, "run"), tally.failures.len()));
         }
         if let Some(seed) = seed_at(run.position + LAG).filter(|_| guides) {
             // The continuations of a failed run would only repeat its failure.
@@ -183,8 +205,30 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
         ControlFlow::Continue(())
     })?;
     failure.map_or(Ok(()), Err)?;
-    (tally.seconds, tally.guided.1) = (begun.elapsed().as_secs_f64(), guide.states() as u64);
+    (tally.seconds, tally.guided.1) = (progress.elapsed().as_secs_f64(), guide.states() as u64);
+    let seconds =
+        arguments.shrink_seconds.unwrap_or(if test.config.has_programs { SHRINK_SECONDS_DEFAULT } else { 0 });
+    if let Some(run) = last.as_ref().filter(|_| seconds > 0) {
+        group(arguments, run, &mut Grouper { limit: 1, seconds, ..grouper }, &mut tally)?;
+    }
+    Progress::clear();
+    let is_small =
+        |it: &&Exhibit| last.is_some() && (it.needs.is_some() || test.config.crash_points.is_some());
+    if let Some(exhibit) = tally.exhibits.iter().find(is_small) {
+        output::line(
+            out,
+            format!("what happened{}:", if exhibit.needs.is_some() { ", after shrinking" } else { "" }),
+        )?;
+        exhibit.story.iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
+    }
     tally.print(arguments.details, out)?;
+    if !arguments.is_in_harness {
+        super::report::draw(test, &mut tally.exhibits)?;
+        output::line(
+            out,
+            format!("wrote {}", super::report::write(&tally, &[arguments.directory()])?.display()),
+        )?;
+    }
     arguments.shard.map_or(Ok(()), |_| merge::write(&arguments.directory(), &tally))?;
     Ok(tally)
 }
@@ -251,8 +295,10 @@ fn report(arguments: &Arguments, run: &Run, tally: &mut Tally, out: &mut impl Wr
         let path = arguments.directory().join(artifact.file_name());
         failed.commands =
             ["shrink", "explain", "replay"].map(|command| paths::command(command, &path)).into();
+        Progress::clear();
         print_failure(&tally.test, &failed, out)?;
         artifact.write(&path)?;
+        tally.exhibits.push(Exhibit::new(&artifact, &path, story::of(&case.plan, outcome), None));
         if arguments.github {
             failed.run().annotate(out, &tally.test, "Cargo.toml")?;
         }
@@ -275,6 +321,9 @@ fn group(
     let path = arguments.directory().join(artifact.file_name()).with_extension("group.json");
     artifact.write(&path)?;
     let fingerprint = novelty.outcome.fingerprint().unwrap_or_default().to_owned();
+    tally.exhibits.retain(|it| it.fingerprint != fingerprint || it.needs.is_some());
+    let story = story::of(&novelty.case.plan, &novelty.outcome);
+    tally.exhibits.push(Exhibit::new(&artifact, &path, story, Some(novelty.needs.clone())));
     tally.groups.push(Group { fingerprint, needs: novelty.needs, artifact: path.display().to_string() });
     Ok(())
 }

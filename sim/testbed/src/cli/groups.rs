@@ -1,11 +1,11 @@
 //! Groups the failures of one oracle by what their shrunk plans need, so that a frequent bug does not hide a rare one.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use eraft_testbed_core::shrink::{Effort, Search, ShrinkError};
 use eraft_testbed_core::{Case, RunError, campaign};
 
+use super::artifacts::watch_shrinking;
 use super::tally::Group;
 use crate::outcome::{Outcome, STUCK};
 use crate::plan::{FaultKind, Plan};
@@ -37,9 +37,16 @@ fn needs(plan: &Plan, outcome: &Outcome) -> Vec<String> {
         faults.map(|it| if it.is_lasting { "a minority down" } else { category(it.kind) }.to_owned());
     let actions = plan.actions.iter().map(|action| action.name.clone());
     let settings = outcome.settings.iter().filter(|(_, setting)| setting.position > 0);
-    let all =
-        faults.chain(actions).chain(settings.map(|(name, setting)| format!("{name} = {}", setting.text)));
+    let switches = outcome.switches.first().map(|_| "a thread switch".to_owned());
+    let all = faults
+        .chain(switches)
+        .chain(actions)
+        .chain(settings.map(|(name, setting)| format!("{name} = {}", setting.text)));
     all.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+pub(super) fn describe(needs: &[String]) -> String {
+    if needs.is_empty() { "no fault".to_owned() } else { needs.join(" + ") }
 }
 
 /// A shrunk failure that belongs to no known group.
@@ -56,6 +63,8 @@ pub(super) struct Grouper<'a> {
     pub limit: usize,
     /// The number of runs that shrinking has used.
     pub runs: u64,
+    /// The time limit for shrinking one failure.
+    pub seconds: u64,
 }
 
 impl Grouper<'_> {
@@ -77,7 +86,7 @@ impl Grouper<'_> {
             return Ok(None);
         }
         let (subject, effort) = (AsSubject(self.test), Effort { jobs: self.jobs, runs_max: RUNS_MAX });
-        let progress = |_, _: &Plan| ControlFlow::Continue(());
+        let progress = watch_shrinking(self.seconds);
         let mut search = match Search::new(&subject, case.clone(), &violation.fingerprint, effort, &progress)
         {
             Ok(search) => search,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eraft_testbed_core::failure::Failure;
-use eraft_testbed_core::{ci, files, output};
+use eraft_testbed_core::{files, output};
 
 use super::tally::{self, Tally};
 
@@ -15,12 +15,15 @@ const SUFFIX: &str = ".results";
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The --out directories of the parts.
+    /// The --out directories of the parts. The HTML report is written into the first.
     #[arg(required = true, value_name = "DIRECTORY")]
     directories: Vec<PathBuf>,
     /// Write a JUnit report.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
+    /// Fail if a property was never reached or never true, or if a command never succeeded.
+    #[arg(long)]
+    fail_unreached: bool,
     /// List every counter in the summary.
     #[arg(long)]
     details: bool,
@@ -79,15 +82,17 @@ pub(super) fn execute(arguments: &Arguments, out: &mut impl Write) -> Result<u8,
             super::fuzz::print_failure(&whole.test, failed, out)?;
         }
         whole.print(arguments.details, out)?;
+        output::line(
+            out,
+            format!("wrote {}", super::report::write(&whole, &arguments.directories)?.display()),
+        )?;
         tallies.push(whole);
     }
-    if let Some(path) = &arguments.junit {
-        ci::junit(path, "eraft-testbed", tallies.iter().map(Tally::suite))?;
-    }
+    let code = tally::conclude(&tallies, arguments.junit.as_deref(), arguments.fail_unreached)?;
     let missing = missing.or_else(|| tallies.is_empty().then(|| "any part".to_owned()));
     let missing = missing
         .map(|what| format!("the directories have no results of {what}; run `fuzz` with --shard and --out"));
-    match (tally::exit_code(&tallies), missing) {
+    match (code, missing) {
         (1, Some(missing)) => output::line(out, missing).map(|()| 1),
         (_, Some(missing)) => Err(Failure::usage(missing)),
         (code, None) => Ok(code),

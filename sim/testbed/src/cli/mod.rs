@@ -1,6 +1,8 @@
 //! The command line of a test binary. Without a command, it behaves like the standard test harness.
 
 mod artifacts;
+#[cfg(feature = "programs")]
+mod crash;
 mod fuzz;
 mod groups;
 mod harness;
@@ -8,7 +10,9 @@ mod merge;
 mod paths;
 #[cfg(feature = "programs")]
 pub(crate) mod programs;
+mod progress;
 mod proposals;
+mod report;
 mod tally;
 
 use std::io::Write;
@@ -44,10 +48,10 @@ enum Command {
 /// Call it first in `main`. Worker processes run `main` again, and must arrive here with the same tests and no other thread.
 #[must_use = "return the exit code from `main`, or a failed test counts as passed"]
 pub fn main(tests: impl IntoIterator<Item = Test>) -> ExitCode {
-    run(tests.into_iter().collect()).unwrap_or_else(report)
+    run(tests.into_iter().collect()).unwrap_or_else(print_error)
 }
 
-fn report(failure: Failure) -> ExitCode {
+fn print_error(failure: Failure) -> ExitCode {
     let _ = writeln!(std::io::stderr(), "error: {}", text::message(&failure.message));
     ExitCode::from(failure.code)
 }

@@ -1,5 +1,6 @@
 //! The command line of `eraft-testbed`. The name of a test is the path of its TOML file.
 
+use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -8,7 +9,7 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 use eraft_testbed_core::{RunResult, output};
 
-use super::{Command, artifacts, paths};
+use super::{Command, artifacts, crash, paths};
 use crate::artifact::Artifact;
 use crate::service::programs::load;
 use crate::system::{Attachment, WORKER_VARIABLE};
@@ -49,9 +50,34 @@ impl Run {
     }
 }
 
+/// Write a commented test file to start from.
+#[derive(Debug, Parser)]
+#[command(name = "init")]
+struct Init {
+    /// The file to create.
+    #[arg(default_value = "test.toml")]
+    file: PathBuf,
+}
+
+impl Init {
+    fn execute(self) -> Result<ExitCode, Failure> {
+        let written = std::fs::File::create_new(&self.file)
+            .and_then(|mut it| it.write_all(include_bytes!("init.toml")));
+        written.map_err(|error| match error.kind() {
+            ErrorKind::AlreadyExists => {
+                Failure::usage(format!("{} exists already; name another file", self.file.display()))
+            }
+            _ => Failure::usage(format!("cannot write {}: {error}", self.file.display())),
+        })?;
+        let next = paths::command("fuzz", &self.file);
+        output::line(&mut Stream(std::io::stdout()), format!("wrote {}; try `{next}`", self.file.display()))?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
 /// The main function of the command `eraft-testbed`.
 pub fn main() -> ExitCode {
-    run().unwrap_or_else(super::report)
+    run().unwrap_or_else(super::print_error)
 }
 
 fn parser() -> clap::Command {
@@ -65,7 +91,7 @@ fn parser() -> clap::Command {
         .version(env!("CARGO_PKG_VERSION"))
         .about("Tests unmodified programs on a simulated Linux kernel, with seeded faults and exact replay")
         .after_help(all.get_after_help().cloned().unwrap_or_default())
-        .subcommand(Run::command())
+        .subcommands([Init::command(), crash::Arguments::command(), Run::command()])
         .subcommands(commands)
         .subcommand_required(true)
         .arg_required_else_help(true)
@@ -73,15 +99,26 @@ fn parser() -> clap::Command {
         .mut_subcommand("replay", |replay| replay.mut_arg("gdb", |it| it.hide(true)))
 }
 
+fn parsed<T: FromArgMatches>(matches: &clap::ArgMatches) -> T {
+    T::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
+}
+
 fn run() -> Result<ExitCode, Failure> {
     if let Ok(name) = std::env::var(WORKER_VARIABLE) {
         return super::serve(&load(&name)?);
     }
     let matches = parser().get_matches();
-    if let Some(matches) = matches.subcommand_matches("run") {
-        return Run::from_arg_matches(matches).unwrap_or_else(|error| error.exit()).execute();
+    match matches.subcommand() {
+        Some(("init", matches)) => return parsed::<Init>(matches).execute(),
+        Some(("run", matches)) => return parsed::<Run>(matches).execute(),
+        Some(("crash", matches)) => {
+            return parsed::<crash::Arguments>(matches)
+                .execute(&mut Stream(std::io::stdout()))
+                .map(ExitCode::from);
+        }
+        _ => {}
     }
-    let command = Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let command = parsed::<Command>(&matches);
     let test = match &command {
         Command::Fuzz(arguments) => arguments.test.as_deref().map(load).transpose()?,
         Command::Replay(artifacts::Replay { artifact, .. })

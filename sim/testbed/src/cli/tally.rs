@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::path::Path;
 
 use eraft_assert::registry::{self, Kind};
-use eraft_testbed_core::ci::{FailedRun, Suite};
+use eraft_testbed_core::ci::{self, FailedRun, Suite};
 use eraft_testbed_core::digest::hex;
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
@@ -13,8 +14,14 @@ use eraft_testbed_core::verdict::{Verdict, Violation};
 use eraft_testbed_core::{RunResult, output};
 use serde::{Deserialize, Serialize};
 
+use super::groups;
+use super::report::Exhibit;
 use crate::outcome::{Outcome, Remark};
 use crate::plan::Plan;
+use crate::property::{Claim, PROPERTIES_MAX, Property, Status};
+
+/// Without `--details`, the summary names at most this many properties that were missed.
+const MISSED_LISTED_MAX: usize = 50;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Tally {
@@ -26,6 +33,8 @@ pub(super) struct Tally {
     pub guided: (u64, u64),
     pub failures: Vec<Failed>,
     pub groups: Vec<Group>,
+    #[serde(default)]
+    pub exhibits: Vec<Exhibit>,
     pub seconds: f64,
     /// Combines the digests of all runs.
     #[serde(with = "hex")]
@@ -34,6 +43,8 @@ pub(super) struct Tally {
     operations: (u64, u64),
     faults: BTreeMap<String, u64>,
     assertions: Vec<Assertion>,
+    #[serde(default)]
+    properties: BTreeMap<String, Property>,
     /// The number of runs with each remark, and the seed of the first one.
     #[serde(default)]
     remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
@@ -76,9 +87,19 @@ impl Failed {
     }
 }
 
-/// The exit code of several campaigns. A violation (1) outranks an undecided run (5).
-pub(super) fn exit_code(tallies: &[Tally]) -> u8 {
-    tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict.exit_code()).min().unwrap_or(0)
+/// Writes the JUnit report of several campaigns, and returns their exit code. A violation (1) outranks an undecided run (5).
+pub(super) fn conclude(
+    tallies: &[Tally],
+    junit: Option<&Path>,
+    fails_unreached: bool,
+) -> Result<u8, Failure> {
+    if let Some(path) = junit {
+        ci::junit(path, "eraft-testbed", tallies.iter().map(|tally| tally.suite(fails_unreached)))?;
+    }
+    let has_missed = |tally: &Tally| tally.all_properties().iter().any(|(_, it)| it.status().is_missed());
+    let missed = (fails_unreached && tallies.iter().any(has_missed)).then_some(Verdict::Fail);
+    let verdicts = tallies.iter().flat_map(|tally| &tally.failures).map(|it| it.verdict);
+    Ok(verdicts.chain(missed).map(Verdict::exit_code).min().unwrap_or(0))
 }
 
 impl Tally {
@@ -102,12 +123,14 @@ impl Tally {
             guided: (0, 0),
             failures: Vec::new(),
             groups: Vec::new(),
+            exhibits: Vec::new(),
             seconds: 0.0,
             digest: 0,
             events: 0,
             operations: (0, 0),
             faults: BTreeMap::new(),
             assertions: registry::sites().map(assertion).collect(),
+            properties: BTreeMap::new(),
             remarks: BTreeMap::new(),
             sim_seconds: 0.0,
             core_seconds: 0.0,
@@ -126,6 +149,40 @@ impl Tally {
         for (total, run) in self.assertions.iter_mut().zip(&outcome.assertions) {
             (total.reached, total.held) = (total.reached + run.0, total.held + run.1);
         }
+        self.add_properties(&outcome.properties, seed);
+    }
+
+    fn add_properties(&mut self, properties: &BTreeMap<String, Property>, seed: u64) {
+        let mut is_full = false;
+        for (name, property) in properties {
+            match (self.properties.len() < PROPERTIES_MAX, self.properties.get_mut(name)) {
+                (_, Some(total)) => total.add(property),
+                (true, None) => _ = self.properties.insert(name.clone(), property.clone()),
+                (false, None) => is_full = true,
+            }
+        }
+        if is_full {
+            let text = format!("only {PROPERTIES_MAX} properties are listed; keep values out of their names");
+            self.add_remark(Remark::Warning, text, (1, seed));
+        }
+    }
+
+    /// The properties of programs and the assertions of Rust code, the worst results first.
+    pub fn all_properties(&self) -> Vec<(String, Property)> {
+        let mut assertions: Vec<_> = self.assertions.iter().collect();
+        assertions.sort_by_key(|it| (&it.file, it.line));
+        let assertions =
+            assertions.into_iter().map(|Assertion { file, line, name, is_always, reached, held }| {
+                let (claim, location) =
+                    (if *is_always { Claim::Always } else { Claim::Sometimes }, format!("{file}:{line}"));
+                (
+                    name.clone(),
+                    Property { claim, location, true_in: *held, false_in: reached.saturating_sub(*held) },
+                )
+            });
+        let mut all: Vec<_> = assertions.chain(self.properties.clone()).collect();
+        all.sort_by_key(|(_, it)| (it.status() != Status::Failed, it.status() == Status::Passed));
+        all
     }
 
     fn add_remark(&mut self, remark: Remark, text: String, (runs, seed): (u64, u64)) {
@@ -156,6 +213,14 @@ impl Tally {
                 .any(|it| (&it.fingerprint, &it.needs) == (&group.fingerprint, &group.needs));
             self.groups.extend((!is_known).then_some(group));
         }
+        for exhibit in other.exhibits {
+            let is_known = self
+                .exhibits
+                .iter()
+                .any(|it| (&it.fingerprint, &it.needs) == (&exhibit.fingerprint, &exhibit.needs));
+            self.exhibits.extend((!is_known).then_some(exhibit));
+        }
+        self.add_properties(&other.properties, other.first_seed);
         for (kind, count) in other.faults {
             let total = self.faults.entry(kind).or_default();
             *total = total.saturating_add(count);
@@ -173,14 +238,42 @@ impl Tally {
         }
     }
 
-    pub fn suite(&self) -> Suite {
+    fn suite(&self, fails_unreached: bool) -> Suite {
         let mut suite = Suite::new(&self.test);
         self.failures.iter().for_each(|failed| suite.add_failed(&failed.run(), failed.core_seconds));
         suite.add_passed(self.runs.saturating_sub(self.failures.len() as u64), self.seconds);
+        for (name, property) in self.all_properties() {
+            match property.status() {
+                status if status.is_missed() && fails_unreached => suite.add_failure(&name, status.word()),
+                _ if !self.properties.contains_key(&name) => {}
+                Status::Failed => {
+                    suite.add_failure(&name, &format!("failed in {}", count(property.false_in, "run")))
+                }
+                status => suite.add_check(&name, status.is_missed().then(|| status.word())),
+            }
+        }
         suite
     }
 
     pub fn print(&self, details: bool, out: &mut impl Write) -> Result<(), Failure> {
+        let (mut facts, all) = (self.facts(details), self.all_properties());
+        let mut missed = all.iter().filter(|(_, it)| it.status().is_missed()).map(|(name, it)| {
+            (
+                it.status().word(),
+                if it.location.is_empty() { name.clone() } else { format!("{name} ({})", it.location) },
+            )
+        });
+        facts.extend(missed.by_ref().take(if details { usize::MAX } else { MISSED_LISTED_MAX }));
+        facts.extend(
+            Some(missed.count())
+                .filter(|more| *more > 0)
+                .map(|more| ("", format!("and {more} more (--details)"))),
+        );
+        output::facts(out, &facts)
+    }
+
+    /// The lines of the summary, without the properties that were missed.
+    pub fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
         let ((started, succeeded), mut failures) = (self.operations, BTreeMap::<String, u64>::new());
         self.failures
             .iter()
@@ -191,8 +284,10 @@ impl Tally {
             ("failures", output::counts(&failures)),
         ];
         facts.extend(self.groups.iter().map(|group| {
-            let needs = if group.needs.is_empty() { "no fault".to_owned() } else { group.needs.join(" + ") };
-            ("group", format!("{} with {needs}: {}", group.fingerprint, group.artifact))
+            (
+                "group",
+                format!("{} with {}: {}", group.fingerprint, groups::describe(&group.needs), group.artifact),
+            )
         }));
         facts.extend([
             ("time", format!("{:.0} s simulated in {:.2} core-seconds", self.sim_seconds, self.core_seconds)),
@@ -218,12 +313,11 @@ impl Tally {
                 (remark.word(), format!("{text} ({}, first seed {seed})", count(*runs, "run")))
             }));
         }
-        let is_missed = |it: &&Assertion| it.held == 0 && (!it.is_always || it.reached == 0);
-        let mut missed: Vec<_> = self.assertions.iter().filter(is_missed).collect();
-        missed.sort_by_key(|it| (&it.file, it.line));
-        facts.extend(missed.into_iter().map(|Assertion { file, line, name, reached, .. }| {
-            (if *reached == 0 { "never reached" } else { "never true" }, format!("{name} ({file}:{line})"))
-        }));
-        output::facts(out, &facts)
+        let mut results = BTreeMap::<Status, u64>::new();
+        self.properties.values().for_each(|it| *results.entry(it.status()).or_default() += 1);
+        let results: Vec<_> =
+            results.iter().map(|(status, number)| format!("{number} {}", status.word())).collect();
+        facts.extend((!results.is_empty()).then(|| ("properties", results.join(", "))));
+        facts
     }
 }

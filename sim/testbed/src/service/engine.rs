@@ -7,20 +7,23 @@ use std::sync::{Arc, Mutex};
 use eraft_testbed_core::Case;
 use eraft_testbed_core::panics::Panic;
 use eraft_testbed_os::kernel::{
-    self, Conditions, Event, Halt, Hold, Host, Kernel, Link, Options, ProgramSetup, Termination,
+    self, Conditions, Event, Halt, Hold, Host, Kernel, Link, Options, ProgramSetup, Scope, Switches,
+    Termination,
 };
 use tokio::sync::mpsc;
 
 use super::node::{Action, Identity};
+use super::runner::Runner;
 use super::shared::{RUN, STATICS_HINT, Shared};
-use super::{Client, Node, Program, Programs, processes, runtime, wire};
+use super::{Client, Node, Program, Programs, processes, runtime, statements, wire};
 use crate::backtrace::callers;
 use crate::clients::{self, Clients};
+use crate::commands::Stage;
 use crate::config::Config;
 use crate::faults::{self, Faults, Step};
 use crate::observer::{Observer, WORLD};
 use crate::outcome::STUCK;
-use crate::plan::{FaultKind, MS, Plan};
+use crate::plan::{Calls, FaultKind, MS, Plan};
 use crate::script::{self, Body, World};
 use crate::system::lock;
 use crate::{NodeId, RequestId, Rng, Workload};
@@ -52,6 +55,10 @@ struct Driver<'a> {
     faults: Faults<'a>,
     programs: &'a Programs,
     processes: Vec<Process>,
+    /// In a test with commands, what runs them.
+    runner: Option<Runner<'a>>,
+    /// Whether [`Self::run_until`] returns as soon as no command is running or due.
+    awaits_commands: bool,
 }
 
 /// The driver under the control of a script.
@@ -119,8 +126,11 @@ pub(super) fn run<W: Workload>(
     let scripted = script.map(|_| config.clients.min(1));
     let count =
         plan.operations.iter().map(|operation| operation.client).chain(scripted).max().unwrap_or(0) as usize;
-    let options =
-        Options { continues_at_unknown: plan.continues_on_unknown, traces_calls: observer.wants_calls };
+    let options = Options {
+        continues_at_unknown: plan.continues_on_unknown,
+        traces_calls: observer.wants_calls,
+        halts_immediately: plan.tests_applications,
+    };
     let shared = Arc::new(Shared {
         clients: count,
         wants_fields: observer.wants_fields(),
@@ -135,12 +145,16 @@ pub(super) fn run<W: Workload>(
         external: programs.external.clone(),
         lines: Mutex::default(),
         failed_starts: Mutex::default(),
+        inbox: Mutex::default(),
+        has_news: AtomicBool::new(false),
+        statements: Mutex::default(),
     });
     let _ = RUN.set(shared.clone());
     report_panics(shared.clone());
     let traced = shared.clone();
     let tracer = Box::new(move |now, event: Event<'_>| {
         traced.observe_at(now, |observer| traced.trace(event, observer)).1
+            || (traced.has_news.load(Ordering::Relaxed) && traced.has_news.swap(false, Ordering::Relaxed))
     });
     let main = || processes::main(&shared, |node| programs.main_of(config, plan, node));
     let setup = (!shared.shares_statics).then(|| {
@@ -156,7 +170,20 @@ pub(super) fn run<W: Workload>(
     kernel.set_options(options);
     let processes = shared.nodes.iter().map(|_| Process::default()).collect();
     let faults = Faults::new(config, plan, case.seed);
-    let mut driver = Driver { kernel, shared: shared.clone(), config, plan, faults, programs, processes };
+    let has_commands =
+        !config.commands.is_empty() || programs.external.as_ref().is_some_and(|it| it.awaits_setup_complete);
+    let (runner, awaits_commands) = (has_commands.then(|| Runner::new(config, shared.clone())), false);
+    let mut driver = Driver {
+        kernel,
+        shared: shared.clone(),
+        config,
+        plan,
+        faults,
+        programs,
+        processes,
+        runner,
+        awaits_commands,
+    };
     let clients = Arc::new(Mutex::new(Clients::<W>::new(config, plan)));
     for host in 0..shared.nodes.len() + count {
         let names =
@@ -168,11 +195,17 @@ pub(super) fn run<W: Workload>(
             config.sector_bytes.unwrap_or(kernel::SECTOR_BYTES),
             config.disk_bytes.unwrap_or(kernel::DISK_BYTES),
         );
+        if plan.tests_applications {
+            driver.kernel.add_report_file(host, statements::FILE.as_ref());
+        }
     }
     if let Some(setup) = &programs.setup {
         driver.set_up(setup)?;
     }
     driver.apply_faults()?;
+    if shared.observe(|observer| observer.is_preparation) {
+        return driver.prepare();
+    }
     let mut requests = Vec::new();
     for (number, host) in (1..).zip(shared.nodes.len()..).take(count) {
         let own = plan.operations.iter().filter(|operation| operation.client == number);
@@ -184,14 +217,18 @@ pub(super) fn run<W: Workload>(
         driver.start(host, client.clone(), Client { shared, clients, scripted, operations, timeout })?;
     }
     if let Some(script) = script {
+        driver.run_commands(|_, _| {})?;
         let mut world = Scripted { driver: &mut driver, clients: &clients, requests, result: Ok(()) };
         script::run(script, &mut world, plan, &config.supported().collect::<Vec<_>>());
         world.result?;
+        world.driver.run_first_commands()?;
     }
     let origin = kernel::now();
     shared.observe(|observer| observer.begin_plan(plan));
     lock(&clients).begin_plan(plan, origin);
     driver.faults.schedule(origin);
+    driver.runner.iter_mut().for_each(|runner| runner.begin_plan(origin));
+    driver.switch_from(origin);
     let mut end = origin + clients::calm_end(config, plan);
     let limit = end
         + (2 * shared.nodes.len() as u64 + 10) * (config.timeout.as_nanos() as u64 + SLICE)
@@ -204,7 +241,9 @@ pub(super) fn run<W: Workload>(
             shared.observe(|observer| observer.violate(WORLD, "clients", "", message));
         }
     }
+    driver.run_checks()?;
     driver.kernel.discard_programs();
+    shared.read_last_statements();
     let mut observer = lock(&shared.observer).take().ok_or("the observer is missing")?;
     observer.now = kernel::now();
     lock(&clients).finish(&mut observer);
@@ -257,7 +296,7 @@ fn report_panics(shared: Arc<Shared>) {
     }));
 }
 
-impl Driver<'_> {
+impl<'a> Driver<'a> {
     fn start<Argument: Send + 'static>(
         &mut self,
         host: Host,
@@ -280,7 +319,96 @@ impl Driver<'_> {
                 kernel::exit(1)
             })
         };
-        self.kernel.start(host, run).map_err(|error| format!("cannot start a host: {error}"))
+        let started = match self.runner.as_mut().zip(self.processes.get(host)) {
+            Some((runner, process)) => {
+                runner.boot(host, process.starts == 1, Box::new(run));
+                self.kernel.start(host, || {})
+            }
+            None => self.kernel.start(host, run),
+        };
+        started.map_err(|error| format!("cannot start a host: {error}"))
+    }
+
+    /// Lets `queue` add commands, and runs the hosts until none is left.
+    fn run_commands(&mut self, queue: impl FnOnce(&mut Runner<'a>, &mut Kernel)) -> Result<(), String> {
+        let Some(runner) = &mut self.runner else { return Ok(()) };
+        queue(runner, &mut self.kernel);
+        self.awaits_commands = true;
+        // Each command has a time limit.
+        let result = self.run_until(u64::MAX / 2);
+        self.awaits_commands = false;
+        result.map(drop)
+    }
+
+    /// Runs the `prepare` commands, and returns the observer with their files.
+    fn prepare(mut self) -> Result<Observer, String> {
+        self.run_commands(|_, _| {})?;
+        let trees = self.runner.map(|runner| runner.save_prepared(&mut self.kernel)).unwrap_or_default();
+        self.kernel.discard_programs();
+        let mut observer = lock(&self.shared.observer).take().ok_or("the observer is missing")?;
+        if !observer.has_failed() {
+            observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
+        }
+        Ok(observer)
+    }
+
+    /// Ends the start-up at a whole millisecond. No fault may undo what its commands have written.
+    fn run_first_commands(&mut self) -> Result<(), String> {
+        if self.runner.is_some() {
+            self.run_commands(|runner, _| runner.queue_first())?;
+            self.run_until(kernel::now().next_multiple_of(MS))?;
+        }
+        if self
+            .config
+            .commands
+            .iter()
+            .any(|it| matches!(it.stage, Stage::Setup | Stage::First | Stage::OneFirst))
+        {
+            (0..self.processes.len()).for_each(|host| self.kernel.sync_disk(host));
+        }
+        Ok(())
+    }
+
+    fn run_checks(&mut self) -> Result<(), String> {
+        if self.shared.observe(|observer| observer.has_failed()) {
+            return Ok(());
+        }
+        let mut checks = Vec::new();
+        self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel))?;
+        let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
+        self.run_commands(|runner, _| runner.enqueue(checks))?;
+        self.shared.observe(|observer| observer.outcome.disk_operations = operations);
+        Ok(())
+    }
+
+    /// Makes the plan's switches apply from the time `start` to the end of the fault phase.
+    fn switch_from(&mut self, start: u64) {
+        let (plan, origin_ms) = (self.plan, self.shared.observe(|observer| observer.outcome.origin_ms));
+        let has_switches = plan.switching.is_some() || !plan.switches.is_empty();
+        self.kernel.set_switches(Switches {
+            hosts: if has_switches { self.processes.len() } else { 0 },
+            period: start..(origin_ms + plan.fault_phase_ms) * MS,
+            listed: plan.switches.iter().map(|switch| (switch.point, switch.hold_us * 1_000)).collect(),
+            one_in: plan.switching.map_or(0, |it| it.one_in),
+            hold_max: plan.switching.map_or(0, |it| it.hold_us_max * 1_000),
+            scope: match plan.switching.map(|it| it.calls) {
+                Some(Calls::All) => Scope::All,
+                Some(Calls::Shared) => Scope::Shared,
+                _ => Scope::Data,
+            },
+        });
+    }
+
+    /// Acts on what the hosts have asked for, and on their commands. Returns the time at which it must be called again.
+    fn serve_hosts(&mut self) -> Result<u64, String> {
+        let quiet_until = lock(&self.shared.inbox).quiet_until.take();
+        if let Some(until) = quiet_until {
+            self.faults.suspend(kernel::now(), until);
+            self.switch_from(until);
+        }
+        let Some(runner) = &mut self.runner else { return Ok(u64::MAX) };
+        runner.advance(&mut self.kernel).map_err(|error| format!("cannot start a command: {error}"))?;
+        Ok(runner.next_at())
     }
 
     /// Runs the setup function on a host of its own, and then starts the time of the plan.
@@ -331,9 +459,17 @@ impl Driver<'_> {
                 }
                 continue;
             }
+            let due = self.serve_hosts()?;
+            if let Some(runner) = &self.runner {
+                let has_failed = self.shared.observe(|observer| observer.has_failed());
+                if has_failed || (self.awaits_commands && runner.is_idle()) {
+                    return Ok(!has_failed);
+                }
+            }
             let restarts =
                 self.processes.iter().map(|process| process.restart_at).filter(|at| *at > kernel::now());
-            let halt = self.kernel.run_until(restarts.fold(limit.min(self.faults.next_at()), u64::min));
+            let halt =
+                self.kernel.run_until(restarts.fold(limit.min(due).min(self.faults.next_at()), u64::min));
             if let Some(Halt::Exited(host, status)) = halt.as_ref().filter(|_| self.plan.digests_effects) {
                 self.shared.observe(|it| {
                     it.record(self.shared.node(*host), "exit", format!("{status:?}").as_bytes())
@@ -519,6 +655,7 @@ impl Driver<'_> {
         let Some(actions) = process.actions.take() else { return };
         // Dropping the sender would wake a task of the stopped process.
         std::mem::forget(actions);
+        self.runner.iter_mut().for_each(|runner| runner.stop(host));
         if !has_no_power {
             self.kernel.kill(host);
         }

@@ -7,9 +7,12 @@ mod node;
 mod processes;
 #[cfg(feature = "programs")]
 pub(crate) mod programs;
+mod properties;
 mod reports;
+mod runner;
 mod runtime;
 mod shared;
+mod statements;
 mod warnings;
 mod wire;
 
@@ -72,6 +75,9 @@ struct External {
     /// A role, a label, and the text in a program's output that gives its node this label.
     labels: Vec<[String; 3]>,
     fails_on_warnings: bool,
+    /// One for each of [`Config::commands`].
+    launchers: Vec<runner::Launcher>,
+    awaits_setup_complete: bool,
 }
 
 impl Programs {

@@ -68,13 +68,16 @@ pub(super) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> Option<T>
     bincode::deserialize(&bytes).ok()
 }
 
-/// Starts a process with these standard streams. Returns it with the sockets for its requests and for its actions.
-pub(super) fn spawn(start: &Start, [input, output]: [RawFd; 2]) -> io::Result<(Child, [UnixStream; 2])> {
-    let mut random = [0; 4];
-    ambient::fill(&mut random);
-    std::thread::sleep(Duration::from_nanos(u64::from(u32::from_le_bytes(random)) % START_DELAY_MAX));
+/// Starts a process with these standard streams. Returns it with the sockets for its requests and for its actions. One with a
+/// [label](Child::spawn) starts immediately, because its time is planned.
+pub(super) fn spawn(start: &Start, streams: [RawFd; 3], label: u32) -> io::Result<(Child, [UnixStream; 2])> {
+    if label == 0 {
+        let mut random = [0; 4];
+        ambient::fill(&mut random);
+        std::thread::sleep(Duration::from_nanos(u64::from(u32::from_le_bytes(random)) % START_DELAY_MAX));
+    }
     let ((requests, first), (actions, second)) = (UnixStream::pair()?, UnixStream::pair()?);
-    let child = Child::spawn(&[input, output, 2], &[first.as_raw_fd(), second.as_raw_fd()])?;
+    let child = Child::spawn(&streams, &[first.as_raw_fd(), second.as_raw_fd()], label)?;
     send(&requests, start)?;
     Ok((child, [requests, actions]))
 }
@@ -88,7 +91,7 @@ pub(super) fn describe(status: ExitStatus) -> String {
 
 /// The main function of a host whose node has its own process.
 pub(super) async fn stand_in(node: Node) -> Result<(), Error> {
-    let (child, [requests, actions]) = spawn(&Start::Node(node.identity.clone()), [0, 1])?;
+    let (child, [requests, actions]) = spawn(&Start::Node(node.identity.clone()), [0, 1, 2], 0)?;
     let listener = node.clone();
     tokio::task::spawn_local(async move { while send(&actions, &listener.next_action().await).is_ok() {} });
     let serve = move || {

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use eraft_testbed_os::kernel::{self, Event, Host};
+use eraft_testbed_os::kernel::{self, Event, Host, LastCall};
 
 use super::lines::Lines;
-use super::{External, processes, wire};
+use super::runner::{FIRST_LABEL, Inbox};
+use super::{External, processes, statements, wire};
 use crate::events::Class;
 use crate::observer::{Observer, WORLD};
-use crate::outcome::Remark;
-use crate::plan::Plan;
+use crate::outcome::{Remark, Taken};
+use crate::plan::{MS, Plan, Switch};
 use crate::system::lock;
 use crate::{NodeId, output};
 
@@ -64,6 +65,10 @@ pub(super) struct Shared {
     pub lines: Mutex<BTreeMap<Host, Lines>>,
     /// For each host whose program is restarted, the times of its last consecutive failures, and the last one's description.
     pub failed_starts: Mutex<BTreeMap<Host, (Vec<u64>, String)>>,
+    pub inbox: Mutex<Inbox>,
+    /// Whether the tracer has put something into the inbox.
+    pub has_news: AtomicBool,
+    pub statements: Mutex<statements::Reader>,
 }
 
 impl Shared {
@@ -113,13 +118,30 @@ impl Shared {
                 if self.plan.digests_effects {
                     observer.record(self.node(host), "output", bytes);
                 }
+                let label = u32::try_from(stream).ok().filter(|label| *label >= FIRST_LABEL);
                 if observer.wants_output {
-                    output::write(&self.lane(host), now, stream, bytes);
+                    let command =
+                        label.and_then(|label| Some(format!("/{}", lock(&self.inbox).names.get(&label)?)));
+                    output::write(&(self.lane(host) + &command.unwrap_or_default()), now, stream, bytes);
                 }
-                if let Some(external) = &self.external {
+                if let Some(label) = label {
+                    lock(&self.inbox).add_output(label, bytes);
+                } else if let Some(external) = &self.external {
                     self.read_output(external, host, stream, bytes, observer);
                 }
             }
+            Event::Reported(host, description, bytes) => {
+                self.read_statements(observer, host, description, bytes)
+            }
+            Event::Switched { host, point, hold, call } => {
+                self.note_switch(observer, host, point, hold, &call)
+            }
+            Event::Stopped(host, call) if observer.triggers.has_fired() => observer.note(
+                self.node(host),
+                "call",
+                &format!("stops {} after {}", self.thread(&call), call.text),
+            ),
+            Event::Stopped(..) => {}
             Event::Call(host, line) => output::write(&self.lane(host), now, CALLS, (line + "\n").as_bytes()),
             Event::Absent(call) => observer.remark(Remark::Absent, call),
             Event::Unknown(call) => observer.remark(Remark::Unknown, call),
@@ -133,7 +155,7 @@ impl Shared {
                 }
                 self.check_exit(observer, host, &exit);
             }
-            Event::Changed(host, operation) => observer.notice(self.node(host), Class::Disk, operation),
+            Event::Changed(host, operation) => self.note_disk_operation(observer, host, operation),
             // The setup host is not part of the run.
             Event::Sent(host, _) | Event::Packet { from: host, .. } | Event::Synced(host, _)
                 if host >= hosts => {}
@@ -164,7 +186,7 @@ impl Shared {
             }
             Event::Synced(host, duration) => {
                 observer.record(self.node(host), "sync", &[]);
-                observer.notice(self.node(host), Class::Disk, "sync");
+                self.note_disk_operation(observer, host, "sync");
                 if let Some(drawing) = &mut observer.drawing {
                     drawing.scene.begin(
                         now.saturating_sub(duration) / 1_000,
@@ -181,6 +203,40 @@ impl Shared {
                 observer.event(self.node(host), "disk", format_args!("disk error: {kind}"));
             }
         }
+    }
+
+    fn note_disk_operation(&self, observer: &mut Observer, host: Host, operation: &str) {
+        observer.outcome.disk_operations = (observer.outcome.disk_operations.0 + 1, observer.now / 1_000);
+        observer.notice(self.node(host), Class::Disk, operation);
+    }
+
+    /// Names a thread, and the command to which it belongs.
+    fn thread(&self, LastCall { label, thread, .. }: &LastCall) -> String {
+        lock(&self.inbox)
+            .names
+            .get(label)
+            .map_or_else(|| thread.clone(), |command| format!("{thread} of {command}"))
+    }
+
+    fn note_switch(&self, observer: &mut Observer, host: Host, point: u64, hold: u64, call: &LastCall) {
+        let (node, faults_end) =
+            (self.node(host), (observer.outcome.origin_ms + self.plan.fault_phase_ms) * MS);
+        let (began, ended) = (observer.now / 1_000, faults_end.min(observer.now + hold) / 1_000);
+        let text = format!(
+            "{} is held back for {} ms after {}",
+            self.thread(call),
+            (ended - began) as f64 / 1e3,
+            call.text
+        );
+        observer.record_as(node, "switch", &point.to_le_bytes(), || text.clone());
+        observer.outcome.switches.push(Taken {
+            switch: Switch { point, hold_us: hold / 1_000 },
+            node,
+            began,
+            ended,
+            text,
+        });
+        observer.notice(node, Class::Switch, "");
     }
 
     /// Finds labels in the output of a program, and keeps its last line.

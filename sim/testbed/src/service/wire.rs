@@ -52,6 +52,41 @@ pub(super) fn describe(data: &[u8]) -> String {
     if head.len() < data.len() { text + " …" } else { text }
 }
 
+/// The statements, rows and errors in a segment of PostgreSQL's protocol. Returns `None` unless it consists of whole messages.
+fn postgres(mut data: &[u8]) -> Option<String> {
+    let strings = |body: &[u8]| {
+        body.split(|byte| *byte == 0).map(|it| String::from_utf8_lossy(it).into_owned()).collect::<Vec<_>>()
+    };
+    let mut parts = Vec::new();
+    while let [tag, rest @ ..] = data {
+        let (length, rest) = rest.split_first_chunk().filter(|_| tag.is_ascii_alphanumeric())?;
+        let (body, rest) = rest.split_at_checked((u32::from_be_bytes(*length) as usize).checked_sub(4)?)?;
+        parts.extend(match tag {
+            b'Q' | b'C' => strings(body).into_iter().next(),
+            b'P' => strings(body).into_iter().nth(1),
+            b'E' => {
+                strings(body).iter().find_map(|field| Some(format!("ERROR {}", field.strip_prefix('M')?)))
+            }
+            b'D' => postgres_row(body),
+            _ => None,
+        });
+        data = rest;
+    }
+    let text = parts.join("; ").split_whitespace().collect::<Vec<_>>().join(" ");
+    Some(text.chars().take(SHOWN_BYTES_MAX).collect()).filter(|text: &String| !text.is_empty())
+}
+
+fn postgres_row(body: &[u8]) -> Option<String> {
+    let (mut rest, mut values) = (body.get(2..)?, Vec::new());
+    while let Some((length, after)) = rest.split_first_chunk() {
+        let length = usize::try_from(i32::from_be_bytes(*length)).ok();
+        let (value, after) = after.split_at_checked(length.unwrap_or(0))?;
+        values.push(length.map_or_else(|| "NULL".into(), |_| String::from_utf8_lossy(value)));
+        rest = after;
+    }
+    (!values.is_empty()).then(|| format!("row ({})", values.join(", ")))
+}
+
 /// The kinds of the messages that have been sent. TCP splits a message anywhere, so a segment may begin inside a word.
 #[derive(Default)]
 pub(super) struct Kinds(BTreeSet<String>);
@@ -73,7 +108,7 @@ impl Kinds {
 
     pub fn describe(&self, segment: &[u8]) -> String {
         let prefix = if self.of_segment(segment).is_some() { "" } else { "fragment: " };
-        prefix.to_owned() + &describe(segment)
+        postgres(segment).unwrap_or_else(|| prefix.to_owned() + &describe(segment))
     }
 }
 
@@ -89,6 +124,21 @@ mod tests {
         assert!(describe(&[23, 3, 3, 0, 1, 9]).starts_with("TLS, 6 bytes"));
         assert!(describe(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).starts_with("SETTINGS"));
         assert!(describe(&[0xff; 5_000]).starts_with("binary, 5000 bytes"));
+    }
+
+    #[test]
+    fn postgres_messages_show_statements_and_rows_and_survive_random_edits() {
+        let reply = b"D\0\0\0\x0f\0\x02\0\0\0\x017\xff\xff\xff\xffC\0\0\0\x0dSELECT 1\0Z\0\0\0\x05I";
+        assert_eq!(postgres(b"Q\0\0\0\x0aBEGIN\0").as_deref(), Some("BEGIN"));
+        assert_eq!(postgres(reply).as_deref(), Some("row (7, NULL); SELECT 1"));
+        assert_eq!([postgres(&reply[..20]), postgres(b"GET /a HTTP/1.1")], [None, None]);
+        let (mut rng, mut accepted) = (crate::Rng::new(1, "edits"), 0);
+        for _ in 0..2_000 {
+            let mut edited = *reply;
+            edited[rng.below(reply.len() as u64) as usize] = rng.bits() as u8;
+            accepted += usize::from(postgres(&edited).is_some());
+        }
+        assert!((200..1_800).contains(&accepted), "{accepted}");
     }
 
     #[test]

@@ -6,5 +6,5 @@ pub mod lexicon;
 mod page;
 mod scene;
 
-pub use page::{Asked, Colour, Column, Family, Page, States};
+pub use page::{Asked, Colour, Column, Family, Page, States, document};
 pub use scene::{About, Flight, Happening, IN_FLIGHT, STATE_NUMBERS, Sample, Scene, Span, Stage};

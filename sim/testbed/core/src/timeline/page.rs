@@ -175,6 +175,18 @@ impl Page {
     }
 }
 
+/// Renders a report whose `body` is HTML without scripts. It may contain timelines in the `srcdoc` of frames, which inherit its
+/// content security policy.
+pub fn document(title: &str, body: &str) -> String {
+    let style = [html::STYLE, STYLE].concat();
+    html::fill(include_str!("assets/report.html"), |name| match name {
+        "policy" => html::policy(&style, &html::script(&SCRIPT)),
+        "title" => html::escape(title),
+        "style" => style.clone(),
+        _ => body.to_owned(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

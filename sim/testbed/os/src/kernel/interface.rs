@@ -1,6 +1,8 @@
 //! The types that the driver and the kernel exchange.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::process::ExitStatus;
 
 /// The position of a host, in the order in which hosts were added.
@@ -82,6 +84,59 @@ pub struct Options {
     pub continues_at_unknown: bool,
     /// Each call is reported as an [`Event::Call`].
     pub traces_calls: bool,
+    /// If the tracer asks to halt during a call of a program, the thread stops at the end of that call, with an [`Event::Stopped`].
+    pub halts_immediately: bool,
+}
+
+/// Selects the system calls after which the threads of programs are preempted and held back. Times are in nanoseconds.
+#[derive(Clone, Debug, Default)]
+pub struct Switches {
+    /// Only the hosts below this one have switches.
+    pub hosts: Host,
+    /// The time in which threads are preempted. Every hold ends with it.
+    pub period: Range<u64>,
+    /// The duration of the hold at each of these points, which earlier [`Event::Switched`] have named.
+    pub listed: BTreeMap<u64, u64>,
+    /// On average, one in this many other calls has a switch. With 0, none has.
+    pub one_in: u64,
+    /// The longest hold of such a switch.
+    pub hold_max: u64,
+    /// Which calls can have such a switch.
+    pub scope: Scope,
+}
+
+/// A set of system calls. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// Those that transfer data, or that use the name of a file that is not mounted.
+    #[default]
+    Data,
+    /// Those that other threads can affect or observe.
+    Shared,
+    /// Also those that only concern the caller, such as reads of mounted files.
+    All,
+}
+
+/// A system call of a program that has just ended.
+#[derive(Debug)]
+pub struct LastCall {
+    /// The label of the [`Child`](super::Child) from which the program descends.
+    pub label: u32,
+    /// The name of the executable, and the ID of the thread.
+    pub thread: String,
+    /// The name of the call, with its paths or data.
+    pub text: String,
+}
+
+/// What a file on a disk holds.
+#[derive(Debug)]
+pub enum Saved {
+    /// It is a directory, whose entries are listed separately.
+    Directory,
+    /// The bytes of a regular file.
+    File(Vec<u8>),
+    /// The target of a symbolic link.
+    Link(Vec<u8>),
 }
 
 /// The end of a program.
@@ -118,8 +173,16 @@ pub enum Event<'a> {
     Synced(Host, u64),
     /// A host's disk has changed, by a `write`, `resize`, `create`, `rename`, `link` or `remove`.
     Changed(Host, &'static str),
-    /// A host has written to standard output (1) or standard error (2).
+    /// A host has written to standard output (1), to standard error (2), or to another [stream](super::open_output).
     Output(Host, i32, &'a [u8]),
+    /// A host has written to its [report file](super::Kernel::add_report_file) through the open file description with a number.
+    /// Without bytes, that description has been closed.
+    Reported(Host, usize, &'a [u8]),
+    /// A thread is held back at a point of [`Switches`], for `hold` nanoseconds or until the end of their period.
+    #[allow(missing_docs, reason = "the fields explain themselves")]
+    Switched { host: Host, point: u64, hold: u64, call: LastCall },
+    /// A thread has stopped under [`Options::halts_immediately`].
+    Stopped(Host, LastCall),
     /// A host's disk has returned an injected error.
     DiskError(Host, io::ErrorKind),
     /// A host's disk has no space left, without a fault.

@@ -52,6 +52,7 @@ mod waiting;
 use std::io;
 use std::marker::PhantomData;
 use std::net::Ipv4Addr;
+use std::os::fd::{FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -124,6 +125,42 @@ impl Kernel {
     pub fn start(&mut self, host: Host, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
         entry::with(|state| state.start_host(host));
         std::thread::Builder::new().stack_size(waiting::STACK_BYTES).spawn(main).map(drop)
+    }
+
+    /// Starts another thread on a running host.
+    pub fn spawn(&mut self, host: Host, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        entry::with(|state| state.spawn_on(host));
+        std::thread::Builder::new().spawn(main).map(drop)
+    }
+
+    /// Kills the [`Child`] with a label, and its descendants.
+    pub fn kill_labelled(&mut self, host: Host, label: u32) {
+        entry::with(|state| state.kill_labelled(host, label));
+    }
+
+    /// Sets the system calls after which programs are preempted.
+    pub fn set_switches(&mut self, switches: Switches) {
+        entry::with(|state| state.set_switches(switches));
+    }
+
+    /// Adds a file whose writes are [`Event::Reported`]. It stays empty, and no fault of the disk affects it.
+    pub fn add_report_file(&mut self, host: Host, path: &Path) {
+        entry::with(|state| state.install_report_file(host, path));
+    }
+
+    /// Lists a directory of a host and the files below it, with their permissions. Returns `None` if they exceed `bytes_max`.
+    pub fn save_tree(
+        &mut self,
+        host: Host,
+        top: &Path,
+        bytes_max: usize,
+    ) -> Option<Vec<(PathBuf, Saved, u32)>> {
+        entry::with(|state| state.save_tree(host, top, bytes_max))
+    }
+
+    /// Makes everything on a host's disk durable.
+    pub fn sync_disk(&mut self, host: Host) {
+        entry::with(|state| state.write_back_all(host));
     }
 
     /// Sends `SIGTERM` to a running host.
@@ -245,6 +282,22 @@ pub fn add_file(path: &Path, bytes: Option<&[u8]>, permissions: u32) {
         (host, Some(bytes)) => state.install_file(host, path, bytes, permissions, 0),
         (host, None) => state.install_directory(host, path, permissions),
     });
+}
+
+/// Like [`add_file`], for a symbolic link.
+pub fn add_link(path: &Path, target: &[u8]) {
+    entry::with(|state| {
+        let host = state.host();
+        state.install_link(host, path, target)
+    });
+}
+
+/// Opens a descriptor on the calling host whose writes are an [`Event::Output`] with the number `stream`.
+pub fn open_output(stream: i32) -> io::Result<OwnedFd> {
+    let descriptor = entry::with(|state| state.open(descriptors::Output(stream), libc::O_WRONLY).ok());
+    let descriptor = descriptor.ok_or_else(|| io::Error::from_raw_os_error(libc::EMFILE))?;
+    // SAFETY: The descriptor has just been opened, and nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(descriptor as i32) })
 }
 
 /// Makes [`Kernel::run_until`] return when the calling thread next blocks.

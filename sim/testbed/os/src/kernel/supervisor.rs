@@ -2,7 +2,7 @@
 
 use super::abi::{Call, Result, Stop};
 use super::calls;
-use super::interface::Halt;
+use super::interface::{Event, Halt};
 use super::processes::{Ending, Interruption, Next, Processes};
 
 /// Runs the chosen thread until it blocks or ends. Returns false if the scheduler has not chosen a traced one.
@@ -15,6 +15,10 @@ pub(super) fn run_traced(kernel: &mut Processes) -> bool {
         let ending = match step {
             _ if kernel.is_stopped() => {
                 kernel.suspend_stopped(step);
+                break;
+            }
+            _ if kernel.continue_hold() => {
+                *kernel.next_step() = Some(step);
                 break;
             }
             Next::End(ending) => Some(ending),
@@ -40,21 +44,40 @@ fn limit_polling(kernel: &mut Processes, call: &Call, result: Result) -> Result 
     if kernel.limit_polling(idle.is_some()) { Err(Stop::Yield(idle.unwrap_or(0))) } else { result }
 }
 
+/// Ends a call with a result. Returns `None` if the thread is suspended, which it may be already.
+fn finish(kernel: &mut Processes, call: &Call, result: isize, mut is_suspended: bool) -> Option<Ending> {
+    let (host, halts) = (kernel.host(), kernel.options.halts_immediately && kernel.is_halting());
+    if halts {
+        let call = calls::summarize(kernel, call);
+        kernel.trace(Event::Stopped(host, call));
+    }
+    if let Some((point, hold)) = kernel.switch_after(call.number) {
+        let call = calls::summarize(kernel, call);
+        kernel.trace(Event::Switched { host, point, hold, call });
+        is_suspended = is_suspended || kernel.continue_hold();
+    }
+    if !is_suspended && !halts {
+        return Some(Ending::Returns(result));
+    } else if !is_suspended {
+        kernel.stay_runnable();
+    }
+    *kernel.next_step() = Some(Next::End(Ending::Returns(result)));
+    None
+}
+
 /// Returns `None` if the thread is suspended or has ended.
 fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
     kernel.announce_signals();
+    kernel.forget_use();
     let halt = match calls::execute(kernel, &mut call, limit_polling) {
         _ if kernel.has_ended() => return None,
         _ if call.memory.has_faulted() => {
             kernel.cancel_wait();
             return Some(Ending::Returns(-libc::EFAULT as isize));
         }
-        Ok(result) => return Some(Ending::Returns(result as isize)),
-        Err(Stop::Errno(code)) => return Some(Ending::Returns(-code as isize)),
-        Err(Stop::Yield(result)) => {
-            *kernel.next_step() = Some(Next::End(Ending::Returns(result as isize)));
-            return None;
-        }
+        Ok(result) => return finish(kernel, &call, result as isize, false),
+        Err(Stop::Errno(code)) => return finish(kernel, &call, -code as isize, false),
+        Err(Stop::Yield(result)) => return finish(kernel, &call, result as isize, true),
         Err(Stop::Retry) => {
             let ending = kernel.interrupt(&call, calls::declaration(call.number).interruption);
             if ending.is_none() {

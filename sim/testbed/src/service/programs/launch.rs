@@ -1,57 +1,37 @@
-//! Puts the files of a host on its disk, and starts its program.
+//! Finds and starts one program of a table.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use eraft_testbed_core::files::shell_word;
 use eraft_testbed_os::kernel::{self, Child, Host};
 use toml::Spanned;
 
+use super::contents::{self, Contents, SDK_ENVIRONMENT, check_placeholders};
 use super::manifest::{Hosts, Invalid, Signal, Words};
 use super::search;
+use crate::output::is_sdk_banner;
 use crate::service::processes::{self, Start};
 use crate::service::shared::Shared;
 use crate::service::{Error, External, Node};
 use crate::system::lock;
 
-const PLACEHOLDERS: [&str; 3] = ["{{host}}", "{{number}}", "{{address}}"];
 /// The words that only a shell understands.
 const SHELL_OPERATORS: [&str; 9] = ["|", "||", "&", "&&", ";", "<", ">", ">>", "2>&1"];
 const ENVIRONMENT: [(&str, &str); 3] = [("HOME", "/data"), ("LANG", "C.UTF-8"), ("PYTHONUNBUFFERED", "1")];
-/// The limit for the files that are copied to one host.
-const COPIED_BYTES_MAX: u64 = 256 << 20;
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 
-/// The program of some hosts.
 pub(super) struct Launch {
     executable: PathBuf,
     arguments: Vec<String>,
-    environment: Vec<(String, String)>,
-    /// The files with placeholders.
-    files: Vec<(PathBuf, String)>,
-    /// The files that are copied as they are, and the directories, each with its permissions.
-    copies: Vec<(PathBuf, Option<Vec<u8>>, u32)>,
+    /// The directories that precede the system's in its `PATH`.
+    directories: Vec<String>,
+    contents: Arc<Contents>,
     restarts: bool,
-    /// The hosts that have their files.
-    prepared: Mutex<BTreeSet<Host>>,
-}
-
-/// Rejects a misspelled placeholder. Other uses of double braces are left alone.
-fn check_placeholders<T>(text: &str, place: &Spanned<T>) -> Result<String, Invalid> {
-    let names = text.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
-    let words = names.filter(|name| !name.is_empty() && name.chars().all(|it| it.is_ascii_alphabetic()));
-    match words.map(|name| format!("{{{{{name}}}}}")).find(|it| !PLACEHOLDERS.contains(&it.as_str())) {
-        Some(unknown) => Err(Invalid::at(
-            place,
-            format!("{unknown} is not a placeholder; use {}", PLACEHOLDERS.join(", ")),
-        )),
-        None => Ok(text.to_owned()),
-    }
 }
 
 fn split(command: &Spanned<Words>) -> Result<Vec<String>, Invalid> {
@@ -73,12 +53,16 @@ fn split(command: &Spanned<Words>) -> Result<Vec<String>, Invalid> {
 }
 
 impl Launch {
-    /// `directory` is that of the TOML file. Adds the mounts and the inputs of the program to `external`.
-    pub fn new(hosts: &Hosts, directory: &Path, external: &mut External) -> Result<Self, Invalid> {
-        let arguments = split(&hosts.command)?;
-        let name = arguments
-            .first()
-            .ok_or_else(|| Invalid::at(&hosts.command, "the command is empty; name a program"))?;
+    /// The main program of a table. Relative paths begin in `directory`. Adds the mounts of the program to `external`.
+    pub fn new(
+        (hosts, command): (&Hosts, &Spanned<Words>),
+        contents: Arc<Contents>,
+        directory: &Path,
+        external: &mut External,
+    ) -> Result<Self, Invalid> {
+        let arguments = split(command)?;
+        let name =
+            arguments.first().ok_or_else(|| Invalid::at(command, "the command is empty; name a program"))?;
         let installed = |name: &str| {
             hosts
                 .files
@@ -89,7 +73,7 @@ impl Launch {
         let executable = search::executable(name, directory).or_else(|| installed(name)).ok_or_else(|| {
             let fix = "install it and add it to PATH, or give its path relative to this file; a script without \
                        the executable bit needs its interpreter, as in `python3 client.py`";
-            Invalid::at(&hosts.command, format!("cannot find the program `{name}`; {fix}"))
+            Invalid::at(command, format!("cannot find the program `{name}`; {fix}"))
         })?;
         let helpers = search::helpers(&executable, &arguments[1..]);
         let real =
@@ -97,108 +81,83 @@ impl Launch {
         external.mounts.extend(real.flat_map(|it| search::installation(it)));
         let parent = |it: &PathBuf| it.parent().unwrap_or(directory).display().to_string();
         external.directories.extend(helpers.iter().chain([&executable]).map(parent));
-        let path = format!("{}:{}", parent(&executable), search::SYSTEM_PATH);
-        let mut launch = Self {
-            executable,
-            arguments,
-            environment: ENVIRONMENT
-                .into_iter()
-                .chain([("PATH", &*path)])
-                .map(|(a, b)| (a.into(), b.into()))
-                .collect(),
-            files: Vec::new(),
-            copies: Vec::new(),
-            restarts: hosts.restart,
-            prepared: Mutex::default(),
-        };
-        for (name, value) in &hosts.env {
-            launch.environment.push((name.clone(), check_placeholders(value.get_ref(), value)?));
-        }
-        for (path, text) in &hosts.files {
-            if path.file_name().is_none() || path.components().any(|it| it == Component::ParentDir) {
-                return Err(Invalid::at(text, format!("{}: name a file, without `..`", path.display())));
-            }
-            launch.files.push((Path::new("/data").join(path), check_placeholders(text.get_ref(), text)?));
-        }
-        let mut budget = COPIED_BYTES_MAX;
-        for name in &hosts.copy {
-            let source = directory.join(name.get_ref());
-            let target = source.file_name().map(|name| Path::new("/data").join(name));
-            let target = target
-                .ok_or_else(|| Invalid::at(name, "end the path with the name of a file or directory"))?;
-            launch.copy(&source, target, &mut budget, external).map_err(|error| {
-                Invalid::at(
-                    name,
-                    format!("cannot copy {}: {error}; paths are relative to this file", source.display()),
-                )
-            })?;
-        }
-        Ok(launch)
+        let directories = vec![parent(&executable)];
+        Ok(Self { executable, arguments, directories, contents, restarts: hosts.restart })
     }
 
-    fn copy(
-        &mut self,
-        source: &Path,
-        target: PathBuf,
-        budget: &mut u64,
+    /// A command line for the shell. Its first word may be a path relative to `directory`, like that of a main program.
+    pub fn of_line(line: &str, contents: Arc<Contents>, directory: &Path, external: &mut External) -> Self {
+        let (mut line, mut programs) = (line.trim().to_owned(), Vec::new());
+        let first = line.split(search::is_separator).next().unwrap_or_default().to_owned();
+        if let Some(path) = search::executable(&first, directory)
+            .filter(|_| first.contains('/') && contents.read(&first).is_none())
+        {
+            line.replace_range(..first.len(), &shell_word(&path.to_string_lossy()));
+            programs = [search::named(&search::interpreter(&search::head(&path))), vec![path]].concat();
+        }
+        let scripts = line.split(search::is_separator).filter_map(|word| contents.read(word));
+        programs.extend(
+            scripts
+                .flat_map(|script| search::named(&search::interpreter(script)))
+                .chain(search::named(&line)),
+        );
+        Self::with(
+            "/bin/sh".into(),
+            vec!["sh".to_owned(), "-ec".to_owned(), line],
+            &programs,
+            contents,
+            external,
+        )
+    }
+
+    /// An executable among the `contents`.
+    pub fn of_file(path: &Path, contents: Arc<Contents>, external: &mut External) -> Self {
+        let name = path.to_string_lossy().into_owned();
+        let programs = search::named(&search::interpreter(contents.read(&name).unwrap_or_default()));
+        Self::with(path.to_owned(), vec![name], &programs, contents, external)
+    }
+
+    /// Lets a command find the real `programs` under their names.
+    fn with(
+        executable: PathBuf,
+        arguments: Vec<String>,
+        programs: &[PathBuf],
+        contents: Arc<Contents>,
         external: &mut External,
-    ) -> io::Result<()> {
-        let status = source.metadata()?;
-        let too_large = || io::Error::other("the copies exceed 256 MiB, so name large files under `mounts`");
-        *budget = budget.checked_sub(status.len().max(4_096)).ok_or_else(too_large)?;
-        self.copies.push((
-            target.clone(),
-            status.is_file().then(|| std::fs::read(source)).transpose()?,
-            status.mode() & 0o7777,
-        ));
-        if status.is_file() {
-            external.inputs.push(source.to_owned());
-            return Ok(());
-        }
-        let names =
-            source.read_dir()?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<BTreeSet<_>>>()?;
-        names.iter().try_for_each(|name| self.copy(&source.join(name), target.join(name), budget, external))
+    ) -> Self {
+        external.mounts.extend(programs.iter().flat_map(|program| search::installation(program)));
+        let is_needed =
+            |directory: &PathBuf| programs.iter().any(|program| program.parent() == Some(directory));
+        let directories: Vec<_> =
+            search::directories().filter(is_needed).map(|it| it.display().to_string()).collect();
+        external.directories.extend(directories.iter().cloned());
+        Self { executable, arguments, directories, contents, restarts: false }
     }
 
-    /// Starts the program on the calling host, with these descriptors as its standard input and output.
-    fn start(&self, shared: &Shared, streams: [RawFd; 2]) -> Result<Child, Error> {
+    /// Starts the program on the calling host, with these standard streams and a [label](Child::spawn).
+    pub fn start(&self, shared: &Shared, streams: [RawFd; 3], label: u32) -> Result<Child, Error> {
         let host = kernel::current_host().ok_or("no host is running")?;
-        let name = shared.lane(host);
-        // The name of a role ends with a letter, and its only host has no number.
-        let number =
-            name.rsplit(|it: char| !it.is_ascii_digit()).next().filter(|it| !it.is_empty()).unwrap_or("1");
-        let values = [name.clone(), number.to_owned(), kernel::address(host).to_string()];
-        let fill = |text: &String| {
-            PLACEHOLDERS.iter().zip(&values).fold(text.clone(), |text, (from, to)| text.replace(from, to))
-        };
-        if lock(&self.prepared).insert(host) {
-            self.copies.iter().for_each(|(path, bytes, permissions)| {
-                kernel::add_file(path, bytes.as_deref(), *permissions)
-            });
-            for (path, text) in &self.files {
-                kernel::add_file(
-                    path,
-                    Some(fill(text).as_bytes()),
-                    if text.starts_with("#!") { 0o755 } else { 0o644 },
-                );
-            }
-        }
-        let mut environment: Vec<_> =
-            self.environment.iter().map(|(name, value)| (name.clone(), fill(value))).collect();
-        // The default `PATH` follows the other defaults. The programs of all hosts are at its end.
-        let path = &mut environment[ENVIRONMENT.len()].1;
+        let fill = contents::filler(shared, host);
+        self.contents.install(shared, host);
+        // The programs of all hosts are at the end of the `PATH`.
+        let mut path = [self.directories.as_slice(), &[search::SYSTEM_PATH.to_owned()]].concat().join(":");
         for directory in shared.external.iter().flat_map(|it| &it.directories) {
             if path.split(':').all(|it| it != directory) {
-                *path += &format!(":{directory}");
+                path += &format!(":{directory}");
             }
         }
+        let sdk = SDK_ENVIRONMENT.into_iter().filter(|_| shared.plan.tests_applications);
+        let defaults =
+            ENVIRONMENT.into_iter().chain([("PATH", &*path)]).chain(sdk).map(|(a, b)| (a.into(), b.into()));
+        let environment =
+            defaults.chain(self.contents.environment.iter().map(|(a, b)| (a.clone(), fill(b)))).collect();
         let mut arguments: Vec<String> = self.arguments.iter().map(fill).collect();
         // Programs such as Python find their installation through this path, and the working directory is another one.
         if arguments[0].contains('/') {
             arguments[0] = self.executable.display().to_string();
         }
         let start = Start::Executable(self.executable.clone(), arguments, environment);
-        let (child, [errors, _]) = processes::spawn(&start, streams)?;
+        let (child, [errors, _]) = processes::spawn(&start, streams, label)?;
         match processes::receive::<String>(&errors) {
             Some(error) => Err(format!("cannot execute {}: {error}", self.executable.display()).into()),
             None => Ok(child),
@@ -211,20 +170,20 @@ impl Launch {
         shared: &Shared,
     ) -> Result<(Child, mpsc::Sender<String>, impl Iterator<Item = String> + use<>), Error> {
         let ((input, mut writer), (reader, output)) = (io::pipe()?, io::pipe()?);
-        let child = self.start(shared, [input.as_raw_fd(), output.as_raw_fd()])?;
+        let child = self.start(shared, [input.as_raw_fd(), output.as_raw_fd(), 2], 0)?;
         let (sender, receiver) = mpsc::channel::<String>();
         std::thread::spawn(move || {
             receiver.iter().try_for_each(|line| writer.write_all((line + "\n").as_bytes()))
         });
         let lines = BufReader::new(reader).split(b'\n').map_while(Result::ok);
         let lines = lines.map(|line| String::from_utf8_lossy(&line).trim().to_owned());
-        Ok((child, sender, lines.filter(|line| !line.is_empty())))
+        Ok((child, sender, lines.filter(|line| !line.is_empty() && !is_sdk_banner(line))))
     }
 
     /// The main function of a node.
     pub async fn run_node(self: Arc<Self>, node: Node) -> Result<(), Error> {
         loop {
-            let child = self.start(&node.shared, [0, 1])?;
+            let child = self.start(&node.shared, [0, 1, 2], 0)?;
             let listener = node.clone();
             let signals = tokio::task::spawn_local(async move {
                 loop {
@@ -265,7 +224,7 @@ impl Launch {
         let line = kernel::current_host()
             .and_then(|host| lock(&shared.lines).remove(&host))
             .map(|lines| lines.last)
-            .filter(|line| !line.is_empty());
+            .filter(|line| !line.is_empty() && !is_sdk_banner(line));
         let line = line.map_or_else(String::new, |line| format!("; its last output was: {line}"));
         format!("{} {}{line}", self.arguments[0], processes::describe(status))
     }

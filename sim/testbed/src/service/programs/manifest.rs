@@ -9,6 +9,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
+use super::maelstrom::WorkloadName;
+use crate::commands::Stage;
 use crate::plan::{DURATION_MAX, NODES_MAX};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -49,7 +51,7 @@ pub(super) fn read(path: &Path) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Manifest {
     pub hosts: Vec<Spanned<Hosts>>,
@@ -57,47 +59,30 @@ pub(super) struct Manifest {
     pub model: Option<Spanned<ModelName>>,
     pub consistency: Option<Spanned<String>>,
     pub protocol: Protocol,
+    pub workload: Option<Spanned<WorkloadName>>,
+    pub first_node: Option<Spanned<FirstNode>>,
+    pub linearizable_services: Option<Spanned<bool>>,
+    pub invocations: Option<Spanned<u64>>,
+    pub command_timeout: Option<Time>,
+    pub await_setup_complete: bool,
+    pub switches: Option<bool>,
+    pub crash_points: Option<Spanned<u64>>,
+    /// Where relative paths begin, if not in the file's own directory.
+    pub directory: PathBuf,
     pub operations: Option<Spanned<u64>>,
     pub faults: Option<Vec<Spanned<String>>>,
     pub signals: Vec<Signal>,
     pub warm_up: Option<Time>,
-    pub fault_phase: Time,
+    pub fault_phase: Option<Time>,
     pub calm_phase: Option<Time>,
     pub recovers_within: Option<Time>,
-    pub timeout: Time,
-    pub latency: Time,
+    pub timeout: Option<Time>,
+    pub latency: Option<Time>,
     pub disk_model: Disk,
     pub sector_size: Option<Spanned<usize>>,
     pub disk_size: Option<Size>,
     pub fail_on_warnings: bool,
     pub mounts: Vec<Spanned<PathBuf>>,
-}
-
-impl Default for Manifest {
-    fn default() -> Self {
-        let config = crate::config::Config::new("", |_, _| true);
-        Self {
-            hosts: Vec::new(),
-            clients: None,
-            model: None,
-            consistency: None,
-            protocol: Protocol::Native,
-            operations: None,
-            faults: None,
-            signals: Vec::new(),
-            warm_up: None,
-            fault_phase: Time(config.fault_phase),
-            calm_phase: None,
-            recovers_within: None,
-            timeout: Time(config.timeout),
-            latency: Time(config.latency_max),
-            disk_model: Disk::Linux,
-            sector_size: None,
-            disk_size: None,
-            fail_on_warnings: false,
-            mounts: Vec::new(),
-        }
-    }
 }
 
 /// A `[[hosts]]` or the `[clients]` table.
@@ -106,7 +91,17 @@ impl Default for Manifest {
 pub(super) struct Hosts {
     name: Option<String>,
     count: Option<Spanned<usize>>,
-    pub command: Spanned<Words>,
+    pub command: Option<Spanned<Words>>,
+    prepare: Option<Spanned<Lines>>,
+    setup: Option<Spanned<Lines>>,
+    ready: Option<Spanned<Lines>>,
+    first: Option<Spanned<Lines>>,
+    workload: Option<Spanned<Lines>>,
+    after_restart: Option<Spanned<Lines>>,
+    check: Option<Spanned<Lines>>,
+    pub template: Option<Spanned<PathBuf>>,
+    #[serde(default)]
+    serial: bool,
     #[serde(default)]
     pub env: BTreeMap<String, Spanned<String>>,
     #[serde(default)]
@@ -129,6 +124,38 @@ impl Hosts {
     pub fn count(&self) -> usize {
         self.count.as_ref().map_or(1, |count| *count.get_ref())
     }
+
+    /// The command keys that it has.
+    pub fn commands(&self) -> impl Iterator<Item = (Stage, &Spanned<Lines>)> {
+        let all = [
+            (Stage::Prepare, &self.prepare),
+            (Stage::Setup, &self.setup),
+            (Stage::Ready, &self.ready),
+            (Stage::First, &self.first),
+            (if self.serial { Stage::Serial } else { Stage::Parallel }, &self.workload),
+            (Stage::AfterRestart, &self.after_restart),
+            (Stage::Check, &self.check),
+        ];
+        all.into_iter().filter_map(|(stage, lines)| Some((stage, lines.as_ref()?)))
+    }
+
+    fn has_commands(&self) -> bool {
+        self.template.is_some() || self.commands().next().is_some()
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a shell command as a string, or a list of several commands")]
+pub(super) enum Lines {
+    One(String),
+    Several(Vec<String>),
+}
+
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum FirstNode {
+    N0,
+    N1,
 }
 
 #[derive(Deserialize)]
@@ -146,18 +173,24 @@ pub(super) enum ModelName {
     List,
     ListAppend,
     RwRegister,
+    Set,
+    Queue,
+    Counter,
+    Bank,
 }
 
-#[derive(PartialEq, Deserialize)]
+#[derive(Default, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Protocol {
+    #[default]
     Native,
     Maelstrom,
 }
 
-#[derive(PartialEq, Deserialize)]
+#[derive(Default, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Disk {
+    #[default]
     Linux,
     Posix,
 }
@@ -226,11 +259,47 @@ impl<'de> Deserialize<'de> for Size {
 
 impl Manifest {
     pub fn parse(text: &str) -> Result<Self, Invalid> {
-        let manifest: Self = toml::from_str(text).map_err(|error| Invalid {
-            offset: error.span().map_or(0, |span| span.start),
-            message: error.message().to_owned(),
+        let manifest: Self = toml::from_str(text).map_err(|error| {
+            let offset = error.span().map_or(0, |span| span.start);
+            let line =
+                text.get(text.get(..offset).and_then(|it| it.rfind('\n')).unwrap_or(0)..).unwrap_or_default();
+            let has_space =
+                line.trim_start_matches('\n').lines().next().is_some_and(|it| it.contains('\u{a0}'));
+            let message = if has_space {
+                "this line has a non-breaking space; replace it with a plain one"
+            } else {
+                error.message()
+            };
+            Invalid { offset, message: message.to_owned() }
         })?;
         manifest.check().map(|()| manifest)
+    }
+
+    fn check_commands(&self) -> Result<(), Invalid> {
+        let is_maelstrom = self.protocol == Protocol::Maelstrom;
+        let spans = [
+            self.workload.as_ref().map(Spanned::span),
+            self.first_node.as_ref().map(Spanned::span),
+            self.linearizable_services.as_ref().map(Spanned::span),
+        ];
+        if let Some(span) = spans.into_iter().flatten().find(|_| !is_maelstrom) {
+            let message =
+                r#"only Maelstrom's nodes have this setting; add protocol = "maelstrom""#.to_owned();
+            return Err(Invalid { offset: span.start, message });
+        }
+        let hosts = self.hosts.iter().map(|hosts| (hosts, !is_maelstrom && hosts.get_ref().has_commands()));
+        let mut tables = hosts.chain(self.clients.iter().map(|clients| (clients, false)));
+        if let Some((table, _)) =
+            tables.find(|(table, may_lack)| table.get_ref().command.is_none() && !may_lack)
+        {
+            return Err(Invalid::at(table, "this table has no program to run; add `command`"));
+        }
+        match &self.crash_points {
+            Some(points) if self.hosts.iter().all(|hosts| hosts.get_ref().workload.is_none()) => Err(
+                Invalid::at(points, "a crash test needs a command to interrupt; add `workload` to a host"),
+            ),
+            _ => Ok(()),
+        }
     }
 
     fn check(&self) -> Result<(), Invalid> {
@@ -249,28 +318,33 @@ impl Manifest {
             return Err(Invalid::at(count, format!("use a count from 1 to {NODES_MAX}")));
         }
         let model = self.model.as_ref().map(Spanned::get_ref);
-        let has_transactions = matches!(model, Some(ModelName::ListAppend | ModelName::RwRegister));
+        let workload = self.workload.as_ref().map(Spanned::get_ref);
+        let has_transactions = matches!(model, Some(ModelName::ListAppend | ModelName::RwRegister))
+            || matches!(workload, Some(WorkloadName::TxnListAppend | WorkloadName::TxnRwRegister));
         if let Some(consistency) = self.consistency.as_ref().filter(|_| !has_transactions) {
             return Err(Invalid::at(
                 consistency,
-                "`consistency` needs transactions; use the model `list-append` or `rw-register`",
+                "`consistency` needs transactions; use the model `list-append` or `rw-register`, or one of Maelstrom's `txn` workloads",
             ));
         }
-        let is_like_host = |it: &Hosts| it.name.is_some() || !it.labels.is_empty() || it.restart || it.exempt;
+        self.check_commands()?;
+        let is_like_host = |it: &Hosts| {
+            it.name.is_some() || !it.labels.is_empty() || it.restart || it.exempt || it.has_commands()
+        };
         match (&self.clients, &self.model, &self.protocol) {
             (Some(clients), _, Protocol::Maelstrom) => {
                 Err(Invalid::at(clients, "the protocol `maelstrom` has its own clients; remove this table"))
             }
             (_, Some(model), Protocol::Maelstrom) => Err(Invalid::at(
                 model,
-                "the protocol `maelstrom` always runs the workload lin-kv; remove `model`",
+                r#"the protocol `maelstrom` has no models; name a workload instead, as in workload = "broadcast""#,
             )),
             (None, Some(model), _) => {
                 Err(Invalid::at(model, "no client sends this model's operations; add a [clients] table"))
             }
             (Some(clients), ..) if is_like_host(clients.get_ref()) => Err(Invalid::at(
                 clients,
-                "only hosts have `name`, `labels`, `restart` and `exempt`; remove them here",
+                "only hosts have `name`, `labels`, `restart`, `exempt` and commands such as `check`; remove them here",
             )),
             _ => Ok(()),
         }

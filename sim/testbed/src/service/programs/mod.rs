@@ -2,20 +2,25 @@
 //! those programs.
 
 mod client;
+mod contents;
 mod launch;
 mod maelstrom;
 mod manifest;
 mod models;
+mod objects;
 mod search;
+mod stages;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use contents::Contents;
 use eraft_testbed_core::failure::Failure;
 use launch::Launch;
-use manifest::{Invalid, Manifest, ModelName, Protocol};
+use manifest::{FirstNode, Hosts, Invalid, Manifest, ModelName, Protocol};
 use models::{CONSISTENCY, CasRegisters, Configured, Model};
+use objects::Linearizable;
 use toml::Spanned;
 
 use super::{External, Tokio};
@@ -30,6 +35,11 @@ pub(crate) fn load(path: &str) -> Result<Test, Failure> {
     parse(path, &text).map_err(|invalid| Failure::usage(invalid.describe(path, &text)))
 }
 
+/// The words of a shell's command line, without regard to its quotes.
+pub(crate) fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split(|it| search::is_separator(it) || it == '<')
+}
+
 /// Changes a setting, and blames the value in the file if the test is then invalid.
 fn set<T>(
     config: &mut Config,
@@ -42,26 +52,40 @@ fn set<T>(
 }
 
 fn parse(path: &str, text: &str) -> Result<Test, Invalid> {
-    let (manifest, directory) = (Manifest::parse(text)?, Path::new(path).parent().unwrap_or(Path::new("")));
+    let manifest = Manifest::parse(text)?;
+    let directory = &Path::new(path).parent().unwrap_or(Path::new("")).join(&manifest.directory);
     let mut external = External {
         inputs: vec![path.into()],
         fails_on_warnings: manifest.fail_on_warnings,
+        awaits_setup_complete: manifest.await_setup_complete,
         ..External::default()
     };
     external.mounts = search::mounts(&manifest.mounts, directory)?;
     let (mut sim, is_maelstrom) = (Sim::tokio(path), manifest.protocol == Protocol::Maelstrom);
-    let services = Arc::<maelstrom::Services>::default();
+    let cluster = maelstrom::Cluster::new(
+        manifest.workload.as_ref().map(|name| *name.get_ref()).unwrap_or_default(),
+        manifest.linearizable_services.as_ref().is_none_or(|it| !it.get_ref()),
+    );
+    // The main program of a table, if it has one. Its commands are added to the test.
+    let table = |hosts: &Hosts, sim: &mut Sim<Tokio>, external: &mut External| {
+        let contents = Arc::new(Contents::new(hosts, directory, external)?);
+        sim.config.commands.extend(stages::commands(hosts, &contents, directory, external)?);
+        let main = hosts
+            .command
+            .as_ref()
+            .map(|command| Launch::new((hosts, command), contents, directory, external));
+        Ok::<_, Invalid>(main.transpose()?.map(Arc::new))
+    };
     for (place, hosts) in manifest.hosts.iter().enumerate() {
-        let (name, count) = (hosts.get_ref().name(), hosts.get_ref().count());
-        let (launch, services) =
-            (Arc::new(Launch::new(hosts.get_ref(), directory, &mut external)?), services.clone());
+        let (name, count, cluster) = (hosts.get_ref().name(), hosts.get_ref().count(), cluster.clone());
         let labels = hosts.get_ref().labels.iter();
         external.labels.extend(labels.map(|(label, text)| [name.to_owned(), label.clone(), text.clone()]));
-        sim = match is_maelstrom {
-            true => {
-                sim.role(name, count, move |node| maelstrom::node(node, launch.clone(), services.clone()))
+        sim = match table(hosts.get_ref(), &mut sim, &mut external)? {
+            Some(launch) if is_maelstrom => {
+                sim.role(name, count, move |node| maelstrom::node(node, launch.clone(), cluster.clone()))
             }
-            false => sim.role(name, count, move |node| launch.clone().run_node(node)),
+            Some(launch) => sim.role(name, count, move |node| launch.clone().run_node(node)),
+            None => sim.role(name, count, |_| async { Ok(()) }),
         };
         if place == 0 {
             sim.promote_first_role();
@@ -72,27 +96,24 @@ fn parse(path: &str, text: &str) -> Result<Test, Invalid> {
     }
     configure(&mut sim, &manifest)?;
     let warm_up = manifest.warm_up.map_or(Duration::ZERO, |it| it.0);
-    let mut sim = match &manifest.clients {
-        _ if is_maelstrom => {
-            warmed::<CasRegisters>(sim, warm_up).clients(maelstrom::CLIENTS, maelstrom::client)
-        }
+    let clients = manifest.clients.as_ref().map(Spanned::get_ref);
+    let launch = clients.map(|clients| table(clients, &mut sim, &mut external)).transpose()?.flatten();
+    let mut sim = match launch.zip(clients) {
+        _ if is_maelstrom => cluster.add_clients(sim, warm_up),
         None => warmed::<NoOperations>(sim, warm_up),
-        Some(clients) => {
-            let (launch, count) = (
-                Arc::new(Launch::new(clients.get_ref(), directory, &mut external)?),
-                clients.get_ref().count() as u64,
-            );
-            match manifest.model.as_ref().map_or(ModelName::Register, |model| *model.get_ref()) {
-                ModelName::Register => with_clients::<Registers>(sim, warm_up, count, launch),
-                ModelName::CasRegister => with_clients::<CasRegisters>(sim, warm_up, count, launch),
-                ModelName::List => with_clients::<Lists>(sim, warm_up, count, launch),
-                ModelName::ListAppend => {
-                    with_clients::<Transactions<Configured<ListAppend>>>(sim, warm_up, count, launch)
-                }
-                ModelName::RwRegister => {
-                    with_clients::<Transactions<Configured<RwRegister>>>(sim, warm_up, count, launch)
-                }
-            }
+        Some((launch, clients)) => {
+            let add = match manifest.model.as_ref().map_or(ModelName::Register, |model| *model.get_ref()) {
+                ModelName::Register => with_clients::<Registers>,
+                ModelName::CasRegister => with_clients::<CasRegisters>,
+                ModelName::List => with_clients::<Lists>,
+                ModelName::ListAppend => with_clients::<Transactions<Configured<ListAppend>>>,
+                ModelName::RwRegister => with_clients::<Transactions<Configured<RwRegister>>>,
+                ModelName::Set => with_clients::<Linearizable<objects::Set>>,
+                ModelName::Queue => with_clients::<Linearizable<objects::Queue>>,
+                ModelName::Counter => with_clients::<Linearizable<objects::Counter>>,
+                ModelName::Bank => with_clients::<Linearizable<objects::Bank>>,
+            };
+            add(sim, warm_up, clients.count() as u64, launch)
         }
     };
     sim.kind.programs.external = Some(external);
@@ -105,6 +126,10 @@ fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
         config.fault_patterns = Some(Vec::new());
     } else if manifest.protocol == Protocol::Maelstrom {
         config.fault_patterns = Some(maelstrom::FAULTS.map(str::to_owned).into());
+    } else if manifest.clients.is_none() && config.roles.is_empty() && config.sizes == [1] {
+        // A single host would not notice faults of the network.
+        let kinds = config.fault_kinds().into_iter().filter(|kind| !kind.matches("net.*"));
+        config.fault_patterns = Some(kinds.map(|kind| kind.id().to_owned()).collect());
     }
     for pattern in manifest.faults.iter().flatten() {
         set(config, Some(pattern), |config, it| {
@@ -114,8 +139,25 @@ fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
     config.actions = manifest.signals.iter().map(|signal| signal.name().to_owned()).collect();
     set(config, manifest.operations.as_ref(), |config, count| config.operations_max = *count)?;
     set(config, manifest.sector_size.as_ref(), |config, bytes| config.sector_bytes = Some(*bytes))?;
-    (config.fault_phase, config.calm) = (manifest.fault_phase.0, manifest.calm_phase.map(|it| it.0));
-    (config.timeout, config.latency_max) = (manifest.timeout.0, manifest.latency.0);
+    set(config, manifest.invocations.as_ref(), |config, count| config.invocations_max = *count)?;
+    if manifest.workload.as_ref().is_some_and(|name| *name.get_ref() != maelstrom::WorkloadName::LinKv) {
+        config.timeout = maelstrom::TIMEOUT;
+    }
+    for (setting, time) in [
+        (&mut config.fault_phase, manifest.fault_phase),
+        (&mut config.timeout, manifest.timeout),
+        (&mut config.latency_max, manifest.latency),
+        (&mut config.command_timeout, manifest.command_timeout),
+    ] {
+        *setting = time.map_or(*setting, |time| time.0);
+    }
+    (config.calm, config.has_programs) = (manifest.calm_phase.map(|it| it.0), true);
+    config.crash_points = manifest.crash_points.as_ref().map(|points| *points.get_ref());
+    config.has_switches = manifest.switches.unwrap_or(config.crash_points.is_none());
+    config.counts_from_zero = manifest.protocol == Protocol::Maelstrom
+        && manifest.first_node.as_ref().is_none_or(|first| *first.get_ref() == FirstNode::N0);
+    // The clients wait for the script, so a test whose plan begins after some commands needs one.
+    config.has_script = !config.commands.is_empty() || manifest.await_setup_complete;
     config.disk_bytes = manifest.disk_size.map(|it| it.0);
     config.recovery = manifest.recovers_within.map(|it| it.0);
     if let Some(name) = &manifest.consistency {
@@ -130,7 +172,7 @@ fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
 
 /// Lets the programs start before the first fault and the first operation.
 fn warmed<W: Workload>(sim: Sim<Tokio>, duration: Duration) -> Sim<Tokio> {
-    if duration.is_zero() {
+    if duration.is_zero() && !sim.config.has_script {
         sim
     } else {
         sim.script(move |script: &mut Script<'_, W>| script.sleep(duration))
@@ -156,7 +198,7 @@ name = "server"
 count = 3
 command = "sh -c 'echo {{host}}'"
 files."a.conf" = "port {{number}}"
-
+check = ["true", "test -s a.conf"]
 [clients]
 command = ["sh"]
 "#;
@@ -187,6 +229,22 @@ command = ["sh"]
             ("sh -c", "sh > log", 9, "sh -c"),
             ("{{number}}", "{{nunber}}", 10, "{{address}}"),
             ("a.conf", "../a.conf", 10, "without `..`"),
+            ("\"true\"", "\"\"", 11, "give a shell command"),
+            ("\"true\"", "1", 11, "a list of several commands"),
+            ("check =", "check =\u{a0}", 11, "non-breaking space"),
+            ("check = [\"true\", \"test -s a.conf\"]", "template = \"src\"", 11, "parallel_driver_"),
+            ("\"server\"", "\"c1\"", 6, "reserved"),
+            (
+                "[clients]",
+                "[[hosts]]\nname = 'server2'\ncheck = 'true'\n[clients]",
+                12,
+                "both have a host `server2`",
+            ),
+            ("[clients]", "[[hosts]]\nname = 'idle'\n[clients]", 12, "add `command`"),
+            ("[clients]", "[clients]\ncheck = 'true'", 12, "only hosts have"),
+            ("signals", "workload = 'echo'\nsignals", 4, "add protocol"),
+            ("signals", "invocations = 0\nsignals", 4, "1 to 10000"),
+            ("signals", "crash_points = 3\nsignals", 4, "add `workload`"),
             ("command = [\"sh\"]", "command = [\"sh\"]\ncopy = [\"missing.py\"]", 14, "relative to"),
             ("[clients]\ncommand = [\"sh\"]", "", 1, "add a [clients]"),
         ] {

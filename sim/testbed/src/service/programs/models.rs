@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::system::lock;
 use crate::workloads::{
     Consistency, ListOp, Lists, MicroOp, RegisterOp, RegisterRet, Registers, TransactionSettings,
-    Transactions,
+    Transactions, value as text,
 };
 use crate::{Checked, History, RequestId, Rng, Workload};
 
@@ -26,7 +26,17 @@ fn number(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-fn register(value: &Value) -> Result<Option<u64>, &'static str> {
+pub(super) fn integer(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
+}
+
+/// A list of numbers. `null` stands for an empty one.
+pub(super) fn numbers(value: &Value) -> Option<Vec<u64>> {
+    let elements = value.as_array().map(Vec::as_slice).or(value.is_null().then_some(&[]));
+    elements?.iter().map(number).collect()
+}
+
+pub(super) fn register(value: &Value) -> Result<Option<u64>, &'static str> {
     if value.is_null() { Ok(None) } else { number(value).map(Some).ok_or("a written number, or null") }
 }
 
@@ -56,10 +66,8 @@ impl Model for Lists {
     }
 
     fn result(op: &ListOp, value: &Value) -> Result<Option<Vec<u64>>, &'static str> {
-        let elements = value.as_array().map(Vec::as_slice).or(value.is_null().then_some(&[]));
-        let list = elements.and_then(|elements| elements.iter().map(number).collect());
         if let ListOp::Read { .. } = op {
-            list.map(Some).ok_or("a list of appended numbers")
+            numbers(value).map(Some).ok_or("a list of appended numbers")
         } else {
             Ok(None)
         }
@@ -129,7 +137,6 @@ impl Workload for CasRegisters {
     }
 
     fn check(history: &History<Self>) -> Option<Checked> {
-        let text = |number: u64| eraft_checker::Value::from(number.to_string().as_str());
         let op = |op: &CasOp| match *op {
             CasOp::Read { key } => register::RegisterOp::Read { key: Some(text(key)) },
             CasOp::Write { key, value } => {
@@ -145,6 +152,22 @@ impl Workload for CasRegisters {
             CasRet::Swapped(is_swapped) => register::RegisterRet::Swapped(is_swapped),
         };
         Some(history.linearizable(&Register::with_cas(), op, ret))
+    }
+
+    fn describe_request(op: &CasOp) -> String {
+        match *op {
+            CasOp::Read { key } => Registers::describe_request(&RegisterOp::Read { key }),
+            CasOp::Write { key, value } => Registers::describe_request(&RegisterOp::Write { key, value }),
+            CasOp::Cas { key, from, to } => format!("cas key {key} from {from} to {to}"),
+        }
+    }
+
+    fn describe_result(_: &CasOp, ret: &CasRet) -> String {
+        match *ret {
+            CasRet::Value(value) => json!(value).to_string(),
+            CasRet::Done | CasRet::Swapped(true) => "ok".to_owned(),
+            CasRet::Swapped(false) => "not swapped".to_owned(),
+        }
     }
 }
 

@@ -26,6 +26,7 @@ const SYSTEM: [&str; 10] = [
 const INSTALLATION: [&str; 7] = ["bin", "conf", "lib", "lib64", "libexec", "share", "pyvenv.cfg"];
 /// The directories that must stay writable or simulated.
 const SIMULATED: [&str; 7] = ["/", "/data", "/dev", "/etc", "/proc", "/sys", "/tmp"];
+const HEAD_BYTES: usize = 256;
 pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Returns the system's mounts, and those that the file in `directory` names.
@@ -53,12 +54,17 @@ pub(super) fn mounts(named: &[Spanned<PathBuf>], directory: &Path) -> Result<Vec
     Ok(mounts)
 }
 
+/// The directories in which programs are looked up, in order.
+pub(super) fn directories() -> impl Iterator<Item = PathBuf> {
+    let path = format!("{}:{SYSTEM_PATH}", std::env::var("PATH").unwrap_or_default());
+    let (all, mut seen) = (std::env::split_paths(&path).collect::<Vec<_>>(), BTreeSet::new());
+    // The shims of pyenv and similar tools are scripts that need the user's home directory.
+    all.into_iter().filter(move |it| it.is_absolute() && !it.ends_with("shims") && seen.insert(it.clone()))
+}
+
 /// Finds an executable by its name, or by its path relative to `directory`.
 pub(super) fn executable(name: &str, directory: &Path) -> Option<PathBuf> {
-    let path = format!("{}:{SYSTEM_PATH}", std::env::var("PATH").unwrap_or_default());
-    // The shims of pyenv and similar tools are scripts that need the user's home directory.
-    let directories = std::env::split_paths(&path).filter(|it| it.is_absolute() && !it.ends_with("shims"));
-    let directories = if name.contains('/') { vec![directory.to_owned()] } else { directories.collect() };
+    let directories = if name.contains('/') { vec![directory.to_owned()] } else { directories().collect() };
     let is_executable =
         |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
     std::path::absolute(directories.into_iter().map(|it| it.join(name)).find(is_executable)?).ok()
@@ -74,23 +80,38 @@ pub(super) fn installation(executable: &Path) -> Vec<PathBuf> {
     mounts
 }
 
-/// The other programs that a command probably runs: the interpreter of a script, and those that the arguments name, as in
+/// Whether a character ends a word of a shell's command line.
+pub(super) fn is_separator(character: char) -> bool {
+    character.is_whitespace() || ";&|()`\"'".contains(character)
+}
+
+/// As much of a file as Linux reads to find its interpreter.
+pub(super) fn head(path: &Path) -> Vec<u8> {
+    let mut head = Vec::new();
+    let _ = std::fs::File::open(path).and_then(|file| file.take(HEAD_BYTES as u64).read_to_end(&mut head));
+    head
+}
+
+/// The words after the `#!` of a script.
+pub(super) fn interpreter(script: &[u8]) -> String {
+    let line = script[..script.len().min(HEAD_BYTES)].strip_prefix(b"#!").unwrap_or_default();
+    String::from_utf8_lossy(line).lines().next().unwrap_or_default().to_owned()
+}
+
+/// The programs that the words of a command line name, by an absolute path or as in the `PATH`.
+pub(super) fn named(line: &str) -> Vec<PathBuf> {
+    let words: BTreeSet<_> =
+        line.split(is_separator).filter(|word| word.starts_with('/') || !word.contains('/')).collect();
+    words.into_iter().filter_map(|word| executable(word, Path::new("/"))).collect()
+}
+
+/// The other programs that a main program probably runs: the interpreter of a script, and those that the arguments name, as in
 /// `sh -c '…'`.
 pub(super) fn helpers(program: &Path, arguments: &[String]) -> Vec<PathBuf> {
-    let mut head = Vec::new();
-    let _ = std::fs::File::open(program).and_then(|file| file.take(256).read_to_end(&mut head));
-    let line = String::from_utf8_lossy(&head)
-        .lines()
-        .next()
-        .and_then(|line| Some(line.strip_prefix("#!")?.to_owned()));
-    let is_separator = |it: char| it.is_whitespace() || ";&|()`\"'".contains(it);
+    let line = interpreter(&head(program));
     let names = arguments.iter().flat_map(|it| it.split(is_separator)).filter(|word| !word.contains('/'));
     let is_system =
         |name: &&str| SYSTEM_PATH.split(':').any(|directory| Path::new(directory).join(name).exists());
-    let names = line
-        .iter()
-        .flat_map(|line| line.split_whitespace())
-        .chain(names)
-        .filter(|it| it.starts_with('/') || !is_system(it));
+    let names = line.split_whitespace().chain(names).filter(|it| it.starts_with('/') || !is_system(it));
     names.filter_map(|name| executable(name, Path::new("/"))).collect()
 }

@@ -43,15 +43,28 @@ function fillPanels(data, things, select) {
   byId('evidence').replaceChildren(...proof.filter(Boolean));
   byId('proof').hidden = proof.length === 0;
   const lines = things.filter((thing) => thing.kind === 'output');
-  byId('output').replaceChildren(...lines.slice(-OUTPUT_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${data.scene.lanes[thing.lane]}: ${thing.text}`, 'output')));
-  if (lines.length > OUTPUT_LISTED) byId('output').prepend(element('li', `The diagram has ${count(lines.length - OUTPUT_LISTED, 'earlier line')}.`, 'soft'));
+  const failure = things.find((thing) => thing.kind === 'violation') ?? things.find((thing) => thing.role === 'unplaceable') ?? things.findLast((thing) => thing.role);
+  const before = lines.findLastIndex((line) => line.begin <= (failure?.end ?? Infinity)) + 1;
+  const first = Math.max(0, Math.min(before - OUTPUT_LISTED * 0.75, lines.length - OUTPUT_LISTED));
+  const items = lines.slice(first, first + OUTPUT_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${data.scene.lanes[thing.lane]}: ${thing.text}`, 'output'));
+  const mark = failure ? link(failure, `${seconds(failure.end)}: the violation`, 'violation') : element('li');
+  items.splice(before - first, 0, mark);
+  byId('output').replaceChildren(...items);
+  if (lines.length > OUTPUT_LISTED) byId('output').prepend(element('li', `The diagram has ${count(lines.length - OUTPUT_LISTED, 'more line')}.`, 'soft'));
   byId('printed').hidden = lines.length === 0;
+  // The list has no size while its page is in a closed part of a report.
+  const opener = new ResizeObserver(() => {
+    if (!byId('output').clientHeight) return;
+    byId('output').scrollTop = mark.offsetTop - byId('output').clientHeight * 0.8;
+    opener.disconnect();
+  });
+  opener.observe(byId('output'));
   const roles = ['unplaceable', 'conflict', 'before', 'concurrent'];
   const conflict = things.filter((thing) => thing.role).sort((left, right) => roles.indexOf(left.role) - roles.indexOf(right.role) || left.begin - right.begin);
   byId('conflict').replaceChildren(...conflict.map((thing) => link(thing, `${thing.role}: ${seconds(thing.begin)} ${data.scene.lanes[thing.lane]}: ${thing.text}`, thing.role)));
   byId('order').hidden = conflict.length === 0;
   const placed = data.operations.filter((operation) => operation.place !== null).length;
-  if (isAboutIsolation(data)) byId('order').firstChild.textContent = 'Transactions of the anomaly';
+  if (isAboutIsolation(data)) byId('order').firstChild.textContent = document.querySelector('h1').textContent === 'isolation' ? 'Transactions of the anomaly' : 'Operations of the anomaly';
   else byId('prefix').textContent = `The longest linearizable prefix holds ${placed} of ${count(data.operations.filter((operation) => operation.is_judged).length, 'operation')}.`;
   byId('counts').textContent = [count(data.isNode.filter(Boolean).length, 'node'), count(data.operations.length, 'operation'), count(data.scene.flights.length, 'message'), seconds(data.scene.end)].join(', ');
 }

@@ -107,7 +107,9 @@ impl Argument for Data {
         let (address, length) = (call.arguments[place], call.arguments[place + 1]);
         // Unlike other ways to read, this one does not make the call fail at an invalid address.
         let byte = |offset| call.memory.read::<u8>(address.wrapping_add(offset)).ok();
-        let bytes: Vec<u8> = (0..length.min(SHOWN_BYTES_MAX)).map_while(byte).collect();
+        let (count, whole) =
+            (length.min(SHOWN_BYTES_MAX), call.memory.read::<[u8; SHOWN_BYTES_MAX]>(address));
+        let bytes = whole.map_or_else(|_| (0..count).map_while(byte).collect(), |it| it[..count].to_vec());
         format!("\"{}\"{}", bytes.escape_ascii(), if bytes.len() < length { "..." } else { "" })
     }
 }

@@ -7,6 +7,8 @@ mod manual;
 mod strace;
 mod table;
 
+pub(crate) use strace::summarize;
+
 use super::abi::{Call, Fd, Gap, Result, Stop, absent, unknown};
 use super::descriptors;
 use super::interface::Event;

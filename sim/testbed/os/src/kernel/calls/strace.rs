@@ -2,8 +2,11 @@
 
 use super::{declaration, name};
 use crate::kernel::abi::{Call, Result, Stop, names};
-use crate::kernel::interface::Event;
+use crate::kernel::interface::{Event, LastCall};
 use crate::kernel::processes::Processes;
+
+/// A summary leaves out data with more bytes than this that are not text.
+const BINARY_BYTES_MAX: usize = 5;
 
 /// Handles a call, and reports it when it first waits and when it ends.
 #[cold]
@@ -32,4 +35,18 @@ pub(super) fn handle(kernel: &mut Processes, call: &mut Call) -> Result {
         ));
     }
     result
+}
+
+/// Describes a call of a program that has just ended, with only its paths and data.
+pub(crate) fn summarize(kernel: &mut Processes, call: &Call) -> LastCall {
+    let is_text =
+        |it: &str| it.starts_with('"') && it.len() > 2 && it.matches("\\x").count() <= BINARY_BYTES_MAX;
+    let mut words = vec![name(call.number)];
+    // A new executable no longer has the arguments.
+    if !matches!(call.number, libc::SYS_execve | libc::SYS_execveat) {
+        let arguments = declaration(call.number).arguments.iter().enumerate();
+        words.extend(arguments.map(|(place, show)| show(call, place)).filter(|it| is_text(it)));
+        words.extend(kernel.used_file().map(|path| format!("on {}", String::from_utf8_lossy(&path))));
+    }
+    kernel.last_call(words.join(" "))
 }

@@ -13,7 +13,7 @@ pub(crate) const EXECUTABLE_LINK: &str = "/proc/self/exe";
 pub(crate) const EXECUTABLE: &[u8] = b"/bin/program";
 const AUXILIARY_VECTOR: &str = "/proc/self/auxv";
 
-/// Standard output (1) or standard error (2).
+/// Standard output (1), standard error (2), or another stream to the tracer.
 pub(crate) struct Output(pub i32);
 
 impl Object for Output {

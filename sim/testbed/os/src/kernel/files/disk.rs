@@ -50,6 +50,8 @@ pub(super) enum Storage {
     Memory,
     /// It describes the state of the kernel, as in `/proc`.
     Generated,
+    /// The tracer gets what is written, and the file stays empty.
+    Report,
 }
 
 #[derive(Default)]

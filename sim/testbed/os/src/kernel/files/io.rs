@@ -84,6 +84,9 @@ impl Files {
         if call.kept.is_none() {
             if !open.is_writable() || wanted == 0 {
                 return if open.is_writable() { Ok(0) } else { errno(libc::EBADF) };
+            } else if file.storage == Storage::Report {
+                self.trace(Event::Reported(found.0, id, &call.memory.gather(buffers, 0, wanted)));
+                return Ok(wanted);
             } else if start >= FILE_BYTES_MAX {
                 return errno(libc::EFBIG);
             } else if start >= limit {

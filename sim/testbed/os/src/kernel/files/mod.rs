@@ -14,6 +14,7 @@ mod metadata;
 mod mounts;
 mod open;
 mod paths;
+mod saved;
 mod space;
 mod sync;
 mod transfer;
@@ -62,6 +63,8 @@ pub(crate) struct Files {
     current: Vec<Inode>,
     /// The number of renames that inotify has reported.
     renames: u32,
+    /// The open file that the current call has used, and whether the last file that it has looked at is a mounted one.
+    used: (Option<Found>, bool),
 }
 
 rests_on!(Files, descriptors: Descriptors);
@@ -75,6 +78,7 @@ impl Files {
             sources: BTreeMap::new(),
             current: Vec::new(),
             renames: 0,
+            used: (None, false),
         }
     }
 
@@ -95,6 +99,19 @@ impl Files {
 
     fn context(&mut self) -> &mut Context {
         &mut self.contexts[self.descriptors.caller()]
+    }
+
+    /// Begins a call, for [`Self::uses_mount`] and [`Self::used_file`].
+    pub fn forget_use(&mut self) {
+        self.used = (None, false);
+    }
+
+    pub fn uses_mount(&self) -> bool {
+        self.used.1
+    }
+
+    pub fn used_file(&self) -> Option<Vec<u8>> {
+        self.used.0.map(|found| self.path_of(found))
     }
 
     pub fn directory(&self, process: usize) -> Found {

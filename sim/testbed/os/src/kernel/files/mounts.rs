@@ -112,9 +112,7 @@ impl Files {
     pub fn install_file(&mut self, host: Host, path: &Path, bytes: &[u8], permissions: u32, time: u64) {
         let (times, contents) =
             (Times { modified: time, ..Times::default() }, Contents::durable(bytes, bytes.len()));
-        if let Some(name) = self.disks[host].ensure_parents(path) {
-            self.disks[host].add_durable(name, File { permissions, times, contents, ..File::default() });
-        }
+        self.install(host, path, File { permissions, times, contents, ..File::default() });
     }
 
     pub fn install_directory(&mut self, host: Host, path: &Path, permissions: u32) {
@@ -122,6 +120,21 @@ impl Files {
         if let Some(inode) = disk.ensure_parents(path).map(|name| disk.ensure_directory(name)) {
             disk.files[inode].permissions = permissions;
         }
+    }
+
+    fn install(&mut self, host: Host, path: &Path, file: File) {
+        let disk = &mut self.disks[host];
+        if let Some(name) = disk.ensure_parents(path) {
+            disk.add_durable(name, file);
+        }
+    }
+
+    pub fn install_link(&mut self, host: Host, path: &Path, target: &[u8]) {
+        self.install(host, path, File::new(Kind::Link(target.to_vec()), 0o777, Storage::Disk, 0));
+    }
+
+    pub fn install_report_file(&mut self, host: Host, path: &Path) {
+        self.install(host, path, File::new(Kind::Regular, 0o666, Storage::Report, 0));
     }
 
     /// Adds the parts of `/dev` and `/proc` that only programs have.
@@ -137,10 +150,7 @@ impl Files {
             ("/dev/stderr", link("/proc/self/fd/2")),
             ("/etc/mtab", link("/proc/self/mounts")),
         ] {
-            let disk = &mut self.disks[host];
-            if let Some(name) = disk.ensure_parents(Path::new(path)) {
-                disk.add_durable(name, file);
-            }
+            self.install(host, Path::new(path), file);
         }
     }
 

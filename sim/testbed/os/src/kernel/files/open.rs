@@ -4,13 +4,13 @@ use libc::{
     O_ACCMODE, O_APPEND, O_CREAT, O_DIRECT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_PATH, O_RDONLY, O_TRUNC,
 };
 
-use super::disk::{File, Inode, Kind};
+use super::disk::{File, Inode, Kind, Storage};
 use super::locks::Owner;
 use super::paths::{READ, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Buffer, Call, Fd, Result, Text, absent, errno};
 use crate::kernel::descriptors::{Id, Object, Output, RealFile};
-use crate::kernel::interface::Host;
+use crate::kernel::interface::{Event, Host};
 
 /// The alignment that `O_DIRECT` requires.
 const DIRECT_ALIGNMENT: usize = 512;
@@ -96,6 +96,9 @@ impl Object for OpenFile {
         let Some(open) = kernel.get::<Self>(id) else { return };
         let event = if open.is_writable() { libc::IN_CLOSE_WRITE } else { libc::IN_CLOSE_NOWRITE };
         let (found, event) = ((open.disk, open.inode), if open.flags & O_PATH == 0 { event } else { 0 });
+        if kernel.inode(found).storage == Storage::Report {
+            kernel.trace(Event::Reported(found.0, id, &[]));
+        }
         kernel
             .release_locks(found.0, |_, owner| owner == Owner::Flock(id) || owner == Owner::Description(id));
         kernel.report_use(found, event);
@@ -117,6 +120,7 @@ impl Files {
         }
         let open = self.descriptors.expect::<OpenFile>(id)?;
         let file = &mut self.disks[open.disk].files[open.inode];
+        self.used = (Some((open.disk, open.inode)), file.source.is_some());
         Ok((open, file))
     }
 

@@ -118,6 +118,7 @@ impl Files {
                 _ if component.len() > NAME_BYTES_MAX => return errno(libc::ENAMETOOLONG),
                 _ => disk.child(&place.name),
             };
+            self.used.1 = disk.files[place.inode.unwrap_or(directory)].source.is_some();
         }
         Ok(Place { has_slash: path.ends_with(b"/"), ..place })
     }

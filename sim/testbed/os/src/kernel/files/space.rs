@@ -123,6 +123,13 @@ impl Files {
             self.schedule(next, Due::WriteBack(host));
         }
     }
+
+    /// Makes all changes of a host's disk durable, without taking time.
+    pub fn write_back_all(&mut self, host: Host) {
+        let disk = &mut self.disks[host];
+        disk.collect_stores();
+        disk.write_back(disk.mark());
+    }
 }
 
 #[cfg(test)]

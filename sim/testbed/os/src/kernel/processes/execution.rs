@@ -66,6 +66,7 @@ impl Processes {
         self.name_thread(path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
         descriptors::close_on_exec(self);
         self.reset_signals();
+        self.traced().lineage.is_launcher = false;
         let task = self.task();
         if let Some(parent) = task.parent.filter(|_| std::mem::take(&mut task.suspends_parent)) {
             self.wake_program(parent);

@@ -72,6 +72,16 @@ impl Processes {
         }
     }
 
+    /// Ends the programs of a host that descend from the [`Child`](crate::kernel::Child) with a label.
+    pub fn kill_labelled(&mut self, host: Host, label: u32) {
+        for number in self.programs_of(host, |_| true) {
+            let thread = self.process(number).threads.first().copied();
+            if thread.is_some_and(|thread| self.traced_thread(thread).lineage.label == label) {
+                self.end_program(number, SIGKILL);
+            }
+        }
+    }
+
     /// A thread in this process can only signal itself.
     fn kill_own_host(&mut self, is_own: bool, number: i32) -> Result {
         match number {

@@ -7,14 +7,16 @@ use std::process::ExitStatus;
 
 use libc::*;
 
+use super::switches::Lineage;
 use super::{Ending, Next, Processes, Task, Traced};
+use crate::ambient;
 use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::interface::{Event, Exit, Host, Origin};
 use crate::kernel::native::context;
 use crate::kernel::native::tracee::{self, Tracee, plain_call};
 use crate::kernel::signals::Signal;
-use crate::kernel::waiting::{Limits, Process};
+use crate::kernel::waiting::{Limits, Process, Random};
 
 /// The flags of `clone` that the real kernel gets for a thread, which must have all of them.
 const THREAD: i32 = CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD;
@@ -51,6 +53,7 @@ impl Processes {
 
     /// Adds a thread that is about to return from `clone`.
     fn add_thread(&mut self, program: usize, id: usize, tracee: Tracee, clears: usize) {
+        let lineage = self.program().map(|_| self.traced().lineage.child()).unwrap_or_default();
         let thread = self.add_traced(program, id, tracee.thread, clears);
         self.traced.resize_with(thread, || None);
         self.traced.push(Some(Box::new(Traced {
@@ -58,6 +61,8 @@ impl Processes {
             next: Some(Next::End(Ending::Returns(0))),
             sent: Default::default(),
             polls: 0,
+            lineage,
+            held_until: 0,
         })));
     }
 
@@ -77,7 +82,7 @@ impl Processes {
     }
 
     /// Forks the template for a thread in this process. Returns the number of the program.
-    pub fn spawn(&mut self, descriptors: &[RawFd]) -> io::Result<usize> {
+    pub fn spawn(&mut self, descriptors: &[RawFd], label: u32) -> io::Result<usize> {
         let (id, template) = (self.next_id(), self.template.as_mut().ok_or(io::ErrorKind::Unsupported)?);
         let tracee = template.tracee.fork(0, 0, 0).map_err(io::Error::from_raw_os_error)?;
         let (executable, auxiliary_vector) = (template.executable.clone(), template.auxiliary_vector.clone());
@@ -92,6 +97,18 @@ impl Processes {
             self.append_descriptor(number, entry);
         }
         *self.executable(number) = executable;
+        let (host, thread) = (self.host(), self.process(number).threads[0]);
+        let path = if label == 0 {
+            self.populations[host].starts += 1;
+            Random(!(host as u64)).at(0).at(self.populations[host].starts)
+        } else {
+            // The program's random choices then stay the same if a plan loses an earlier program.
+            ambient::swap_entropy(self.random().at(0).at(label.into()).0);
+            Random(0).at(label.into())
+        };
+        let lineage = &mut self.traced_thread(thread).lineage;
+        *lineage = Lineage::new(label, path);
+        lineage.is_launcher = true;
         if let Ok(directory) = self.find(Fd::CWD, b"/data", 0) {
             self.set_directory(number, directory);
         }
@@ -229,10 +246,7 @@ impl Processes {
         self.destroy(number, status);
         let Process { id, host, .. } = *self.process(number);
         self.tasks[number].suspends_parent = false;
-        let name = String::from_utf8_lossy(
-            self.executable(number).rsplit(|byte| *byte == b'/').next().unwrap_or_default(),
-        )
-        .into_owned();
+        let name = self.program_name(number);
         let origin = self.tasks[number]
             .parent
             .map_or(Origin::Started, |_| self.parent(number).map_or(Origin::Daemon, |_| Origin::Child));

@@ -19,6 +19,7 @@ mod proc;
 mod running;
 mod semaphores;
 mod shared_memory;
+mod switches;
 mod system;
 mod template;
 
@@ -32,7 +33,7 @@ pub(crate) use template::is_forked;
 
 use super::descriptors::Descriptors;
 use super::files::Files;
-use super::interface::Host;
+use super::interface::{Host, LastCall, Switches};
 use super::layer::rests_on;
 use super::native::tracee::Tracee;
 use super::network::Network;
@@ -83,6 +84,9 @@ struct Traced {
     sent: VecDeque<Signal>,
     /// The number of consecutive system calls that have only read a clock or found nothing ready.
     polls: u64,
+    lineage: switches::Lineage,
+    /// The time until which a switch keeps it from running.
+    held_until: u64,
 }
 
 /// The programs of a host.
@@ -92,6 +96,8 @@ struct Population {
     programs: Vec<usize>,
     /// The number of process and thread IDs that have been assigned.
     ids: usize,
+    /// The number of those without a label that threads in this process have started.
+    starts: u64,
     /// The last value that one has read with `rdtsc`.
     cycles: u64,
     /// The objects of System V IPC, which last until a power loss.
@@ -111,6 +117,9 @@ pub(crate) struct Processes {
     template: Option<template::Template>,
     /// The status with which a host has called `exit`.
     exit_status: Option<i32>,
+    switches: Switches,
+    /// The number of switches so far.
+    switched: u64,
 }
 
 rests_on!(Processes, network: Network);
@@ -128,6 +137,8 @@ impl Processes {
             random_instructions,
             template,
             exit_status,
+            switches: Switches::default(),
+            switched: 0,
         }
     }
 
@@ -167,6 +178,18 @@ impl Processes {
 
     fn traced(&mut self) -> &mut Traced {
         self.traced_thread(self.current())
+    }
+
+    /// The last part of the path of a program's executable.
+    fn program_name(&mut self, number: usize) -> String {
+        let name = self.executable(number).rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        String::from_utf8_lossy(name).into_owned()
+    }
+
+    /// Describes the calling thread, whose last call is `text`.
+    pub fn last_call(&mut self, text: String) -> LastCall {
+        let thread = format!("{}[{}]", self.program_name(self.caller()), self.own_thread().id);
+        LastCall { label: self.traced().lineage.label, thread, text }
     }
 
     /// The programs of a host that have not been reaped.

@@ -187,6 +187,10 @@ impl Scheduler {
         self.threads[self.current].has_ended = true;
     }
 
+    pub fn is_halting(&self) -> bool {
+        self.halt.is_some()
+    }
+
     pub fn take_halt(&mut self) -> Option<Halt> {
         self.halt.take()
     }

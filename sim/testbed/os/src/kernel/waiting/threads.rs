@@ -172,8 +172,13 @@ impl Scheduler {
 
     /// Returns `result` when the scheduler next chooses the calling thread.
     pub(super) fn suspend_with(&mut self, result: usize) -> Result {
-        self.runnable.push(self.current);
+        self.stay_runnable();
         Err(Stop::Yield(result))
+    }
+
+    /// Lets the scheduler choose the calling thread again, which is about to be suspended.
+    pub fn stay_runnable(&mut self) {
+        self.runnable.push(self.current);
     }
 
     pub(super) fn own_process(&mut self) -> &mut Process {

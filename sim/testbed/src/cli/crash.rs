@@ -1,0 +1,141 @@
+//! The `crash` command, which interrupts one command after each of its file operations. It writes a test file and fuzzes it, so
+//! its artifacts are ordinary ones.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::{Component, Path, PathBuf};
+
+use clap::{Parser, ValueEnum};
+use eraft_testbed_core::failure::Failure;
+use eraft_testbed_core::plural::count;
+use eraft_testbed_core::{files, output};
+use toml::Value;
+
+use super::{artifacts, fuzz, paths};
+use crate::service::programs::{load, words};
+use crate::system::Attachment;
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum Fault {
+    /// Cut the power, so that unsynced changes may be lost or torn.
+    Power,
+    /// Kill the processes, which keeps all changes.
+    Kill,
+}
+
+/// Crash a command after each of its file operations, and check what it has left. This needs no test file.
+///
+/// All commands are shell commands. They run in an empty directory of a simulated disk, and change no real file.
+#[derive(Debug, Parser)]
+#[command(
+    name = "crash",
+    after_help = r#"Example:
+  eraft-testbed crash --setup 'echo 1 >n' --check 'test -s n' 'echo 2 >n'"#
+)]
+pub(super) struct Arguments {
+    /// The command to interrupt, as one string or as several words after `--`.
+    #[arg(required = true)]
+    command: Vec<String>,
+    /// A command that runs first. What it writes is durable.
+    #[arg(long, value_name = "COMMAND")]
+    setup: Option<String>,
+    /// The command that must succeed after each crash, and also without one.
+    #[arg(long, value_name = "COMMAND")]
+    check: String,
+    /// How the command is interrupted.
+    #[arg(long, value_enum, default_value_t = Fault::Power)]
+    fault: Fault,
+    /// A real file or directory to copy to the simulated disk. Files that the commands name by a relative path are copied anyway.
+    #[arg(long, value_name = "PATH")]
+    copy: Vec<String>,
+    /// The number of crashes after each operation, with different losses. The default is 8, or 1 for kills.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: Option<u32>,
+    /// What a power loss keeps: what ext4 and XFS guarantee, or only what a sync promises.
+    #[arg(long, value_name = "MODEL", default_value = "linux", value_parser = ["linux", "posix"])]
+    disk_model: String,
+    /// The number of parallel runs. The default is the number of CPUs.
+    #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    jobs: Option<u16>,
+    /// The directory for the test file, the artifacts and the report. The default is target/testbed.
+    #[arg(long, value_name = "DIRECTORY")]
+    out: Option<PathBuf>,
+    /// Write a JUnit report.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+}
+
+impl Arguments {
+    /// The test file, without the keys that depend on the run without a crash.
+    fn test_file(&self) -> Result<String, Failure> {
+        let command = match &self.command[..] {
+            [line] => line.clone(),
+            words => words.iter().map(|word| files::shell_word(word)).collect::<Vec<_>>().join(" "),
+        };
+        let lines = self.setup.iter().chain([&command, &self.check]);
+        let named = lines.flat_map(|line| words(line)).map(Path::new).filter(|path| path.is_file());
+        let tops = named.filter_map(|path| match path.components().find(|it| *it != Component::CurDir)? {
+            // A virtual environment works only in its own place, from which it is mounted.
+            Component::Normal(top) if !Path::new(top).join("pyvenv.cfg").exists() => top.to_str(),
+            _ => None,
+        });
+        let copies: BTreeSet<&str> = tops.chain(self.copy.iter().map(String::as_str)).collect();
+        let here = std::env::current_dir()
+            .map_err(|error| Failure::usage(format!("the working directory: {error}")))?;
+        let key = |name: &str, value: Value| format!("{name} = {value}\n");
+        let parts = [
+            key("directory", here.to_string_lossy().as_ref().into()),
+            key("faults", vec![if self.fault == Fault::Power { "node.crash" } else { "node.kill" }].into()),
+            key("disk_model", self.disk_model.as_str().into()),
+            key("command_timeout", "1h".into()),
+            "\n[[hosts]]\nname = \"host\"\n".to_owned(),
+            key("copy", Vec::from_iter(copies).into()),
+            self.setup.as_deref().map_or_else(String::new, |setup| key("setup", setup.into())),
+            key("workload", command.into()),
+            key("check", self.check.as_str().into()),
+        ];
+        Ok(parts.concat())
+    }
+
+    pub fn execute(self, out: &mut impl Write) -> Result<u8, Failure> {
+        let (text, directory) = (self.test_file()?, self.out.clone().unwrap_or_else(paths::artifacts));
+        let path =
+            directory.join(format!("crash-{:08x}.toml", xxhash_rust::xxh3::xxh3_64(text.as_bytes()) as u32));
+        files::create_directory(&directory)?;
+        let test = |points: u64, phase_ms: u64| {
+            files::write_text(
+                &path,
+                &format!("crash_points = {points}\nfault_phase = \"{phase_ms}ms\"\n{text}"),
+            )?;
+            load(&path.to_string_lossy())
+        };
+        let undisturbed = test(0, 1)?;
+        let case = undisturbed.case(0);
+        let outcome = undisturbed.execute(&case, &Attachment::None)?;
+        let (points, last_us) = outcome.disk_operations;
+        if outcome.violation.is_some() {
+            artifacts::print_run(out, &case.plan, &outcome)?;
+            let run = paths::command("run", &path);
+            return Err(Failure::usage(format!(
+                "the commands fail even without a crash; `{run}` shows their output"
+            )));
+        } else if points == 0 {
+            return Err(Failure::usage(
+                "the command changes no file, so a crash cannot hurt it; give a command that writes",
+            ));
+        }
+        let rounds = u64::from(self.rounds.unwrap_or(if self.fault == Fault::Power { 8 } else { 1 }));
+        output::line(
+            out,
+            format!(
+                "the command makes {}; crashing it {} after each",
+                count(points, "file operation"),
+                count(rounds, "time")
+            ),
+        )?;
+        // Syncs take other times with other seeds.
+        let phase_ms = 2 * (last_us / 1_000).saturating_sub(outcome.origin_ms) + 100;
+        let arguments = fuzz::Arguments::sweep(points * rounds, self.jobs, self.out, self.junit);
+        fuzz::execute(&arguments, &[test(points, phase_ms)?], out)
+    }
+}

@@ -1,0 +1,60 @@
+//! Shows on standard error that a long command is making progress.
+
+use std::io::{IsTerminal, Write};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::system::lock;
+
+/// The time between two updates of a terminal's last line, and that between two lines in a log.
+const INTERVALS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// Whether the last line of the terminal is a progress line.
+static IS_SHOWN: AtomicBool = AtomicBool::new(false);
+
+pub(super) struct Progress {
+    begun: Instant,
+    shown: Mutex<Instant>,
+    is_terminal: bool,
+}
+
+impl Progress {
+    pub fn new() -> Self {
+        Self {
+            begun: Instant::now(),
+            shown: Instant::now().into(),
+            is_terminal: std::io::stderr().is_terminal(),
+        }
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
+    /// Shows `text`, unless the last one is recent.
+    pub fn show(&self, text: impl FnOnce() -> String) {
+        let mut shown = lock(&self.shown);
+        if shown.elapsed() >= INTERVALS[usize::from(!self.is_terminal)] {
+            let (before, after) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
+            let _ =
+                write!(std::io::stderr(), "{before}after {} s: {}{after}", self.elapsed().as_secs(), text());
+            IS_SHOWN.store(self.is_terminal, Ordering::Relaxed);
+            *shown = Instant::now();
+        }
+    }
+
+    /// Makes room for other output.
+    pub fn clear() {
+        if IS_SHOWN.swap(false, Ordering::Relaxed) {
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        Self::clear();
+    }
+}
