@@ -1,6 +1,6 @@
 //! Records a run for its timeline, under the names that the tested code uses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use eraft_checker::text::message;
 use eraft_testbed_core::timeline::lexicon::Words;
@@ -20,7 +20,9 @@ const LABEL_COLOURS: [Colour; 5] =
     [Colour::LightGrey, Colour::Amber, Colour::Teal, Colour::Purple, Colour::Blue];
 /// The evidence has at most this many events of each sort of context, such as restarts or lost messages.
 const CONTEXT_MAX: usize = 12;
-/// Only this many of the last switches are drawn.
+/// Only this many of the last switches and of the last uses of files are drawn.
+#[cfg(feature = "tokio")]
+const FILE_USES_MAX: usize = 5_000;
 const SWITCHES_MAX: usize = 50;
 /// The oracles that wait for a time after the faults.
 const LIVENESS: [&str; 2] = ["recovery", "convergence"];
@@ -44,6 +46,7 @@ pub(crate) struct Drawing {
     values: Vec<Words>,
     states: States,
     message_kinds: BTreeSet<String>,
+    files: VecDeque<(u64, NodeId, String)>,
 }
 
 impl Drawing {
@@ -65,6 +68,7 @@ impl Drawing {
             values,
             states,
             message_kinds,
+            files: VecDeque::new(),
         };
         drawing.column(LABEL);
         drawing
@@ -103,6 +107,7 @@ impl Drawing {
 
     #[cfg(feature = "tokio")]
     pub fn begin_command(&mut self, now: u64, node: NodeId, label: u32, text: &str) {
+        self.event(now, node, "command", &format!("runs {text}"));
         let lane = format!("{} commands", self.names[&node]);
         self.scene.begin(now / 1_000, &[&lane], "operation", &format!("command {label}"), &message(text));
     }
@@ -110,6 +115,15 @@ impl Drawing {
     #[cfg(feature = "tokio")]
     pub fn end_command(&mut self, now: u64, label: u32, how: &str) {
         self.scene.finish(now / 1_000, &format!("command {label}"), &message(how));
+    }
+
+    /// Keeps the last uses of files. A program that reads byte by byte gets one for all of them.
+    #[cfg(feature = "tokio")]
+    pub fn file_used(&mut self, now: u64, node: NodeId, text: &str) {
+        if self.files.back().is_none_or(|last| (last.0, last.1, last.2.as_str()) != (now, node, text)) {
+            self.files.push_back((now, node, text.to_owned()));
+            self.files.drain(..self.files.len().saturating_sub(FILE_USES_MAX));
+        }
     }
 
     fn add_switches(&mut self, outcome: &Outcome) {
@@ -170,6 +184,8 @@ impl Drawing {
     fn opening(&self, outcome: &Outcome) -> Option<(u64, u64)> {
         let switches = outcome.switches.iter().rev().take(CONTEXT_MAX).map(|taken| taken.began);
         let first = outcome.hits.values().map(|hit| hit.began).chain(switches).min()?;
+        let commands = outcome.commands.iter().rev().take(CONTEXT_MAX).map(|(began, _)| *began);
+        let first = commands.filter(|began| *began > outcome.origin_ms * 1_000).fold(first, u64::min);
         let conflicting = self.operations.iter().filter(|operation| operation.role.is_some());
         let times: Vec<u64> = conflicting.flat_map(|it| [it.begin, it.end.unwrap_or(it.begin)]).collect();
         let is_liveness = outcome.violation.as_ref().is_some_and(|it| LIVENESS.contains(&it.oracle.as_str()));
@@ -193,6 +209,9 @@ impl Drawing {
         self.scene.close(now / 1_000);
         self.scene.flights.sort_by_key(|flight| flight.ended);
         self.add_switches(outcome);
+        std::mem::take(&mut self.files)
+            .into_iter()
+            .for_each(|(at, node, text)| self.event(at, node, "file", &text));
         routine::note_losses(&mut self.scene);
         self.scene.happenings.sort_by_key(|event| event.at);
         let is_unplaceable = |operation: &&Asked| operation.role == Some(eraft_checker::Role::Unplaceable);
@@ -234,6 +253,9 @@ impl Drawing {
             page.families.push(family);
         }
         page.families.push(Family::new("log", &["decided"], None));
+        let mut files = Family::new("file operations", &["file"], None);
+        files.is_hidden = true;
+        page.families.extend(self.scene.kinds.iter().any(|kind| kind == "file").then_some(files));
         page.families.push(Family::new("output", &["output"], None));
         (page.nodes, page.states) = (self.nodes, Some(self.states));
         page.render(&self.scene, &self.operations)

@@ -129,6 +129,12 @@ impl Observer {
         self.fault_phase = self.now..self.now + plan.fault_phase_ms * MS;
     }
 
+    /// The end counts, because the threads that were held back continue then.
+    #[cfg(feature = "tokio")]
+    pub fn is_in_fault_phase(&self) -> bool {
+        !self.fault_phase.is_empty() && (self.fault_phase.start..=self.fault_phase.end).contains(&self.now)
+    }
+
     pub fn name(&self, node: NodeId) -> &str {
         self.nodes.get(&node).map_or("world", |node| &node.name)
     }

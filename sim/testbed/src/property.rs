@@ -36,7 +36,7 @@ pub(crate) struct Property {
     pub claim: Claim,
     /// The file and the line, or the hosts of a command. It may be empty.
     pub location: String,
-    /// The numbers of runs in which it was true, and in which it was false. For a Rust assertion, they count evaluations.
+    /// The numbers of runs in which it was true, and in which it was false. A run can count in both.
     /// To reach an unreachable place counts as false.
     pub true_in: u64,
     pub false_in: u64,

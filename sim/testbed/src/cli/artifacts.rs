@@ -162,13 +162,16 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
 }
 
 pub(super) fn size(plan: &Plan, outcome: Option<&Outcome>) -> String {
-    let (faults, operations) = plan.size();
-    let nodes = count(plan.nodes().len() as u64, "node");
-    let switches = match outcome.map_or(plan.switches.len(), |outcome| outcome.switches.len()) as u64 {
-        0 => String::new(),
-        number => format!(", {}", count_of(number, "switch", "switches")),
-    };
-    format!("{}, {}{switches}, {nodes}", count(faults as u64, "fault"), count(operations as u64, "operation"))
+    let ((faults, operations), commands) = (plan.size(), plan.invocations.len());
+    let switches = outcome.map_or(plan.switches.len(), |outcome| outcome.switches.len());
+    let parts = [
+        Some(count(faults as u64, "fault")),
+        (operations > commands || commands == 0).then(|| count((operations - commands) as u64, "operation")),
+        (commands > 0).then(|| count(commands as u64, "command")),
+        (switches > 0).then(|| count_of(switches as u64, "switch", "switches")),
+        Some(count(plan.nodes().len() as u64, "node")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// The callback of a search, which shows its progress, and ends it after a time.

@@ -54,6 +54,9 @@ pub(super) struct Arguments {
     /// What a power loss keeps: what ext4 and XFS guarantee, or only what a sync promises.
     #[arg(long, value_name = "MODEL", default_value = "linux", value_parser = ["linux", "posix"])]
     disk_model: String,
+    /// Start no run after this time.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// The number of parallel runs. The default is the number of CPUs.
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
@@ -88,7 +91,7 @@ impl Arguments {
             key("faults", vec![if self.fault == Fault::Power { "node.crash" } else { "node.kill" }].into()),
             key("disk_model", self.disk_model.as_str().into()),
             key("command_timeout", "1h".into()),
-            "\n[[hosts]]\nname = \"host\"\n".to_owned(),
+            "\n[[hosts]]\nname = \"app\"\n".to_owned(),
             key("copy", Vec::from_iter(copies).into()),
             self.setup.as_deref().map_or_else(String::new, |setup| key("setup", setup.into())),
             key("workload", command.into()),
@@ -135,7 +138,8 @@ impl Arguments {
         )?;
         // Syncs take other times with other seeds.
         let phase_ms = 2 * (last_us / 1_000).saturating_sub(outcome.origin_ms) + 100;
-        let arguments = fuzz::Arguments::sweep(points * rounds, self.jobs, self.out, self.junit);
+        let arguments =
+            fuzz::Arguments::sweep(points * rounds, self.seconds, self.jobs, self.out, self.junit);
         fuzz::execute(&arguments, &[test(points, phase_ms)?], out)
     }
 }

@@ -111,8 +111,22 @@ impl Arguments {
 
     /// The campaign of a crash test, whose plans are already as small as they can be.
     #[cfg(feature = "programs")]
-    pub(super) fn sweep(seeds: u64, jobs: Option<u16>, out: Option<PathBuf>, junit: Option<PathBuf>) -> Self {
-        Self { jobs, out, junit, shrink_seconds: Some(0), is_in_harness: false, ..Self::fixed(seeds) }
+    pub(super) fn sweep(
+        seeds: u64,
+        seconds: Option<u64>,
+        jobs: Option<u16>,
+        out: Option<PathBuf>,
+        junit: Option<PathBuf>,
+    ) -> Self {
+        Self {
+            seconds,
+            jobs,
+            out,
+            junit,
+            shrink_seconds: Some(0),
+            is_in_harness: false,
+            ..Self::fixed(seeds)
+        }
     }
 
     fn stops_at(&self, fingerprint: &str) -> bool {
@@ -219,7 +233,10 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
             out,
             format!("what happened{}:", if exhibit.needs.is_some() { ", after shrinking" } else { "" }),
         )?;
-        exhibit.story.iter().try_for_each(|line| output::line(out, format!("  {line}")))?;
+        let again = exhibit.commands.iter().take(usize::from(exhibit.needs.is_some()));
+        exhibit.story.iter().chain(again).try_for_each(|line| output::line(out, format!("  {line}")))?;
+    } else if last.is_none() && end.is_some() && seed_at(tally.runs).is_some() {
+        output::line(out, "the time ran out before the last seed")?;
     }
     tally.print(arguments.details, out)?;
     if !arguments.is_in_harness {

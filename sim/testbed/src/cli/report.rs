@@ -84,11 +84,11 @@ fn section(title: &str, content: &str) -> String {
 fn failure(tally: &Tally, exhibit: &Exhibit, is_open: bool, directories: &[PathBuf]) -> String {
     let runs =
         tally.failures.iter().filter(|it| it.violation.fingerprint == exhibit.fingerprint).count() as u64;
-    let needs = exhibit
-        .needs
-        .as_ref()
-        .map_or_else(|| "not shrunk".to_owned(), |it| format!("shrunk to {}", super::groups::describe(it)));
-    let facts = format!("Seed {}, {needs}. This oracle failed in {}.", exhibit.seed, count(runs, "run"));
+    let needs = exhibit.needs.as_ref().map_or_else(
+        || "not shrunk".to_owned(),
+        |it| format!("shrunk, with {}", super::groups::describe(it)),
+    );
+    let facts = format!("Seed {}, {needs}. This failure has ended {}.", exhibit.seed, count(runs, "run"));
     let name = exhibit
         .artifact
         .with_extension("html")
@@ -129,7 +129,8 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
             .chain(cells.map(|cell| element("td", "", cell)))
             .collect())
     });
-    let heads = ["Result", "Name", "Kind", "Place", "True", "False"].map(|head| element("th", "", head));
+    let heads =
+        ["Result", "Name", "Kind", "Place", "Runs true", "Runs false"].map(|head| element("th", "", head));
     let table = (!properties.is_empty())
         .then(|| format!("<table>{}{}</table>", row(heads.into()), rows.collect::<String>()));
     let facts = tally
@@ -157,7 +158,12 @@ fn render(tally: &Tally, directories: &[PathBuf]) -> String {
 
 /// Writes the report into the first of `directories`, and returns its path.
 pub(super) fn write(tally: &Tally, directories: &[PathBuf]) -> Result<PathBuf, Failure> {
-    let name = files::file_word(tally.test.strip_suffix(".toml").unwrap_or(&tally.test));
+    let test = Path::new(&tally.test)
+        .strip_prefix(&directories[0])
+        .ok()
+        .and_then(Path::to_str)
+        .unwrap_or(&tally.test);
+    let name = files::file_word(test.strip_suffix(".toml").unwrap_or(test));
     let path = directories[0].join(format!("{name}-report.html"));
     files::create_directory(&directories[0])?;
     files::write_text(&path, &render(tally, directories))?;

@@ -77,6 +77,7 @@ struct Assertion {
     line: u32,
     name: String,
     is_always: bool,
+    /// The number of runs in which it has held, plus the number of those in which it has been false.
     reached: u64,
     held: u64,
 }
@@ -147,7 +148,8 @@ impl Tally {
         }
         outcome.remarks.iter().for_each(|(remark, text)| self.add_remark(*remark, text.clone(), (1, seed)));
         for (total, run) in self.assertions.iter_mut().zip(&outcome.assertions) {
-            (total.reached, total.held) = (total.reached + run.0, total.held + run.1);
+            total.held += u64::from(run.1 > 0);
+            total.reached += u64::from(run.1 > 0) + u64::from(run.0 > run.1);
         }
         self.add_properties(&outcome.properties, seed);
     }
@@ -231,7 +233,8 @@ impl Tally {
         for theirs in other.assertions {
             match self.assertions.iter_mut().find(|it| (&it.file, it.line) == (&theirs.file, theirs.line)) {
                 Some(ours) => {
-                    (ours.reached, ours.held) = (ours.reached.max(theirs.reached), ours.held.max(theirs.held))
+                    (ours.reached, ours.held) =
+                        (ours.reached.saturating_add(theirs.reached), ours.held.saturating_add(theirs.held))
                 }
                 None => self.assertions.push(theirs),
             }
@@ -313,11 +316,18 @@ impl Tally {
                 (remark.word(), format!("{text} ({}, first seed {seed})", count(*runs, "run")))
             }));
         }
-        let mut results = BTreeMap::<Status, u64>::new();
-        self.properties.values().for_each(|it| *results.entry(it.status()).or_default() += 1);
-        let results: Vec<_> =
-            results.iter().map(|(status, number)| format!("{number} {}", status.word())).collect();
-        facts.extend((!results.is_empty()).then(|| ("properties", results.join(", "))));
+        for (name, are_commands) in [("commands", true), ("properties", false)] {
+            let mut results = BTreeMap::<Status, u64>::new();
+            let own = self.properties.values().filter(|it| (it.claim == Claim::Command) == are_commands);
+            own.for_each(|it| *results.entry(it.status()).or_default() += 1);
+            let results: Vec<_> =
+                results.iter().map(|(status, number)| format!("{number} {}", status.word())).collect();
+            match &results[..] {
+                [] if are_commands || self.properties.is_empty() => {}
+                [] => facts.push((name, "no program has stated one".to_owned())),
+                _ => facts.push((name, results.join(", "))),
+            }
+        }
         facts
     }
 }

@@ -22,7 +22,7 @@ use crate::commands::Stage;
 use crate::config::Config;
 use crate::faults::{self, Faults, Step};
 use crate::observer::{Observer, WORLD};
-use crate::outcome::STUCK;
+use crate::outcome::{Remark, STUCK};
 use crate::plan::{Calls, FaultKind, MS, Plan};
 use crate::script::{self, Body, World};
 use crate::system::lock;
@@ -130,6 +130,7 @@ pub(super) fn run<W: Workload>(
         continues_at_unknown: plan.continues_on_unknown,
         traces_calls: observer.wants_calls,
         halts_immediately: plan.tests_applications,
+        traces_files: observer.drawing.is_some(),
     };
     let shared = Arc::new(Shared {
         clients: count,
@@ -145,6 +146,7 @@ pub(super) fn run<W: Workload>(
         external: programs.external.clone(),
         lines: Mutex::default(),
         failed_starts: Mutex::default(),
+        has_traffic: AtomicBool::new(false),
         inbox: Mutex::default(),
         has_news: AtomicBool::new(false),
         statements: Mutex::default(),
@@ -249,6 +251,14 @@ pub(super) fn run<W: Workload>(
     lock(&clients).finish(&mut observer);
     if let Some(external) = &programs.external {
         require_an_answer(&mut observer);
+        if !plan.invocations.is_empty()
+            && shared.nodes.len() > 1
+            && !shared.has_traffic.load(Ordering::Relaxed)
+        {
+            let text =
+                "no host has sent anything to another one; check the host names and ports in the commands";
+            observer.remark(Remark::Warning, text.to_owned());
+        }
         shared.check_restart_loops(&mut observer, origin + plan.fault_phase_ms * MS);
         for host in 0..shared.nodes.len() {
             shared.record_data(&mut observer, host, "mapped", || driver.kernel.hash_stores(host));

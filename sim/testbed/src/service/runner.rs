@@ -364,15 +364,8 @@ impl<'a> Runner<'a> {
                     .outcome
                     .commands
                     .push((observer.now / 1_000, format!("{} runs {text}", observer.name(node))));
-                observer
-                    .drawing
-                    .iter_mut()
-                    .for_each(|it| it.event(observer.now, node, "command", &format!("runs {text}")));
+                observer.drawing.iter_mut().for_each(|it| it.begin_command(observer.now, node, label, &text));
             }
-            observer
-                .drawing
-                .iter_mut()
-                .for_each(|drawing| drawing.begin_command(observer.now, node, label, &text));
         });
         self.running.insert(label, running);
         kernel.spawn(host, move || {

@@ -65,6 +65,8 @@ pub(super) struct Shared {
     pub lines: Mutex<BTreeMap<Host, Lines>>,
     /// For each host whose program is restarted, the times of its last consecutive failures, and the last one's description.
     pub failed_starts: Mutex<BTreeMap<Host, (Vec<u64>, String)>>,
+    /// Whether a host has sent data to another one.
+    pub has_traffic: AtomicBool,
     pub inbox: Mutex<Inbox>,
     /// Whether the tracer has put something into the inbox.
     pub has_news: AtomicBool,
@@ -141,7 +143,14 @@ impl Shared {
                 "call",
                 &format!("stops {} after {}", self.thread(&call), call.text),
             ),
-            Event::Stopped(..) => {}
+            Event::FileUsed(host, call) if observer.is_in_fault_phase() && host < self.nodes.len() => {
+                let text = format!("{}: {}", self.thread(&call), call.text);
+                observer
+                    .drawing
+                    .iter_mut()
+                    .for_each(|drawing| drawing.file_used(now, self.node(host), &text));
+            }
+            Event::Stopped(..) | Event::FileUsed(..) => {}
             Event::Call(host, line) => output::write(&self.lane(host), now, CALLS, (line + "\n").as_bytes()),
             Event::Absent(call) => observer.remark(Remark::Absent, call),
             Event::Unknown(call) => observer.remark(Remark::Unknown, call),
@@ -167,6 +176,9 @@ impl Shared {
                 observer.count_message(self.node(host), || wire::describe(data));
             }
             Event::Packet { from, to, age, is_delivered, data } => {
+                if from != to && data.is_some() {
+                    self.has_traffic.store(true, Ordering::Relaxed);
+                }
                 if let Some(data) = data.filter(|_| is_delivered && observer.wants_events)
                     && let Some(kind) = lock(&self.kinds).of_segment(data)
                 {

@@ -86,6 +86,8 @@ pub struct Options {
     pub traces_calls: bool,
     /// If the tracer asks to halt during a call of a program, the thread stops at the end of that call, with an [`Event::Stopped`].
     pub halts_immediately: bool,
+    /// The calls of programs that read or change files are reported as [`Event::FileUsed`].
+    pub traces_files: bool,
 }
 
 /// Selects the system calls after which the threads of programs are preempted and held back. Times are in nanoseconds.
@@ -181,6 +183,8 @@ pub enum Event<'a> {
     /// A thread is held back at a point of [`Switches`], for `hold` nanoseconds or until the end of their period.
     #[allow(missing_docs, reason = "the fields explain themselves")]
     Switched { host: Host, point: u64, hold: u64, call: LastCall },
+    /// A program has read or changed a file that is not mounted, under [`Options::traces_files`].
+    FileUsed(Host, LastCall),
     /// A thread has stopped under [`Options::halts_immediately`].
     Stopped(Host, LastCall),
     /// A host's disk has returned an injected error.

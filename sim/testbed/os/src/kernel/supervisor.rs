@@ -47,6 +47,10 @@ fn limit_polling(kernel: &mut Processes, call: &Call, result: Result) -> Result 
 /// Ends a call with a result. Returns `None` if the thread is suspended, which it may be already.
 fn finish(kernel: &mut Processes, call: &Call, result: isize, mut is_suspended: bool) -> Option<Ending> {
     let (host, halts) = (kernel.host(), kernel.options.halts_immediately && kernel.is_halting());
+    if kernel.options.traces_files && calls::uses_file(kernel, call, result) {
+        let call = calls::summarize(kernel, call);
+        kernel.trace(Event::FileUsed(host, call));
+    }
     if halts {
         let call = calls::summarize(kernel, call);
         kernel.trace(Event::Stopped(host, call));

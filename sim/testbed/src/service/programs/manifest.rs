@@ -261,14 +261,22 @@ impl Manifest {
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         let manifest: Self = toml::from_str(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
-            let line =
-                text.get(text.get(..offset).and_then(|it| it.rfind('\n')).unwrap_or(0)..).unwrap_or_default();
-            let has_space =
-                line.trim_start_matches('\n').lines().next().is_some_and(|it| it.contains('\u{a0}'));
-            let message = if has_space {
-                "this line has a non-breaking space; replace it with a plain one"
-            } else {
-                error.message()
+            let start = text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |end| end + 1);
+            let line = text[start..].lines().next().unwrap_or_default();
+            let is_in_table = || text[..start].lines().any(|line| line.trim_start().starts_with('['));
+            let is_setting = || {
+                text.get(start..offset).is_some_and(|it| it.trim().is_empty())
+                    && line.contains('=')
+                    && toml::from_str::<Self>(line).is_ok()
+            };
+            let message = match error.message() {
+                _ if line.contains('\u{a0}') => {
+                    "this line has a non-breaking space; replace it with a plain one"
+                }
+                _ if is_in_table() && is_setting() => {
+                    "this is a setting of the whole test; move it above the first [[hosts]]"
+                }
+                message => message,
             };
             Invalid { offset, message: message.to_owned() }
         })?;

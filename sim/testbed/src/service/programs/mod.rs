@@ -222,6 +222,7 @@ command = ["sh"]
             ("SIGHUP", "SIGSTOP", 4, "`SIGUSR1`"),
             ("\"server\"", "\"Server\"", 6, "lower-case"),
             ("name = \"server\"", "", 6, "add `name"),
+            ("count", "faults = []\ncount", 8, "move it above"),
             ("count", "cuont", 8, "`count`"),
             ("3", "0", 8, "1 to 64"),
             ("sh -c", "no-such-program -c", 9, "install it"),

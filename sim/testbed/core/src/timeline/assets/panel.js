@@ -1,6 +1,7 @@
 // The side panel: the plan's description, the evidence for the violation, and the current selection.
 
 const OUTPUT_LISTED = 200;
+const LAST_LISTED = 20;
 
 function element(name, text, className) {
   const made = document.createElement(name);
@@ -44,6 +45,14 @@ function fillPanels(data, things, select) {
   byId('proof').hidden = proof.length === 0;
   const lines = things.filter((thing) => thing.kind === 'output');
   const failure = things.find((thing) => thing.kind === 'violation') ?? things.find((thing) => thing.role === 'unplaceable') ?? things.findLast((thing) => thing.role);
+  const unreadable = ['routine', 'binary', 'fragment', 'TLS'];
+  const said = things.filter((thing) => data.labels_messages && thing.form === 'message' && thing.end <= failure?.end && !unreadable.includes(thing.kind));
+  const route = (thing) => thing.lanes.map((lane) => data.scene.lanes[lane]).join(' → ');
+  byId('messages').replaceChildren(...said.slice(-LAST_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${route(thing)}: ${thing.text.slice(0, 120)}`)));
+  byId('talk').hidden = said.length === 0;
+  const used = things.filter((thing) => thing.kind === 'file' && thing.end <= failure?.end);
+  byId('files').replaceChildren(...used.slice(-LAST_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${route(thing)}: ${thing.text}`)));
+  byId('disk').hidden = used.length === 0;
   const before = lines.findLastIndex((line) => line.begin <= (failure?.end ?? Infinity)) + 1;
   const first = Math.max(0, Math.min(before - OUTPUT_LISTED * 0.75, lines.length - OUTPUT_LISTED));
   const items = lines.slice(first, first + OUTPUT_LISTED).map((thing) => link(thing, `${seconds(thing.begin)} ${data.scene.lanes[thing.lane]}: ${thing.text}`, 'output'));
@@ -91,7 +100,7 @@ function stateTable(data, columns) {
 
 function describe(data, thing) {
   const lane = (number) => data.scene.lanes[number];
-  const isNode = (number) => data.isNode[number];
+  const isNode = (number) => data.isNode[number] && number in data.scene.states;
   const parts = [];
   if (thing.form === 'message') {
     parts.push(element('p', `${lane(thing.from)} → ${lane(thing.to)}: ${thing.text}`, 'said'));

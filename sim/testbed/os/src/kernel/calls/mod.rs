@@ -7,7 +7,7 @@ mod manual;
 mod strace;
 mod table;
 
-pub(crate) use strace::summarize;
+pub(crate) use strace::{summarize, uses_file};
 
 use super::abi::{Call, Fd, Gap, Result, Stop, absent, unknown};
 use super::descriptors;

@@ -50,3 +50,21 @@ pub(crate) fn summarize(kernel: &mut Processes, call: &Call) -> LastCall {
     }
     kernel.last_call(words.join(" "))
 }
+
+/// Whether a call that has just ended with `result` has read, changed, synced or locked a file that is not mounted.
+#[allow(non_upper_case_globals, reason = "libc's names")]
+pub(crate) fn uses_file(kernel: &Processes, call: &Call, result: isize) -> bool {
+    use libc::*;
+    let is_own = || {
+        !kernel.uses_mount()
+            && kernel.used_file().is_some_and(|it| it.starts_with(b"/data") || it.starts_with(b"/tmp"))
+    };
+    match call.number {
+        _ if result < 0 => false,
+        SYS_read | SYS_readv | SYS_pread64 | SYS_write | SYS_writev | SYS_pwrite64 => result > 0 && is_own(),
+        SYS_ftruncate | SYS_fsync | SYS_fdatasync | SYS_flock => is_own(),
+        SYS_rename | SYS_renameat | SYS_renameat2 | SYS_unlink | SYS_unlinkat | SYS_link | SYS_linkat => true,
+        SYS_openat => call.arguments[2] as i32 & (O_TRUNC | O_EXCL) != 0,
+        _ => false,
+    }
+}
