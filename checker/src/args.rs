@@ -36,7 +36,8 @@ Exit codes:
   0  every history is linearizable, or has the required isolation
   1  at least one history has a violation
   2  a history is unreadable or has no successful operation, or the command line is invalid
-  5  a history is undecided, because a limit was reached or no transaction depends on another
+  5  a history is undecided, because a limit was reached or no transaction depends on another;
+     with --require-proof, also if its transactions are valid but unproved
   70 internal error";
 
 /// Checks recorded histories for linearizability, or for the isolation of their transactions.
@@ -63,6 +64,10 @@ pub struct Args {
     #[arg(long, value_name = "MODEL", value_delimiter = ',', conflicts_with_all = ["follow", "witness", "verify"])]
     pub consistency: Vec<Consistency>,
 
+    /// Exit with 5 if transactions show no anomaly, but are not proved to satisfy the consistency models.
+    #[arg(long)]
+    pub require_proof: bool,
+
     /// Initial value of every key or register. For a bank, the initial balances, such as {"1":10,"2":0}.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     pub initial: Option<String>,
@@ -79,7 +84,7 @@ pub struct Args {
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size)]
     pub memory: usize,
 
-    /// Limit on search steps per partition. Unlike --timeout, it gives the same result on every machine. Unlimited by
+    /// Limit on search steps per partition, or per consistency model. Unlike --timeout, it gives the same result on every machine. Unlimited by
     /// default.
     #[arg(long, value_name = "N")]
     pub steps: Option<u64>,

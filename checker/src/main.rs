@@ -81,7 +81,8 @@ fn run(args: &Args) -> u8 {
         match checked_file.and_then(|checked| not_empty(file, args, checked)) {
             Ok((recording, outcome)) => {
                 let seconds = start.elapsed().as_secs_f64();
-                codes.push(code_of(outcome.verdict()));
+                let verdict = outcome.verdict(args.require_proof);
+                codes.push(code_of(verdict));
                 // Print the verdict even if the extra output files cannot be written.
                 let (extras, guess) = match (recording, &outcome) {
                     (Some(Recording::Operations(history, guess)), Outcome::Linearizability(report)) => {
@@ -96,7 +97,7 @@ fn run(args: &Args) -> u8 {
                     note(&message);
                     codes.push(exit::MALFORMED);
                 }
-                checked.push(Checked::new(file, outcome, seconds, guess));
+                checked.push(Checked::new(file, outcome, verdict, seconds, guess));
             }
             Err(message) => {
                 note(&message);
@@ -146,7 +147,11 @@ fn check_file(file: &str, args: &Args) -> Result<(Recording, Outcome), String> {
             Outcome::Linearizability(report)
         }
         Recording::Transactions(history) => {
-            Outcome::Isolation(history.check(&args.consistency, &args.options()))
+            let mut report = history.check(&args.consistency, &args.options());
+            if report.is_unproved() {
+                report.reason.push_str(&args.remedy(&report.reason));
+            }
+            Outcome::Isolation(report)
         }
         _ => return Err(format!("{file}: this command cannot check this kind of history")),
     };
@@ -154,10 +159,17 @@ fn check_file(file: &str, args: &Args) -> Result<(Recording, Outcome), String> {
 }
 
 /// Rejects a history in which no operation completed successfully. Such a history is trivially linearizable, and a broken
-/// recorder or an unreachable cluster must not look like a pass. An explicit `--format` accepts it.
-fn not_empty<H>(file: &str, args: &Args, checked: (H, Outcome)) -> Result<(H, Outcome), String> {
+/// recorder or an unreachable cluster must not look like a pass. An explicit `--format` accepts it. A history of
+/// transactions without invocations is undecided instead, as in Elle.
+fn not_empty(
+    file: &str,
+    args: &Args,
+    checked: (Option<Recording>, Outcome),
+) -> Result<(Option<Recording>, Outcome), String> {
     let Counts { operations, unknown, failed, .. } = checked.1.counts();
-    if operations > unknown {
+    let has_only_completions =
+        matches!(&checked.0, Some(Recording::Transactions(history)) if !history.has_invocations());
+    if operations > unknown || has_only_completions {
         return Ok(checked);
     }
     let problem = match unknown + failed {

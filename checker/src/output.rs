@@ -33,11 +33,12 @@ pub struct Counts {
 }
 
 impl Outcome {
-    /// The verdict, with valid transactions as `Linearizable`.
-    pub fn verdict(&self) -> Verdict {
+    /// The verdict, with valid transactions as `Linearizable`. With `require_proof`, unproved ones are `Undecided`.
+    pub fn verdict(&self, require_proof: bool) -> Verdict {
         match self {
             Outcome::Linearizability(report) => report.verdict,
             Outcome::Isolation(report) => match report.verdict {
+                _ if require_proof && report.is_unproved() => Verdict::Undecided,
                 transactions::Verdict::Valid => Verdict::Linearizable,
                 transactions::Verdict::Violation => Verdict::Violation,
                 _ => Verdict::Undecided,
@@ -59,7 +60,7 @@ impl Outcome {
     fn verdict_name(&self) -> String {
         match self {
             Outcome::Linearizability(report) => report.verdict.to_string(),
-            Outcome::Isolation(report) => report.verdict.to_string(),
+            Outcome::Isolation(report) => report.qualified_verdict(),
         }
     }
 
@@ -104,6 +105,9 @@ pub struct Checked {
     /// The result of the check.
     #[serde(flatten)]
     report: Outcome,
+    /// The verdict that decides the exit code.
+    #[serde(skip)]
+    verdict: Verdict,
     /// The elapsed time, including reading the file.
     seconds: f64,
     /// The model, if it was inferred.
@@ -116,9 +120,9 @@ pub struct Checked {
 
 impl Checked {
     /// Creates the result for `file`. `guess` is the inferred model, if any.
-    pub fn new(file: &str, report: Outcome, seconds: f64, guess: Option<Guess>) -> Checked {
+    pub fn new(file: &str, report: Outcome, verdict: Verdict, seconds: f64, guess: Option<Guess>) -> Checked {
         let (model, because) = guess.map(|guess| (guess.model.name(), guess.because)).unzip();
-        Checked { file: file.to_owned(), report, seconds, model, model_guessed_from: because }
+        Checked { file: file.to_owned(), report, verdict, seconds, model, model_guessed_from: because }
     }
 
     /// Describes the inferred model, prefixed with `separator`. Empty if the model was not inferred.
@@ -161,9 +165,9 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
                 writeln!(out, "{}{}", escaped(&guessed.file), guessed.guessed(": "))?;
             }
             writeln!(out, "{}", table(checked))?;
-            for Checked { file, report, .. } in checked {
+            for Checked { file, report, verdict, .. } in checked {
                 let explanation = report.explanation();
-                if report.verdict() != Verdict::Linearizable || !explanation.is_empty() {
+                if *verdict != Verdict::Linearizable || !explanation.is_empty() {
                     writeln!(out, "\n{}: {}{explanation}", escaped(file), report.verdict_name())?;
                 }
             }
@@ -189,8 +193,8 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
         case
     };
     let mut suite = TestSuite::new("eraft-check");
-    for Checked { file, report, seconds, .. } in checked {
-        let status = match report.verdict() {
+    for Checked { file, report, verdict, seconds, .. } in checked {
+        let status = match verdict {
             Verdict::Linearizable => TestCaseStatus::success(),
             Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &report.explanation()),
             Verdict::Undecided => problem(NonSuccessKind::Error, "undecided", &report.explanation()),
@@ -226,8 +230,8 @@ fn command_property(text: &str) -> String {
 
 impl fmt::Display for Github<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Checked { file, report, .. } in self.checked {
-            let (level, title) = match report.verdict() {
+        for Checked { file, report, verdict, .. } in self.checked {
+            let (level, title) = match verdict {
                 Verdict::Linearizable => {
                     // The prefix keeps a file name that starts with `::` from being run as a workflow command.
                     writeln!(f, "{}: {}", report.verdict_name(), command_text(&escaped(file)))?;

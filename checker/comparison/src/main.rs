@@ -72,7 +72,11 @@ fn check(checker: &str, family: &str, file: &str) -> Outcome<()> {
         adya::check(&history, workload, &adya::Opts::default()).valid == adya::Valid::True
     } else {
         let history = Source::default().read_transactions(&mut BufReader::new(File::open(file)?))?;
-        history.check(&[], &Options::default()).verdict == Verdict::Valid
+        let report = history.check(&[], &Options::default());
+        if report.is_unproved() {
+            return Err(report.reason.into());
+        }
+        report.verdict == Verdict::Valid
     };
     // Both checkers use one thread. Sleeping brings its CPU time up to date.
     std::thread::sleep(Duration::from_millis(1));

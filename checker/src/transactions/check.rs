@@ -1,11 +1,12 @@
-//! Checks a history: infers its graph, searches it, and decides every model from the anomalies found.
+//! Checks a history: infers its graph, looks for cycles in it, and then proves or refutes the remaining models.
 
 use std::time::Instant;
 
-use super::consistency::{Anomaly, AnomalyKind, Consistency, Order, listed};
+use super::consistency::{Anomaly, AnomalyKind, Consistency, Order, Proof, listed};
 use super::cycles::{Budget, search};
-use super::history::{History, Outcome, Workload};
-use super::infer::{Inference, infer};
+use super::history::{History, Outcome};
+use super::infer::infer;
+use super::proofs::Proofs;
 use super::report::{Report, Verdict};
 use crate::check::Options;
 
@@ -17,9 +18,10 @@ const G_SINGLE: Anomaly = Anomaly { kind: AnomalyKind::GSingle, order: Order::No
 impl History {
     /// Checks that the history satisfies all of `models`, or strict serializability if there are none.
     ///
-    /// The verdict takes about linear time and is not limited by `options`, unless a model forbids G-single but allows
-    /// G-nonadjacent. [`Options::steps_max`] and [`Options::timeout`] limit the search for that cycle and for short
-    /// examples. With [`Options::verdict_only`], the report has no examples.
+    /// The dependency graph is checked in about linear time, regardless of `options`. [`Options::steps_max`] and
+    /// [`Options::memory_bytes_max`] limit each further search, and [`Options::timeout`] limits all of them together. A model
+    /// whose search reaches a limit is listed in [`Report::unproved`]. With [`Options::verdict_only`], the report has no
+    /// examples, and only the requested models are searched.
     pub fn check(&self, models: &[Consistency], options: &Options) -> Report {
         let models = if models.is_empty() { &[Consistency::StrictSerializable] } else { models };
         let deadline = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -38,42 +40,51 @@ impl History {
         let single_steps = if is_single_decisive { options.steps_max } else { naming_steps };
         let cycles = search(self, &graph, &found, &Budget { naming_steps, single_steps, deadline });
         found.extend(cycles.shortest.keys());
-        let hidden = self.hidden_cycle(&inference, &found);
-        found.extend(hidden.as_ref().map(|(anomaly, _)| anomaly));
+        let mut proofs = Proofs::new(&inference, &graph, &found, options, deadline);
+        proofs.decide(models);
+        // A search that only confirms what the graph shows about the requested models is not worth a second example.
+        let is_open = |model: &&Consistency| !found.iter().any(|one| model.forbids(*one));
+        let is_new = |one: &&Anomaly| {
+            !is_forbidden(**one) || models.iter().filter(is_open).any(|model| model.forbids(**one))
+        };
+        let mut found: Vec<Anomaly> =
+            found.iter().chain(proofs.unavoidable.iter().filter(is_new)).copied().collect();
         found.sort_unstable();
 
-        let (violated, open): (Vec<Consistency>, Vec<Consistency>) =
-            Consistency::ALL.iter().partition(|model| found.iter().any(|anomaly| model.forbids(*anomaly)));
-        let is_undecided = |model: &Consistency| {
-            inference.dependencies == 0 || (cycles.is_single_undecided && model.forbids(G_SINGLE))
-        };
+        let select =
+            |models: &[Consistency], is_selected: &dyn Fn(Consistency) -> bool| -> Vec<Consistency> {
+                models.iter().copied().filter(|model| is_selected(*model)).collect()
+            };
+        let is_satisfied = |model| inference.dependencies > 0 && proofs.is_proved(model);
+        let unproved = select(models, &|model| !is_satisfied(model) && !proofs.is_violated(model));
+        let is_single_undecided = cycles.is_single_undecided
+            && !proofs.is_proved(Consistency::ConsistentView)
+            && models.iter().any(|model| model.forbids(G_SINGLE));
         let (forbidden, allowed): (Vec<Anomaly>, Vec<Anomaly>) =
             found.iter().partition(|one| is_forbidden(**one));
         let (verdict, reason) = if !forbidden.is_empty() {
-            let broken = listed(models.iter().filter(|model| violated.contains(model)));
+            let broken = listed(select(models, &|model| proofs.is_violated(model)));
             (Verdict::Violation, format!("the history violates {broken}: found {}", listed(&forbidden)))
-        } else if models.iter().any(is_undecided) {
-            (
-                Verdict::Undecided,
-                if inference.dependencies == 0 { NO_DEPENDENCIES } else { NO_BUDGET }.to_owned(),
-            )
+        } else if inference.dependencies == 0 {
+            (Verdict::Undecided, NO_DEPENDENCIES.to_owned())
+        } else if is_single_undecided {
+            (Verdict::Undecided, NO_BUDGET.to_owned())
+        } else if unproved.is_empty() {
+            (Verdict::Valid, format!("proved that the history satisfies {}", listed(models)))
         } else {
-            (
-                Verdict::Valid,
-                format!("found no anomaly that violates {}{}", listed(models), self.caveats(models)),
-            )
+            let causes: String = unproved.iter().map(|model| self.why_unproved(*model, &proofs)).collect();
+            (Verdict::Valid, format!("found no anomaly that violates {}{causes}", listed(models)))
         };
         let explained = forbidden.iter().filter(|_| !options.verdict_only).map(|anomaly| {
-            match (cycles.shortest.get(anomaly), &hidden) {
-                (Some(cycle), _) => inference.explain_cycle(*anomaly, cycle),
-                (_, Some((named, members))) if named == anomaly => {
-                    inference.explain_hidden_cycle(*anomaly, members)
+            match cycles.shortest.get(anomaly) {
+                Some(cycle) => inference.explain_cycle(*anomaly, cycle),
+                None if proofs.unavoidable.contains(anomaly) => {
+                    inference.explain_core(*anomaly, &proofs.core(*anomaly))
                 }
-                _ => inference.explain_fact(*anomaly),
+                None => inference.explain_fact(*anomaly),
             }
         });
         let count = |outcome| self.transactions.iter().filter(|one| one.outcome == outcome).count();
-        let is_checked = |model: &Consistency| model.is_fully_checked() && self.knows(model.order());
         Report {
             verdict,
             workload: self.workload,
@@ -83,52 +94,31 @@ impl History {
             failed: count(Outcome::Fail),
             keys: self.keys.len(),
             dependencies: inference.dependencies,
-            steps: cycles.steps,
+            steps: cycles.steps + proofs.steps,
             anomalies: explained.collect(),
             allowed,
-            satisfied: open.into_iter().filter(|model| is_checked(model) && !is_undecided(model)).collect(),
-            violated,
+            satisfied: select(Consistency::ALL, &is_satisfied),
+            violated: select(Consistency::ALL, &|model| proofs.is_violated(model)),
+            unproved,
             reason,
         }
     }
 
-    /// Looks for transactions on registers that have a cycle with every order of their writes, for the weakest serializable
-    /// model that the `found` anomalies leave open.
-    fn hidden_cycle(&self, inference: &Inference<'_>, found: &[Anomaly]) -> Option<(Anomaly, Vec<u32>)> {
-        let models = [
-            Consistency::StrictSerializable,
-            Consistency::StrongSessionSerializable,
-            Consistency::Serializable,
-        ];
-        let is_open = |model: &Consistency| {
-            self.workload == Workload::RwRegister && !found.iter().any(|anomaly| model.forbids(*anomaly))
-        };
-        let search =
-            |order| Some((Anomaly { kind: AnomalyKind::G2Item, order }, inference.unserializable(order)?));
-        models.into_iter().filter(is_open).map(Consistency::order).map_while(search).last()
-    }
-
     /// Whether the history records `order`.
-    fn knows(&self, order: Order) -> bool {
+    pub(super) fn knows(&self, order: Order) -> bool {
         order == Order::None || self.has_invocations || (order == Order::Process && self.has_processes)
     }
 
-    /// Describes the parts of `models` that cannot be checked, each preceded by a semicolon.
-    fn caveats(&self, models: &[Consistency]) -> String {
-        let caveat = |model: &Consistency| match model.is_fully_checked() {
-            false => Some(format!("; {model} is checked only in part")),
-            true if self.knows(model.order()) => None,
-            true => Some(format!(
-                "; the order that {model} requires is unknown, because the history has no invocations"
-            )),
+    /// Says why `model` is neither proved nor violated, after a semicolon.
+    fn why_unproved(&self, model: Consistency, proofs: &Proofs<'_>) -> String {
+        let cause = match (model.proof(), proofs.exhausted) {
+            (Proof::Through(stronger), _) if proofs.is_violated(stronger) => {
+                format!("the checker can prove it only through {stronger}, which the history violates")
+            }
+            (_, Some(limit)) if self.knows(model.order()) => limit.to_string(),
+            _ => "the history has no invocations, so the order that the model requires is unknown".to_owned(),
         };
-        let registers =
-            "; registers hide the order of most writes, so lists can reveal more anomalies".to_owned();
-        models
-            .iter()
-            .filter_map(caveat)
-            .chain((self.workload == Workload::RwRegister).then_some(registers))
-            .collect()
+        format!("; {model} remains unproved, because {cause}")
     }
 }
 

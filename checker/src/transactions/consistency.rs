@@ -1,4 +1,4 @@
-//! Anomalies, and the consistency models that forbid them. Both have Elle's names.
+//! Anomalies, and the consistency models that forbid them. Both have Elle's names, where Elle has one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ pub enum Order {
     Realtime,
 }
 
-/// A kind of anomaly. The more serious kinds come first.
+/// A kind of anomaly. Up to `G2Item`, the more serious kinds come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum AnomalyKind {
@@ -41,7 +41,7 @@ pub enum AnomalyKind {
     G1c,
     /// A read that contradicts the earlier operations of its transaction.
     Internal,
-    /// Two transactions read the same version of a key, and both write the key.
+    /// A transaction reads a key and then writes it, but another transaction's write comes in between.
     LostUpdate,
     /// A cycle with exactly one read-write dependency.
     GSingle,
@@ -49,21 +49,33 @@ pub enum AnomalyKind {
     GNonadjacent,
     /// A cycle with adjacent read-write dependencies.
     G2Item,
+    /// Observed transaction vanishes: a transaction reads another's write, and afterwards misses one of its writes.
+    Otv,
+    /// A transaction reads one write of another transaction, and misses another.
+    FracturedRead,
+    /// A transaction misses a write that it depends on through a chain of reads.
+    CausalityViolation,
 }
 
 // The groups of anomalies that models forbid, in addition to those that all models forbid.
-const G1: u8 = 1;
-const INTERNAL: u8 = 2;
-const LOST_UPDATE: u8 = 4;
-const SINGLE: u8 = 8;
-const NONADJACENT: u8 = 16;
-const ADJACENT: u8 = 32;
-const SNAPSHOT: u8 = G1 | INTERNAL | LOST_UPDATE | SINGLE | NONADJACENT;
-const SERIAL: u8 = SNAPSHOT | ADJACENT;
+const G1: u16 = 1;
+const INTERNAL: u16 = 2;
+const LOST_UPDATE: u16 = 4;
+const SINGLE: u16 = 8;
+const NONADJACENT: u16 = 16;
+const ADJACENT: u16 = 32;
+const OTV: u16 = 64;
+const FRACTURED: u16 = 128;
+const CAUSALITY: u16 = 256;
+const ATOMIC: u16 = G1 | INTERNAL | OTV | FRACTURED;
+const CAUSAL: u16 = ATOMIC | CAUSALITY;
+const VIEW: u16 = CAUSAL & !INTERNAL | LOST_UPDATE | SINGLE;
+const SNAPSHOT: u16 = VIEW | INTERNAL | NONADJACENT;
+const SERIAL: u16 = SNAPSHOT | ADJACENT;
 
 impl AnomalyKind {
     /// The name, the group and a short definition.
-    pub(super) fn entry(self) -> (&'static str, u8, &'static str) {
+    pub(super) fn entry(self) -> (&'static str, u16, &'static str) {
         match self {
             Self::GarbageRead => ("garbage-read", 0, "a read of a value that no transaction wrote"),
             Self::DuplicateElements => ("duplicate-elements", 0, "an append took effect more than once"),
@@ -81,6 +93,13 @@ impl AnomalyKind {
                 ("G-nonadjacent-item", NONADJACENT, "a cycle with nonadjacent anti-dependencies")
             }
             Self::G2Item => ("G2-item", ADJACENT, "a cycle with adjacent anti-dependencies"),
+            Self::Otv => ("OTV", OTV, "an observed transaction vanishes"),
+            Self::FracturedRead => {
+                ("fractured-read", FRACTURED, "a transaction missed a write that must be visible to it")
+            }
+            Self::CausalityViolation => {
+                ("causality-violation", CAUSALITY, "a transaction missed a write in its causal past")
+            }
         }
     }
 }
@@ -112,15 +131,19 @@ impl Serialize for Anomaly {
     }
 }
 
-/// Whether the checker looks for every anomaly that defines a model, or only for those of weaker models.
-#[derive(PartialEq)]
-enum Checked {
-    Fully,
-    Partly,
+/// How the checker proves a model that forbids none of the anomalies in the dependency graph.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Proof {
+    /// The graph suffices, because the writes can follow any topological order of it.
+    Graph,
+    /// A search finds an order that avoids this kind of anomaly.
+    Search(AnomalyKind),
+    /// The checker looks for only some of the model's anomalies, and proves it through this stronger model.
+    Through(Consistency),
 }
 
 macro_rules! models {
-    ($($variant:ident $name:literal $(or $alias:literal)*: $forbidden:expr, $order:ident, $checked:ident;)*) => {
+    ($($variant:ident $name:literal $(or $alias:literal)*: $forbidden:expr, $order:ident, $proof:expr;)*) => {
         /// A consistency model. It is parsed from, displayed and serialized as Elle's name for it.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
@@ -137,39 +160,44 @@ macro_rules! models {
                 match self { $(Consistency::$variant => &[$name $(, $alias)*],)* }
             }
 
-            fn definition(self) -> (u8, Order, Checked) {
-                match self { $(Consistency::$variant => ($forbidden, Order::$order, Checked::$checked),)* }
+            fn definition(self) -> (u16, Order, Proof) {
+                use AnomalyKind::*;
+                use Consistency::*;
+                use Proof::*;
+                match self { $(Consistency::$variant => ($forbidden, Order::$order, $proof),)* }
             }
         }
     };
 }
 
 models! {
-    ReadUncommitted "read-uncommitted" or "PL-1": 0, None, Fully;
-    ReadCommitted "read-committed" or "PL-2": G1, None, Fully;
-    MonotonicView "monotonic-view" or "PL-2L": G1, None, Partly;
-    MonotonicSnapshotRead "monotonic-snapshot-read" or "PL-MSR": G1, None, Partly;
-    MonotonicAtomicView "monotonic-atomic-view": G1, None, Partly;
-    CursorStability "cursor-stability" or "PL-CS": G1 | LOST_UPDATE, None, Fully;
-    ReadAtomic "read-atomic": G1 | INTERNAL, None, Partly;
-    CausalCerone "causal-cerone": G1 | INTERNAL, None, Partly;
-    Prefix "prefix": G1 | INTERNAL, None, Partly;
-    UpdateAtomic "update-atomic": G1 | INTERNAL | LOST_UPDATE, None, Partly;
-    ParallelSnapshotIsolation "parallel-snapshot-isolation": G1 | INTERNAL | LOST_UPDATE, None, Partly;
-    ConsistentView "consistent-view" or "PL-2+": G1 | LOST_UPDATE | SINGLE, None, Fully;
-    ForwardConsistentView "forward-consistent-view" or "PL-FCV": G1 | LOST_UPDATE | SINGLE, None, Partly;
-    UpdateSerializable "update-serializable" or "PL-3U": G1 | LOST_UPDATE | SINGLE, None, Partly;
-    RepeatableRead "repeatable-read" or "PL-2.99": SERIAL & !INTERNAL, None, Fully;
-    SnapshotIsolation "snapshot-isolation" or "PL-SI": SNAPSHOT, None, Fully;
-    Serializable "serializable" or "conflict-serializable" or "PL-3": SERIAL, None, Fully;
-    StrongSessionReadUncommitted "strong-session-read-uncommitted" or "strong-session-PL-1": 0, Process, Fully;
-    StrongSessionReadCommitted "strong-session-read-committed" or "strong-session-PL-2": G1, Process, Fully;
-    StrongSessionSnapshotIsolation "strong-session-snapshot-isolation": SNAPSHOT, Process, Fully;
-    StrongSessionSerializable "strong-session-serializable": SERIAL, Process, Fully;
-    StrongReadUncommitted "strong-read-uncommitted" or "strong-PL-1": 0, Realtime, Fully;
-    StrongReadCommitted "strong-read-committed" or "strong-PL-2": G1, Realtime, Fully;
-    StrongSnapshotIsolation "strong-snapshot-isolation": SNAPSHOT, Realtime, Fully;
-    StrictSerializable "strict-serializable" or "strong-serializable" or "PL-SS": SERIAL, Realtime, Fully;
+    ReadUncommitted "read-uncommitted" or "PL-1": 0, None, Graph;
+    ReadCommitted "read-committed" or "PL-2": G1, None, Graph;
+    MonotonicView "monotonic-view" or "PL-2L": G1, None, Through(ConsistentView);
+    MonotonicSnapshotRead "monotonic-snapshot-read" or "PL-MSR": G1, None, Through(SnapshotIsolation);
+    MonotonicAtomicView "monotonic-atomic-view": G1 | OTV, None, Search(Otv);
+    CursorStability "cursor-stability" or "PL-CS": G1 | LOST_UPDATE, None, Search(LostUpdate);
+    ReadAtomic "read-atomic": ATOMIC, None, Search(FracturedRead);
+    CausalCerone "causal-cerone": CAUSAL, None, Search(CausalityViolation);
+    Prefix "prefix": CAUSAL, None, Through(SnapshotIsolation);
+    UpdateAtomic "update-atomic": ATOMIC | LOST_UPDATE, None, Through(ParallelSnapshotIsolation);
+    ParallelSnapshotIsolation "parallel-snapshot-isolation": VIEW | INTERNAL, None, Search(GSingle);
+    ConsistentView "consistent-view" or "PL-2+": VIEW, None, Search(GSingle);
+    ForwardConsistentView "forward-consistent-view" or "PL-FCV": VIEW, None, Through(SnapshotIsolation);
+    UpdateSerializable "update-serializable" or "PL-3U": VIEW, None, Through(Serializable);
+    RepeatableRead "repeatable-read" or "PL-2.99": SERIAL & !INTERNAL, None, Search(G2Item);
+    SnapshotIsolation "snapshot-isolation" or "PL-SI": SNAPSHOT, None, Search(GNonadjacent);
+    Serializable "serializable" or "conflict-serializable" or "PL-3": SERIAL, None, Search(G2Item);
+    StrongSessionReadUncommitted "strong-session-read-uncommitted" or "strong-session-PL-1": 0, Process, Graph;
+    StrongSessionReadCommitted "strong-session-read-committed" or "strong-session-PL-2": G1, Process, Graph;
+    StrongSessionSnapshotIsolation "strong-session-snapshot-isolation": SNAPSHOT, Process, Search(GNonadjacent);
+    StrongSessionSerializable "strong-session-serializable": SERIAL, Process, Search(G2Item);
+    StrongReadUncommitted "strong-read-uncommitted" or "strong-PL-1": 0, Realtime, Graph;
+    StrongReadCommitted "strong-read-committed" or "strong-PL-2": G1, Realtime, Graph;
+    StrongSnapshotIsolation "strong-snapshot-isolation": SNAPSHOT, Realtime, Search(GNonadjacent);
+    StrictSerializable "strict-serializable" or "strong-serializable" or "PL-SS": SERIAL, Realtime, Search(G2Item);
+    StrongSessionReadAtomic "strong-session-read-atomic": ATOMIC, Process, Search(FracturedRead);
+    StrongSessionCausal "strong-session-causal": CAUSAL, Process, Search(CausalityViolation);
 }
 
 impl Consistency {
@@ -184,9 +212,8 @@ impl Consistency {
         forbidden & group == group && anomaly.order <= order
     }
 
-    /// Whether the checker looks for the anomalies that distinguish this model from weaker ones.
-    pub(super) fn is_fully_checked(self) -> bool {
-        self.definition().2 == Checked::Fully
+    pub(super) fn proof(self) -> Proof {
+        self.definition().2
     }
 
     /// The order that the model guarantees.
@@ -198,6 +225,16 @@ impl Consistency {
     pub(super) fn implies(self, other: Consistency) -> bool {
         let (forbidden, others) = (self.definition().0, other.definition().0);
         forbidden & others == others && other.order() <= self.order()
+    }
+
+    /// Whether a commit order that proves this model also proves `other`. Internal anomalies do not depend on the order.
+    pub(super) fn implies_order_of(self, other: Consistency) -> bool {
+        other.definition().0 & !(self.definition().0 | INTERNAL) == 0 && other.order() <= self.order()
+    }
+
+    /// A rank that is no lower than that of any model which this one implies.
+    pub(super) fn strength(self) -> (u32, Order) {
+        ((self.definition().0 & !INTERNAL).count_ones(), self.order())
     }
 }
 

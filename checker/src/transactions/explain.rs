@@ -6,7 +6,7 @@ use super::history::{History, NIL, Workload};
 use super::infer::{Fact, Inference};
 use super::report::{Finding, Member, Step};
 
-/// The number of dependencies that are listed of a long cycle.
+/// The number of dependencies or constraints that a finding lists.
 const STEPS_MAX: usize = 50;
 
 /// Names transactions in the order in which a finding mentions them.
@@ -59,8 +59,41 @@ impl Cast<'_> {
         format!("{} {preposition} key {}", self.did(op), self.history.shown_key(op))
     }
 
+    /// States what `read` implies for those `writes` that other transactions made to its key.
+    fn constraint(&mut self, anomaly: Anomaly, read: u32, writes: &[u32]) -> String {
+        let (history, reader) = (self.history, self.owner(read));
+        let is_related = |write: &u32| {
+            history.op(*write).key == history.op(read).key && !history.owner(read).ops.contains(write)
+        };
+        let place = |write: &u32| match history.op(*write).value {
+            value if history.workload == Workload::RwRegister => {
+                (history.version(read) == value).then_some(0)
+            }
+            value => history.list(read).iter().position(|element| *element == value),
+        };
+        let related = writes.iter().copied().filter(is_related).take(STEPS_MAX);
+        let (mut seen, missed): (Vec<u32>, Vec<u32>) = related.partition(|write| place(write).is_some());
+        seen.sort_by_key(place);
+        let mut text = self.did_at_key(read);
+        if !seen.is_empty() {
+            text += &format!(
+                ", after {}",
+                seen.iter().map(|write| self.did(*write)).collect::<Vec<_>>().join(" and then ")
+            );
+        }
+        let source = seen.last().filter(|_| history.workload == Workload::RwRegister);
+        let precedes = source.map(|write| format!("precedes {} or ", self.owner(*write))).unwrap_or_default();
+        let is_serial = matches!(anomaly.kind, AnomalyKind::LostUpdate | AnomalyKind::G2Item);
+        let misses = if is_serial { "follows" } else { "is not visible to" };
+        for write in missed {
+            text += &format!("; {}, so {} {precedes}{misses} {reader}", self.did(write), self.owner(write));
+        }
+        text
+    }
+
     fn finding(self, anomaly: Anomaly, cycle: Vec<Step>, conclusion: String) -> Finding {
-        Finding { anomaly, definition: anomaly.kind.entry().2, transactions: self.members, cycle, conclusion }
+        let (definition, constraints) = (anomaly.kind.entry().2, Vec::new());
+        Finding { anomaly, definition, transactions: self.members, cycle, constraints, conclusion }
     }
 }
 
@@ -81,18 +114,58 @@ impl Inference<'_> {
         cast.finding(anomaly, steps, conclusion)
     }
 
-    pub(super) fn explain_hidden_cycle(&self, anomaly: Anomaly, members: &[u32]) -> Finding {
-        let mut cast = Cast { history: self.history, members: Vec::new() };
+    /// Explains why no order of the transactions with the operations in `core` avoids `anomaly`.
+    pub(super) fn explain_core(&self, anomaly: Anomaly, core: &[u32]) -> Finding {
+        let history = self.history;
+        let mut cast = Cast { history, members: Vec::new() };
+        let mut members: Vec<u32> = core.iter().map(|op| history.op(*op).transaction).collect();
+        members.dedup();
+        let more = members.len().saturating_sub(STEPS_MAX);
+        members.truncate(STEPS_MAX);
         let names = listed(members.iter().map(|number| cast.name(*number)));
+        let shown = core.iter().copied().take_while(|op| members.contains(&history.op(*op).transaction));
+        let (writes, reads): (Vec<u32>, Vec<u32>) = shown.partition(|op| history.op(*op).is_write);
+        let reads = reads.iter().take(STEPS_MAX);
+        let mut constraints: Vec<String> =
+            reads.map(|read| cast.constraint(anomaly, *read, &writes)).collect();
+        if matches!(anomaly.kind, AnomalyKind::GSingle | AnomalyKind::GNonadjacent) {
+            let mut writes = writes;
+            writes.sort_by_key(|write| history.op(*write).key);
+            writes.dedup_by_key(|write| (history.op(*write).key, history.op(*write).transaction));
+            let keys = writes.chunk_by(|one, other| history.op(*one).key == history.op(*other).key);
+            constraints.extend(keys.filter(|writes| writes.len() > 1).map(|writes| {
+                let (writers, key) =
+                    (listed(writes.iter().map(|op| cast.owner(*op))), history.shown_key(writes[0]));
+                format!("{writers} each changed key {key}, so the earlier writer is visible to the later one")
+            }));
+        }
+        let order = |from: u32, to: u32| history.order_between(from, to, anomaly.order);
+        for (from, to) in members.iter().flat_map(|from| members.iter().map(|to| (*from, *to))) {
+            let is_direct =
+                || !members.iter().any(|between| order(from, *between).and(order(*between, to)).is_some());
+            if let Some(order) = order(from, to).filter(|_| is_direct()) {
+                constraints.push(self.evidence(&Edge::ordering(from, to, order), &mut cast));
+            }
+        }
+        constraints.truncate(STEPS_MAX);
+        let more = if more > 0 { format!(" and {more} more transactions") } else { String::new() };
         let respecting = match anomaly.order {
             Order::None => "",
             Order::Process => " that respects the order of each process",
             Order::Realtime => " that respects real time",
         };
-        let conclusion = format!(
-            "no serial order of {names}{respecting} explains their reads, so every order of their writes has this cycle or a worse one"
-        );
-        cast.finding(anomaly, Vec::new(), conclusion)
+        let (order, rule) = match anomaly.kind {
+            AnomalyKind::Otv => ("order", " if a transaction stays visible once it has been read"),
+            AnomalyKind::FracturedRead => ("order", " if the writes of a transaction are visible together"),
+            AnomalyKind::CausalityViolation | AnomalyKind::GSingle => {
+                ("order", " if visibility is transitive")
+            }
+            AnomalyKind::LostUpdate => ("order", " if each update follows the version that it read"),
+            AnomalyKind::GNonadjacent => ("order", " if each transaction reads one snapshot"),
+            _ => ("serial order", ""),
+        };
+        let conclusion = format!("no {order} of {names}{more}{respecting} explains their reads{rule}");
+        Finding { constraints, ..cast.finding(anomaly, Vec::new(), conclusion) }
     }
 
     fn evidence(&self, edge: &Edge, cast: &mut Cast<'_>) -> String {
@@ -173,6 +246,11 @@ impl Inference<'_> {
             AnomalyKind::FutureRead => format!("but {} only after that read", cast.did(other)),
             AnomalyKind::LostUpdate => {
                 format!("{} too, and both then changed that key and committed", cast.did(other))
+            }
+            AnomalyKind::IncompatibleOrder
+                if third != NIL && !history.list(read).contains(&history.op(other).value) =>
+            {
+                format!("which lacks {}, but {} before {}", shown(other), cast.did(other), shown(third))
             }
             AnomalyKind::IncompatibleOrder if third != NIL => {
                 format!(

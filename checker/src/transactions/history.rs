@@ -206,6 +206,11 @@ impl History {
         self.workload
     }
 
+    /// Whether the history has invocations. A history of completions alone has no real-time order.
+    pub fn has_invocations(&self) -> bool {
+        self.has_invocations
+    }
+
     /// Builds the indexes. Returns two writes of the same value to the same key, if there are any.
     pub(super) fn index(&mut self) -> Option<[u32; 2]> {
         let mut last_writers = vec![NIL; self.keys.len()];

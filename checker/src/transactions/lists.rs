@@ -49,8 +49,16 @@ impl Inference<'_> {
         let is_unobserved = |op: &u32| {
             history.op(*op).is_write && self.is_committed(*op) && observed.binary_search(op).is_err()
         };
-        let unobserved: Vec<u32> =
-            history.visits(key).filter_map(|ops| ops.iter().copied().find(is_unobserved)).collect();
+        let (mut unobserved, mut skipped) = (Vec::new(), None);
+        for ops in history.visits(key) {
+            let Some(place) = ops.iter().position(is_unobserved) else { continue };
+            unobserved.push(ops[place]);
+            let later = ops[place + 1..].iter().find(|op| observed.binary_search(op).is_ok());
+            skipped = skipped.or(later.map(|later| [ops[place], *later]));
+        }
+        if let Some(appends) = skipped {
+            self.fact(AnomalyKind::IncompatibleOrder, longest, appends, NIL);
+        }
         if let Some((_, last)) = order.last() {
             unobserved
                 .iter()

@@ -11,6 +11,22 @@ use super::consistency::Consistency;
 use super::history::{History, NIL, Op, Transaction, Workload};
 use crate::check::Options;
 
+/// Removes ever smaller chunks from `kept`, as long as the rest `suffices`. Stops with `None` if that function does.
+pub(super) fn reduce(kept: &mut Vec<u32>, mut suffices: impl FnMut(&[u32]) -> Option<bool>) -> Option<()> {
+    let mut size = kept.len().div_ceil(2).max(1);
+    loop {
+        let (before, mut start) = (kept.len(), 0);
+        while start < kept.len() {
+            let rest = [&kept[..start], &kept[kept.len().min(start + size)..]].concat();
+            if suffices(&rest)? { *kept = rest } else { start += size }
+        }
+        if size == 1 && kept.len() == before {
+            return Some(());
+        }
+        size = size.div_ceil(2);
+    }
+}
+
 impl History {
     /// Returns a history with the first anomaly that [`History::check`] reports, from which no single operation can be
     /// removed. Returns `None` if there is no violation, or if [`Options::timeout`] is reached.
@@ -42,25 +58,13 @@ impl History {
         if !has_anomaly(&kept) {
             kept = (0..self.ops.len() as u32).collect();
         }
-        let mut size = kept.len().div_ceil(2);
-        loop {
-            let (before, mut start) = (kept.len(), 0);
-            while start < kept.len() {
-                if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                    return None;
-                }
-                let rest = [&kept[..start], &kept[kept.len().min(start + size)..]].concat();
-                if has_anomaly(&rest) { kept = rest } else { start += size }
-            }
-            if size == 1 && kept.len() == before {
-                return Some(self.restricted(&kept));
-            }
-            size = size.div_ceil(2);
-        }
+        let is_in_time = || deadline.is_none_or(|deadline| Instant::now() < deadline);
+        reduce(&mut kept, |ops| is_in_time().then(|| has_anomaly(ops)))?;
+        Some(self.restricted(&kept))
     }
 
     /// The history of the operations in `kept`, which is sorted.
-    fn restricted(&self, kept: &[u32]) -> History {
+    pub(super) fn restricted(&self, kept: &[u32]) -> History {
         let mut small = History::new(self.workload);
         (small.names, small.initial) = (self.names.clone(), self.initial.clone());
         (small.has_invocations, small.has_processes) = (self.has_invocations, self.has_processes);

@@ -1,4 +1,4 @@
-//! Checks the isolation of transactions by their dependency graph.
+//! Checks the isolation of transactions by their dependency graph, and by a search for the order of their writes.
 //!
 //! The method is that of Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations*
 //! (VLDB 2020). A transaction is a list of [`MicroOp`]s on lists or registers, and each value is written to a key at
@@ -26,9 +26,9 @@
 //! ```
 //!
 //! A check is sound: if it reports an anomaly, then every execution that could have produced the history has that
-//! anomaly or a worse one. For lists it finds every violation of serializability, with or without real time. Registers
-//! hide the order of most writes. A short history of them is therefore also searched for a serial order, and the check of
-//! a long one can miss a violation.
+//! anomaly or a worse one. The graph lacks the order of most writes to registers, and of appends that nobody read, so a
+//! search then proves or refutes each model. If it reaches a limit first, the verdict is still [`Verdict::Valid`], and
+//! [`Report::unproved`] names the model.
 
 pub(crate) mod builder;
 mod check;
@@ -41,10 +41,13 @@ mod infer;
 mod lists;
 mod micro_op;
 mod minimize;
+mod parts;
 mod picture;
+mod proofs;
 mod registers;
 mod report;
-mod serial;
+mod search;
+mod solver;
 mod write;
 
 pub use builder::{Error, HistoryBuilder};

@@ -43,6 +43,10 @@ impl History {
             operations.push(Operation { process, op, invoked, outcome, index: Optional::NONE });
         }
         let (verdict, heading) = match report.verdict {
+            Verdict::Valid if report.is_unproved() => (
+                report::Verdict::Undecided,
+                format!("No anomaly found, but unproved: {}", listed(&report.unproved)),
+            ),
             Verdict::Valid => {
                 (report::Verdict::Linearizable, format!("Valid under {}", listed(&report.consistency)))
             }
@@ -62,6 +66,7 @@ impl History {
                 "title": format!("{}: {}", finding.anomaly, finding.definition),
                 "members": finding.transactions.iter().map(member).collect::<Vec<_>>(),
                 "cycle": finding.cycle,
+                "constraints": finding.constraints,
                 "conclusion": finding.conclusion,
             })
         };

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::consistency::{Anomaly, Consistency, listed};
+use super::consistency::{Anomaly, Consistency, Proof, listed};
 use super::graph::Dependency;
 use super::history::{Outcome, Workload};
 use crate::report::counted;
@@ -16,7 +16,7 @@ use crate::text::escaped;
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Verdict {
-    /// No forbidden anomaly was found.
+    /// No forbidden anomaly was found. This is a proof unless [`Report::is_unproved`].
     Valid,
     /// The history has a forbidden anomaly.
     Violation,
@@ -101,11 +101,13 @@ pub struct Finding {
     pub anomaly: Anomaly,
     /// A short definition of the anomaly.
     pub definition: &'static str,
-    /// The transactions that `cycle` and `conclusion` mention. Those of the cycle come first.
+    /// The transactions that `cycle`, `constraints` and `conclusion` mention. Those of the cycle come first.
     pub transactions: Vec<Member>,
     /// The first 50 dependencies of the cycle. Empty if the anomaly is not a cycle, or if the cycle depends on an
     /// order of writes that the history does not reveal.
     pub cycle: Vec<Step>,
+    /// For an anomaly that a search found: the first 50 observations, which no order of the transactions explains together.
+    pub constraints: Vec<String>,
     /// A sentence that states the contradiction.
     pub conclusion: String,
 }
@@ -130,35 +132,45 @@ pub struct Report {
     pub keys: usize,
     /// The number of dependencies through keys that were inferred. If it is 0, the verdict is not `Valid`.
     pub dependencies: usize,
-    /// The number of steps of the search for cycles.
+    /// The number of steps of the searches for cycles and for proofs.
     pub steps: u64,
     /// An example of each anomaly that a requested model forbids, the most serious first.
     pub anomalies: Vec<Finding>,
     /// The anomalies that were found, but that the requested models allow.
     pub allowed: Vec<Anomaly>,
-    /// The models that were checked fully and forbid none of the anomalies found.
+    /// The models that the history is proved to satisfy.
     pub satisfied: Vec<Consistency>,
     /// The models that forbid one of the anomalies found.
     pub violated: Vec<Consistency>,
+    /// The requested models that are neither satisfied nor violated.
+    pub unproved: Vec<Consistency>,
     /// A one-line explanation of the verdict.
     pub reason: String,
 }
 
 impl Report {
+    /// Whether the verdict is [`Verdict::Valid`] only because no anomaly was found. [`Report::reason`] says why there is no
+    /// proof.
+    pub fn is_unproved(&self) -> bool {
+        self.verdict == Verdict::Valid && !self.unproved.is_empty()
+    }
+
+    /// The verdict as text, which is `valid (unproved)` if there is no proof.
+    pub fn qualified_verdict(&self) -> String {
+        format!("{}{}", self.verdict, if self.is_unproved() { " (unproved)" } else { "" })
+    }
+
     /// Sentences about the other models and anomalies.
     pub(super) fn remarks(&self) -> impl Iterator<Item = String> {
-        let is_implied =
-            |model: Consistency| self.satisfied.iter().any(|other| *other != model && other.implies(model));
-        let strongest = listed(self.satisfied.iter().filter(|model| !is_implied(**model)));
+        let decided = || self.satisfied.iter().filter(|model| !matches!(model.proof(), Proof::Through(_)));
+        let is_implied = |model: Consistency| decided().any(|other| *other != model && other.implies(model));
+        let strongest = listed(decided().filter(|model| !is_implied(**model)));
         let satisfied = match self.verdict {
-            _ if self.violated.is_empty() => None,
+            _ if self.violated.is_empty() && self.unproved.is_empty() => None,
             _ if self.violated.len() == Consistency::ALL.len() => {
                 Some("the history satisfies no model".to_owned())
             }
             _ if strongest.is_empty() => None,
-            _ if self.workload == Workload::RwRegister => {
-                Some(format!("strongest models that are not ruled out: {strongest}"))
-            }
             Verdict::Violation => {
                 Some(format!("strongest models that the history still satisfies: {strongest}"))
             }
@@ -172,11 +184,11 @@ impl Report {
     /// Formats the reason and the evidence as indented lines, each preceded by a line break.
     pub fn explanation(&self) -> String {
         let mut lines: Vec<String> = [self.reason.clone()].into_iter().chain(self.remarks()).collect();
-        for Finding { anomaly, definition, transactions, cycle, conclusion } in &self.anomalies {
+        for Finding { anomaly, definition, transactions, cycle, constraints, conclusion } in &self.anomalies {
             lines.push(format!("{anomaly} ({definition}):"));
             lines.extend(transactions.iter().map(|member| format!("  {member}")));
             lines.extend(cycle.iter().map(|step| format!("  {step}")));
-            lines.push(format!("  {conclusion}"));
+            lines.extend(constraints.iter().chain([conclusion]).map(|sentence| format!("  {sentence}")));
         }
         lines.iter().map(|line| format!("\n  {}", escaped(line))).collect()
     }
@@ -185,7 +197,8 @@ impl Report {
 /// Formats the verdict and the counts on one line.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { verdict, workload, transactions, unknown, failed, keys, .. } = self;
+        let (Report { workload, transactions, unknown, failed, keys, .. }, verdict) =
+            (self, self.qualified_verdict());
         let transactions = counted(transactions, &format!("{} transaction", workload.name()));
         write!(
             f,

@@ -40,7 +40,7 @@ function fillFindings(history, select) {
   say('kind', 'transactions');
   ROLES.conflict = 'part of the first anomaly';
   const firstCycle = history.isolation.findings.findIndex(({ cycle }) => cycle.length);
-  history.isolation.findings.forEach(({ title, members, cycle, conclusion }, number) => {
+  history.isolation.findings.forEach(({ title, members, cycle, constraints, conclusion }, number) => {
     const words = element('div');
     members.forEach(({ text, operation }) => {
       const button = element('button', 'link', element('span', 'code', text));
@@ -50,7 +50,7 @@ function fillFindings(history, select) {
       words.append(element('div', '', button));
     });
     const steps = cycle.map(({ from, to, dependency, text }) => element('li', '', element('b', '', `${from} precedes ${to} (${dependency}): `), text));
-    words.append(element('ol', '', ...steps), element('p', 'flag', conclusion));
+    words.append(element('ol', '', ...steps, ...constraints.map((text) => element('li', '', text))), element('p', 'flag', conclusion));
     const details = element('details', '', element('summary', '', title), element('div', 'finding', ...(cycle.length ? [cycleDiagram(cycle)] : []), words));
     details.open = number === 0 || number === firstCycle;
     byId('findings').append(details);

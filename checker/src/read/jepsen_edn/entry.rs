@@ -1,6 +1,8 @@
 //! Parses one entry of a Jepsen history: a client event, or a note from another process such as the nemesis. Values are
 //! interpreted later, because the model is known only after all entries have been read.
 
+use std::borrow::Cow;
+
 use crate::models::event::EventType;
 use crate::read::edn::{Datum, Form, Place};
 use crate::read::lines::Malformed;
@@ -182,10 +184,21 @@ fn parse(form: &Form, last_index: &mut Option<u64>, has_transactions: bool) -> R
     Ok(Entry::Event(told))
 }
 
+/// Returns the name, the key and the value of a micro-operation. A read may omit its value, which is then `nil`.
+pub(crate) fn micro_operation(parts: &[Form]) -> Option<(&Form, &Form, Cow<'_, Form>)> {
+    match parts {
+        [name, key, value] => Some((name, key, Cow::Borrowed(value))),
+        [name, key] if matches!(word(name), Some("r" | "read")) => {
+            Some((name, key, Cow::Owned(Form { place: key.place, datum: Datum::Nil })))
+        }
+        _ => None,
+    }
+}
+
 /// Whether `value` is a list of micro-operations, such as `[[:append 1 2] [:r 1 nil]]`.
 fn has_micro_operations(value: &Form) -> bool {
     let is_micro_operation = |form: &Form| match &form.datum {
-        Datum::Vector(parts) => parts.len() == 3 && word(&parts[0]).is_some(),
+        Datum::Vector(parts) => micro_operation(parts).is_some_and(|(name, ..)| word(name).is_some()),
         _ => false,
     };
     matches!(&value.datum, Datum::Vector(operations) if operations.iter().all(is_micro_operation))
@@ -230,14 +243,14 @@ fn only_operation(value: Option<&Form>, places: Places) -> Result<(&'static str,
         return Err(wrong(&message));
     };
     let Datum::Vector(parts) = &operation.datum else { return Err(wrong(expected)) };
-    let [function, key, value] = &parts[..] else { return Err(wrong(expected)) };
+    let (function, key, value) = micro_operation(parts).ok_or_else(|| wrong(expected))?;
     let request = match word(function) {
         Some("append") => "append",
         Some("r" | "read") => "read",
         Some("w" | "write") => "write",
         _ => return Err(function.place.malformed("expected :append, :r or :w")),
     };
-    Ok((request, key.clone(), value.clone()))
+    Ok((request, key.clone(), value.into_owned()))
 }
 
 /// Looks up a keyword in a map. A duplicate key is an error.

@@ -8,7 +8,7 @@ use crate::models::ModelKind;
 use crate::models::event::EventType;
 use crate::read::edn::{Datum, Form, Place, Reader};
 use crate::read::jepsen_edn::each_entry;
-use crate::read::jepsen_edn::entry::{Entry, NO_PROCESS, field, transaction_entry, word};
+use crate::read::jepsen_edn::entry::{Entry, NO_PROCESS, field, micro_operation, transaction_entry, word};
 use crate::read::json;
 use crate::read::jsonl::{Probe, column_of, parse};
 use crate::read::lines::{Line, Malformed};
@@ -121,7 +121,7 @@ impl Events {
             EventType::Fail => Some(Outcome::Fail),
             EventType::Info => Some(Outcome::Info),
         };
-        if matches!(kind, EventType::Invoke | EventType::Ok) {
+        if matches!(kind, EventType::Invoke | EventType::Ok) || !self.builder.is_pending(process) {
             self.longest = self.longest.max(self.builder.draft.len());
         }
         self.builder
@@ -157,7 +157,9 @@ impl Events {
     }
 
     fn add_op(&mut self, op: &Form) -> Result<(), Malformed> {
-        let Some([name, key, value]) = sequence(op) else { return Err(op.place.malformed(EXPECTED)) };
+        let (name, key, value) =
+            sequence(op).and_then(micro_operation).ok_or_else(|| op.place.malformed(EXPECTED))?;
+        let value = value.as_ref();
         let key = self.builder.names.token(&spelling(key)?);
         let workload = match word(name) {
             Some("append") => Some(Workload::ListAppend),

@@ -4,10 +4,10 @@ use eraft_checker::Options;
 use eraft_checker::transactions::MicroOp::{Append, Read, ReadList};
 use eraft_checker::transactions::{Consistency, HistoryBuilder, Verdict};
 
-use super::{check, edn, names, read, written};
+use super::{TORN_READ, check, edn, names, read, written};
 
 /// A history, its anomaly, a model that allows it, the weakest that forbids it, and a part of the explanation.
-const CASES: [[&str; 5]; 25] = [
+const CASES: [[&str; 5]; 34] = [
     ["[:r 1 [7]]", "garbage-read", "", "read-uncommitted", "no transaction wrote 7"],
     [
         "[:append 1 7]; [:r 1 [7 7]]",
@@ -171,6 +171,69 @@ const CASES: [[&str; 5]; 25] = [
         "strict-serializable",
         "without the 1 that T1 appended",
     ],
+    [
+        "[:append 1 1] [:append 1 2]; [:r 1 [2]]",
+        "incompatible-order",
+        "read-uncommitted",
+        "read-committed",
+        "which lacks 1, but T2 appended 1 before 2",
+    ],
+    [
+        "[:w 1 1] [:w 2 1] | [:r 1 1] [:r 2 nil]",
+        "OTV",
+        "cursor-stability",
+        "monotonic-atomic-view",
+        "T2 read nil from key 2; T1 wrote 1, so T1 is not visible to T2",
+    ],
+    [
+        "[:append 1 1] [:append 2 1] | [:r 1 []] [:r 2 [1]]",
+        "fractured-read",
+        "monotonic-atomic-view",
+        "read-atomic",
+        "T2 read [1] from key 2, after T1 appended 1",
+    ],
+    [
+        TORN_READ,
+        "fractured-read",
+        "read-committed",
+        "snapshot-isolation",
+        "T3 read 2 from key :x, after T2 wrote 2; T1 wrote 1, so T1 precedes T2 or is not visible to T3",
+    ],
+    [
+        "0 [:w 1 1]; 0 [:r 1 nil]",
+        "fractured-read-process",
+        "serializable",
+        "strong-session-read-atomic",
+        "process 0 ran T1 and then T2",
+    ],
+    [
+        "[:w 1 1] | [:r 1 1] [:w 2 1] | [:r 2 1] [:r 1 nil]",
+        "causality-violation",
+        "read-atomic",
+        "causal-cerone",
+        "no order of T1, T2, T3 explains their reads if visibility is transitive",
+    ],
+    [
+        "0 [:w 1 1]; 0 [:w 2 1]; [:r 2 1] [:r 1 nil]",
+        "causality-violation-process",
+        "strong-session-read-atomic",
+        "strong-session-causal",
+        "that respects the order of each process",
+    ],
+    [
+        "[:r 1 []] [:append 1 2] | [:append 1 1]; [:r 1 [1 2]]",
+        "lost-update",
+        "causal-cerone",
+        "cursor-stability",
+        "T2 appended 1, so T2 follows T1",
+    ],
+    [
+        "[:r 1 []] [:append 2 1] [:append 3 1] | [:r 2 []] [:append 1 1] [:append 3 2]",
+        "G-single-item",
+        "causal-cerone",
+        "snapshot-isolation",
+        "T1, T2 each changed key 3",
+    ],
 ];
 
 #[test]
@@ -193,10 +256,11 @@ fn anomaly_is_named_explained_and_forbidden_by_its_models() {
     }
 }
 
-/// Both orders of the writes to key 1 have a cycle: each writer's key 1 is read together with the other's other key.
+/// Each reader of key 1 follows both writers of it, so one reads a stale value. Snapshot isolation allows that.
 #[test]
 fn registers_without_a_serial_order_are_a_violation() {
-    let short = "[:w 1 1] [:w 2 1] | [:w 1 2] [:w 3 1] | [:r 1 1] [:r 3 1] | [:r 1 2] [:r 2 1] | [:r 2 1]";
+    let short =
+        "[:w 1 1] [:r 2 nil] | [:w 1 2] [:r 3 nil] | [:r 1 1] [:w 3 1] | [:r 1 2] [:w 2 1] | [:r 2 1]";
     let history = read(&edn(short)).unwrap();
     let report = check(&history, Consistency::Serializable);
     assert!(

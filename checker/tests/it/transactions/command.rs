@@ -5,7 +5,7 @@ use std::process::Output;
 
 use tempfile::TempDir;
 
-use super::edn;
+use super::{TORN_READ, edn};
 use crate::browser::{browser, document};
 use crate::cli::{command, stderr, stdout};
 
@@ -32,6 +32,19 @@ fn exit_code_and_output_follow_the_model() {
         ("[:w 1 1] [:w 2 1]; [:r 1 1]", &["--witness", "w"], 2, "omit --witness"),
         ("[:w 1 1] [:w 2 1]", &["--model", "rw-register"], 5, "nothing was checked"),
         ("[:w 1 1] [:w 2 1] fail", &[], 2, "no operation succeeded"),
+        (
+            SKEW,
+            &["--consistency", "snapshot-isolation", "--require-proof"],
+            0,
+            "proved that the history satisfies",
+        ),
+        (TORN_READ, &["--consistency", "snapshot-isolation"], 1, "T3 = process 102, lines 3-6"),
+        (TORN_READ, &["--steps", "1"], 0, "valid (unproved): 3 rw-register transactions"),
+        (TORN_READ, &["--steps", "1", "--require-proof"], 5, "retry with a higher limit: --steps 100"),
+        (TORN_READ, &["--steps", "1", "--require-proof", "-o", "json"], 5, r#""verdict":"valid""#),
+        (TORN_READ, &["--steps", "1", "-o", "json"], 0, r#""unproved":["strict-serializable"]"#),
+        (TORN_READ, &["--steps", "1", "--require-proof", "-o", "junit"], 5, r#"type="undecided""#),
+        ("[:w 1 1]; [:r 1]; [:r 1 1]", &[], 1, "violation: 3 operations"),
         ("[:w 1 1]; [:r 1 1]", &[], 0, "linearizable: 2 operations"),
         ("[:w 1 1]; [:r 1 1]", &["--consistency", "serializable"], 0, "valid: 2 rw-register transactions"),
     ] {
@@ -40,6 +53,15 @@ fn exit_code_and_output_follow_the_model() {
         assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
         assert!(text.contains(expected) && !text.contains('\u{1b}'), "{args:?}: {text}");
     }
+}
+
+#[test]
+fn lone_failed_completion_is_undecided() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("history.edn");
+    fs::write(&file, "{:type :fail, :f :txn, :process 0, :value [[:append :x 1]]}").unwrap();
+    let output = command().arg(file).args(["--consistency", "read-committed"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(5), "{}", stderr(&output));
 }
 
 #[test]

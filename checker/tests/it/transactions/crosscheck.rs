@@ -1,36 +1,12 @@
-//! Compares the checker with a brute-force search for a serial order. `ERAFT_CROSSCHECK=100000` sets the number of histories.
+//! Compares the checker with the brute-force definitions of the models. `ERAFT_CROSSCHECK=100000` sets the number of histories.
 
 use eraft_checker::Options;
-use eraft_checker::transactions::{AnomalyKind, Consistency, Finding, MicroOp, Outcome, Verdict};
+use eraft_checker::transactions::{Consistency, MicroOp, Verdict};
 
-use super::database::{Level, State, Transaction, execute, history, run};
+use super::database::{Level, Transaction, history, is_write, key_of, run};
+use super::definitions::DEFINITIONS;
 use super::{check, written};
 use crate::common::{Rng, histories};
-
-type Precedes = fn(&Transaction, &Transaction) -> bool;
-
-const MODELS: [(Consistency, Precedes); 3] = [
-    (Consistency::Serializable, |_, _| false),
-    (Consistency::StrongSessionSerializable, |one, other| {
-        one.process == other.process && one.completed < other.invoked
-    }),
-    (Consistency::StrictSerializable, |one, other| one.completed < other.invoked),
-];
-
-/// Whether all committed transactions in `left`, and any of those with an unknown outcome, can run in some order.
-fn has_serial_order(left: &[&Transaction], state: &State, precedes: Precedes) -> bool {
-    let committed = || left.iter().filter(|one| one.outcome == Outcome::Ok);
-    let can_be_first = |(place, first): (usize, &&Transaction)| {
-        if first.outcome == Outcome::Fail || committed().any(|other| precedes(other, first)) {
-            return false;
-        }
-        let mut state = state.clone();
-        let results: Vec<MicroOp> = first.ops.iter().map(|op| execute(&mut state, op)).collect();
-        (first.outcome == Outcome::Info || results == first.ops)
-            && has_serial_order(&[&left[..place], &left[place + 1..]].concat(), &state, precedes)
-    };
-    committed().next().is_none() || left.iter().enumerate().any(can_be_first)
-}
 
 /// Changes the result of one operation, if it is a read.
 fn corrupt(rng: &mut Rng, transactions: &mut [Transaction]) {
@@ -48,47 +24,66 @@ fn corrupt(rng: &mut Rng, transactions: &mut [Transaction]) {
     }
 }
 
-fn compare(has_lists: bool) {
-    // For each model: the histories with an order, the violations that the graph shows, and those that need a search.
-    let mut counts = [[0_u64; 3]; 3];
-    for seed in 0..histories(1_500) {
-        let rng = &mut Rng(seed);
-        let level =
-            [Level::Serial, Level::Snapshot, Level::Stale, Level::Committed, Level::Dirty][rng.below(5)];
-        let count = 2 + rng.below(6);
-        let mut transactions = run(rng, level, has_lists, count);
-        if rng.percent(40) {
-            corrupt(rng, &mut transactions);
+/// Generates up to seven transactions. Reads of a transaction's own writes are often removed, because they would make most
+/// violations visible without a search.
+fn generate(rng: &mut Rng, has_lists: bool) -> Vec<Transaction> {
+    use Level::*;
+    let level = [Serial, Snapshot, Stale, Partial, Partial, Committed, Dirty][rng.below(7)];
+    let count = 2 + rng.below(6);
+    let mut transactions = run(rng, level, has_lists, count);
+    if rng.percent(30) {
+        corrupt(rng, &mut transactions);
+    }
+    if rng.percent(50) {
+        for one in &mut transactions {
+            let written: Vec<u64> = one.ops.iter().filter(|op| is_write(op)).map(key_of).collect();
+            one.ops.retain(|op| is_write(op) || !written.contains(&key_of(op)));
         }
+    }
+    transactions
+}
+
+fn compare(has_lists: bool) {
+    // For each model: the valid histories, the violations that the graph shows, and those that need a search.
+    let mut counts = [[0_u64; 3]; DEFINITIONS.len()];
+    for seed in 0..histories(1_500) {
+        let transactions = generate(&mut Rng(seed), has_lists);
         let history = history(&transactions);
-        for ((model, precedes), counts) in MODELS.into_iter().zip(&mut counts) {
-            let has_order =
-                has_serial_order(&transactions.iter().collect::<Vec<_>>(), &State::new(), precedes);
+        for (definition, counts) in DEFINITIONS.into_iter().zip(&mut counts) {
+            let (model, Some(holds)) = (definition.0, definition.holds(&transactions)) else {
+                continue;
+            };
             let report = check(&history, model);
-            let is_violation = report.verdict == Verdict::Violation;
-            let is_hidden =
-                |finding: &Finding| finding.anomaly.kind == AnomalyKind::G2Item && finding.cycle.is_empty();
-            let needs_search = is_violation && report.anomalies.iter().all(is_hidden);
-            let context = || format!("seed {seed}, {report}{}\n{}", report.explanation(), written(&history));
-            assert_eq!(is_violation, !has_order, "{}", context());
-            counts[usize::from(is_violation) + usize::from(needs_search)] += 1;
+            let context =
+                || format!("seed {seed}, {model}, {report}{}\n{}", report.explanation(), written(&history));
+            let expected = match holds {
+                false => Verdict::Violation,
+                true if report.dependencies == 0 => Verdict::Undecided,
+                true => Verdict::Valid,
+            };
+            assert_eq!((report.verdict, report.is_unproved()), (expected, false), "{}", context());
+            let brief = history.check(&[model], &Options { verdict_only: true, ..Options::default() });
+            assert_eq!((brief.verdict, brief.is_unproved()), (expected, false), "{}", context());
+            let needs_search =
+                !holds && report.anomalies.iter().all(|finding| !finding.constraints.is_empty());
+            counts[usize::from(!holds) + usize::from(needs_search)] += 1;
             for cycle in
                 report.anomalies.iter().map(|finding| &finding.cycle).filter(|cycle| !cycle.is_empty())
             {
                 let is_simple = (1..).zip(cycle).all(|(place, step)| step.from == format!("T{place}"));
                 assert!(is_simple && cycle.len() > 1 && cycle[cycle.len() - 1].to == "T1", "{}", context());
             }
-            if is_violation && seed % 20 == 0 {
+            if !holds && seed % 20 == 0 {
                 let small = history.minimize(&[model], &Options::default()).unwrap();
                 assert_eq!(check(&small, model).verdict, Verdict::Violation, "{}", context());
             }
         }
     }
-    for ((model, _), [ordered, found, searched]) in MODELS.into_iter().zip(counts) {
+    for (model, [valid, found, searched]) in DEFINITIONS.map(|one| one.0).into_iter().zip(counts) {
         println!(
-            "lists: {has_lists}, {model}: {ordered} with a serial order, {found} violations in the graph, {searched} by search"
+            "lists: {has_lists}, {model}: {valid} valid, {found} violations in the graph, {searched} by search"
         );
-        assert!(4 * ordered.min(found) > ordered.max(found) && 20 * searched < found);
+        assert!(50 * valid.min(found + searched) > valid.max(found + searched));
     }
 }
 
@@ -124,7 +119,11 @@ fn database_satisfies_its_level_and_not_the_next() {
                     }
                 }
                 let report = check(&history(&transactions), satisfied);
-                assert_eq!(report.verdict, Verdict::Valid, "{level:?}, seed {seed}{}", report.explanation());
+                assert!(
+                    report.satisfied.contains(&satisfied),
+                    "{level:?}, seed {seed}{}",
+                    report.explanation()
+                );
                 reports.push(report);
             }
             assert!(

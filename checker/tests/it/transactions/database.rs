@@ -17,6 +17,8 @@ pub enum Level {
     Snapshot,
     /// It reads any earlier snapshot, and always commits.
     Stale,
+    /// It reads the writes of any subset of the committed transactions, and always commits.
+    Partial,
     /// Each read sees the latest committed state.
     Committed,
     /// Writes are visible immediately, and are never rolled back.
@@ -44,7 +46,7 @@ pub fn key_of(op: &MicroOp) -> u64 {
     }
 }
 
-fn is_write(op: &MicroOp) -> bool {
+pub fn is_write(op: &MicroOp) -> bool {
     matches!(op, MicroOp::Append(..) | MicroOp::Write(..))
 }
 
@@ -64,8 +66,10 @@ pub fn execute(state: &mut State, op: &MicroOp) -> MicroOp {
 pub fn run(rng: &mut Rng, level: Level, has_lists: bool, count: usize) -> Vec<Transaction> {
     let (keys, mut values) = (1 + rng.below(3), 1..);
     let (mut versions, mut done) = (vec![State::new()], Vec::new());
-    // The transaction of each process, the number of its executed operations, and the version at its start.
-    let mut running: [Option<(Transaction, usize, usize)>; 3] = Default::default();
+    // The operations of each committed transaction.
+    let mut commits: Vec<Vec<MicroOp>> = Vec::new();
+    // The transaction of each process, the number of its executed operations, and the state at its start.
+    let mut running: [Option<(Transaction, usize, State)>; 3] = Default::default();
     for event in 0.. {
         let (process, started) = (rng.below(3), done.len() + running.iter().flatten().count());
         let latest = versions.len() - 1;
@@ -88,13 +92,21 @@ pub fn run(rng: &mut Rng, level: Level, has_lists: bool, count: usize) -> Vec<Tr
                     invoked: event,
                     completed: 0,
                 };
-                let start = if level == Level::Stale { rng.below(versions.len()) } else { latest };
+                let mut start =
+                    versions[if level == Level::Stale { rng.below(versions.len()) } else { latest }].clone();
+                if level == Level::Partial {
+                    start.clear();
+                    commits
+                        .iter()
+                        .filter(|_| rng.percent(60))
+                        .flatten()
+                        .for_each(|op| drop(execute(&mut start, op)));
+                }
                 running[process] = Some((transaction, 0, start));
             }
             Some((mut transaction, next, start)) if next < transaction.ops.len() => {
-                let mut view = versions
-                    [if matches!(level, Level::Snapshot | Level::Stale) { start } else { latest }]
-                .clone();
+                let has_snapshot = matches!(level, Level::Snapshot | Level::Stale | Level::Partial);
+                let mut view = if has_snapshot { &start } else { &versions[latest] }.clone();
                 if level == Level::Dirty {
                     transaction.ops[next] = execute(&mut versions[latest], &transaction.ops[next]);
                 } else {
@@ -104,20 +116,22 @@ pub fn run(rng: &mut Rng, level: Level, has_lists: bool, count: usize) -> Vec<Tr
                 running[process] = Some((transaction, next + 1, start));
             }
             Some((mut transaction, _, start)) => {
-                let value =
-                    |version: usize, op| versions[version].get(&key_of(op)).cloned().unwrap_or_default();
-                let conflicts =
-                    transaction.ops.iter().any(|op| is_write(op) && value(start, op) != value(latest, op));
-                let commits = !(rng.percent(10) || (level == Level::Snapshot && conflicts));
-                if commits && level != Level::Dirty {
+                let value = |state: &State, op| state.get(&key_of(op)).cloned().unwrap_or_default();
+                let conflicts = transaction
+                    .ops
+                    .iter()
+                    .any(|op| is_write(op) && value(&start, op) != value(&versions[latest], op));
+                let is_committed = !(rng.percent(10) || (level == Level::Snapshot && conflicts));
+                if is_committed && level != Level::Dirty {
                     let mut state = versions[latest].clone();
                     let results = transaction.ops.iter().map(|op| execute(&mut state, op)).collect();
                     if level == Level::Serial {
                         transaction.ops = results;
                     }
                     versions.push(state);
+                    commits.push(transaction.ops.clone());
                 }
-                let known = if commits { Outcome::Ok } else { Outcome::Fail };
+                let known = if is_committed { Outcome::Ok } else { Outcome::Fail };
                 (transaction.outcome, transaction.completed) =
                     (if rng.percent(15) { Outcome::Info } else { known }, event);
                 done.push(transaction);

@@ -4,11 +4,16 @@ mod anomalies;
 mod command;
 mod crosscheck;
 mod database;
+mod definitions;
+mod proofs;
 mod public;
 mod reading;
 
 use eraft_checker::transactions::{Consistency, History, Report};
 use eraft_checker::{Malformed, Options, Source};
+
+/// The reader sees one key of each writer, although both wrote both keys.
+const TORN_READ: &str = "[:w :x 1] [:w :y 1] | [:w :x 2] [:w :y 2] | [:r :x 2] [:r :y 1]";
 
 fn read(text: &str) -> Result<History, Malformed> {
     Source::default().read_transactions(&mut text.as_bytes())

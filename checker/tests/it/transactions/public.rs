@@ -46,6 +46,7 @@ fn public_histories_get_the_verdicts_of_their_sources() {
             if verdict == "valid" { Verdict::Valid } else { Verdict::Violation },
             "{context}"
         );
+        assert_eq!(report.unproved, [], "{context}");
         // After a timeout, the source lists whichever cycles it had found.
         if !["none", "not stated"].contains(&anomalies) && !anomalies.contains("timeout") {
             assert!(anomalies.split(',').all(|name| names(&report).contains(&name.to_owned())), "{context}");

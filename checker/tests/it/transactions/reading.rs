@@ -26,6 +26,8 @@ fn spellings(native: &str) -> Vec<String> {
         format!("; comment\n{}", edn.replace(":f :txn,", "").replace('[', "(").replace(']', ")")),
         edn.replace(',', "\n").replace(":r\n", ":read\n").replace('}', " :error [:a \"b\"]}"),
         edn.replace(',', " "),
+        edn.replace(",nil]", "]"),
+        native.replace(",null]", "]"),
     ]
 }
 
@@ -49,7 +51,7 @@ fn quick_and_general_parsers_agree_on_corrupted_input() {
     let samples: Vec<_> = (0..10).map(|seed| spellings(&generated(seed))).collect();
     for seed in 0..1_000 {
         let (rng, spellings) = (&mut Rng(seed), &samples[seed as usize % 10]);
-        let mut text = spellings[[0, 3, 4, 6, 9][rng.below(5)]].clone();
+        let mut text = spellings[[0, 3, 4, 6, 9, 10, 11][rng.below(7)]].clone();
         let place = text.len() / 4 + rng.below(text.len() / 2);
         let noise = [
             "",
@@ -95,11 +97,7 @@ fn reader_keeps_keys_and_values_of_different_types_apart() {
 fn reader_accepts_events_without_invocation_or_process() {
     let stale = "{:type :ok, :value [[:append 1 1] [:r 2 nil]]}\n{:type :ok, :value [[:r 1 []]]}\n";
     let report = check(&read(stale).unwrap(), Consistency::StrictSerializable);
-    assert!(
-        report.verdict == Verdict::Valid && report.reason.contains("no invocations"),
-        "{}",
-        report.reason
-    );
+    assert!(report.is_unproved() && report.reason.contains("no invocations"), "{}", report.reason);
     assert!(!report.satisfied.contains(&Consistency::StrongSessionSerializable));
     let session = read(&stale.replace(":value", ":process 0, :value")).unwrap();
     assert_eq!(names(&check(&session, Consistency::StrictSerializable)), ["G-single-item-process"]);
