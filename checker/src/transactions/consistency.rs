@@ -93,7 +93,7 @@ impl AnomalyKind {
                 ("G-nonadjacent-item", NONADJACENT, "a cycle with nonadjacent anti-dependencies")
             }
             Self::G2Item => ("G2-item", ADJACENT, "a cycle with adjacent anti-dependencies"),
-            Self::Otv => ("OTV", OTV, "an observed transaction vanishes"),
+            Self::Otv => ("OTV", OTV, "a fractured read in which an observed transaction vanishes"),
             Self::FracturedRead => {
                 ("fractured-read", FRACTURED, "a transaction missed a write that must be visible to it")
             }

@@ -62,27 +62,26 @@ impl Cast<'_> {
     /// States what `read` implies for those `writes` that other transactions made to its key.
     fn constraint(&mut self, anomaly: Anomaly, read: u32, writes: &[u32]) -> String {
         let (history, reader) = (self.history, self.owner(read));
+        let (key, is_list) = (history.op(read).key, history.workload == Workload::ListAppend);
+        let source = history.writer(key, history.version(read));
         let is_related = |write: &u32| {
-            history.op(*write).key == history.op(read).key && !history.owner(read).ops.contains(write)
+            history.op(*write).key == key && *write != source && !history.owner(read).ops.contains(write)
         };
-        let place = |write: &u32| match history.op(*write).value {
-            value if history.workload == Workload::RwRegister => {
-                (history.version(read) == value).then_some(0)
-            }
-            value => history.list(read).iter().position(|element| *element == value),
-        };
+        let place = |write: &u32| history.list(read).iter().position(|one| *one == history.op(*write).value);
         let related = writes.iter().copied().filter(is_related).take(STEPS_MAX);
         let (mut seen, missed): (Vec<u32>, Vec<u32>) = related.partition(|write| place(write).is_some());
+        seen.extend(Some(source).filter(|source| writes.contains(source)));
         seen.sort_by_key(place);
-        let mut text = self.did_at_key(read);
-        if !seen.is_empty() {
-            text += &format!(
-                ", after {}",
-                seen.iter().map(|write| self.did(*write)).collect::<Vec<_>>().join(" and then ")
-            );
+        let (mut text, mut precedes) = (self.did_at_key(read), String::new());
+        if is_list && !seen.is_empty() {
+            let element = |write: &u32| {
+                format!("the {} that {} appended", history.shown_value(*write), self.owner(*write))
+            };
+            text += &format!(", with {}", seen.iter().map(element).collect::<Vec<_>>().join(" before "));
+        } else if !is_list && source != NIL {
+            text += &format!(", which {} wrote", self.owner(source));
+            precedes = format!("precedes {} or ", self.owner(source));
         }
-        let source = seen.last().filter(|_| history.workload == Workload::RwRegister);
-        let precedes = source.map(|write| format!("precedes {} or ", self.owner(*write))).unwrap_or_default();
         let is_serial = matches!(anomaly.kind, AnomalyKind::LostUpdate | AnomalyKind::G2Item);
         let misses = if is_serial { "follows" } else { "is not visible to" };
         for write in missed {

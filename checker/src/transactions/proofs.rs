@@ -1,7 +1,8 @@
 //! Proves or refutes the models that the anomalies of the dependency graph leave open.
 //!
 //! Every model first gets a search with a linear budget, the strongest first, because its proof covers the weaker ones.
-//! Only the requested models then get the caller's whole budget.
+//! While a requested model remains open, the searches that could decide it are repeated with growing budgets. These include
+//! stronger models, which leave fewer choices, and weaker ones, which can be easier to refute.
 
 use std::cmp::Reverse;
 use std::time::Instant;
@@ -17,6 +18,9 @@ use crate::engine::budget::{Budget, Exhausted};
 /// The linear budget is this many steps, plus [`STEPS_PER_OP`] for each operation.
 const STEPS_MIN: u64 = 1 << 20;
 const STEPS_PER_OP: u64 = 32;
+
+/// Each round of searches has this many times the steps of the previous one.
+const GROWTH: u64 = 8;
 
 /// Reducing a violation to a few operations may take this many linear budgets.
 const REDUCTION_BUDGETS: u64 = 32;
@@ -65,46 +69,60 @@ impl<'a> Proofs<'a> {
         let history = self.inference.history;
         let mut models = Consistency::ALL.to_vec();
         models.sort_by_key(|model| Reverse(model.strength()));
-        // The searches that have run, each with its step limit.
-        let mut tried = Vec::new();
-        for (steps_max, is_for_all) in [(self.linear_steps(), !self.options.verdict_only), (u64::MAX, false)]
-        {
-            let steps_max = steps_max.min(self.options.steps_max);
-            for model in models.iter().copied().filter(|model| history.knows(model.order())) {
+        models.retain(|model| history.knows(model.order()));
+        let (mut steps_max, mut is_for_all) = (self.linear_steps(), !self.options.verdict_only);
+        loop {
+            // The searches of this round that more steps could finish.
+            let mut unfinished = Vec::new();
+            for model in models.iter().copied() {
                 let Proof::Search(kind) = model.proof() else { continue };
                 let anomaly = Anomaly { kind, order: model.order() };
-                let helps = |one: &Consistency| {
-                    !self.is_proved(*one) && (one.implies(model) || one.proof() == Proof::Through(model))
-                };
-                let is_needed =
-                    requested.iter().any(helps) && !requested.iter().any(|one| self.is_violated(*one));
-                let is_open = !self.is_violated(model) && !self.is_proved(model);
-                if is_open && (is_for_all || is_needed) && !tried.contains(&(anomaly, steps_max)) {
-                    tried.push((anomaly, steps_max));
-                    self.search(model, anomaly, steps_max);
+                let is_wanted = is_for_all || self.could_decide(model, requested);
+                if is_wanted && self.is_open(model) && !unfinished.contains(&anomaly) {
+                    match self.search(model, anomaly, steps_max.min(self.options.steps_max)) {
+                        Ok(()) => continue,
+                        Err(limit) => self.exhausted = Some(limit),
+                    }
+                    unfinished.extend(matches!(self.exhausted, Some(Exhausted::Steps(_))).then_some(anomaly));
                 }
             }
+            if unfinished.is_empty() || steps_max >= self.options.steps_max {
+                return;
+            }
+            (steps_max, is_for_all) = (steps_max.saturating_mul(GROWTH), false);
         }
     }
 
-    fn search(&mut self, model: Consistency, anomaly: Anomaly, steps_max: u64) {
+    fn is_open(&self, model: Consistency) -> bool {
+        !self.is_violated(model) && !self.is_proved(model)
+    }
+
+    /// Whether the verdict for the `requested` models could depend on the search for `model`.
+    fn could_decide(&self, model: Consistency, requested: &[Consistency]) -> bool {
+        let is_related = |one: &Consistency| one.implies_order_of(model) || model.implies_order_of(*one);
+        !requested.iter().any(|one| self.is_violated(*one))
+            && requested.iter().any(|one| self.is_open(*one) && is_related(one))
+    }
+
+    fn search(&mut self, model: Consistency, anomaly: Anomaly, steps_max: u64) -> Result<(), Exhausted> {
         // The graph lacks only the order among appends that nobody read, and any serial order of them will do.
         if self.inference.history.workload == Workload::ListAppend && anomaly.kind == AnomalyKind::G2Item {
-            return self.proved.push(model);
+            self.proved.push(model);
+            return Ok(());
         }
         let mut budget = self.budget(steps_max);
-        match self.inference.can_avoid(self.graph, anomaly, &mut budget) {
-            Ok(true) => self.proved.push(model),
-            Ok(false) => {
-                let adds_model = |other: &Anomaly| {
-                    Consistency::ALL.iter().any(|model| model.forbids(*other) && !model.forbids(anomaly))
-                };
-                self.unavoidable.retain(adds_model);
-                self.unavoidable.push(anomaly);
-            }
-            Err(limit) => self.exhausted = Some(limit),
-        }
+        let is_avoidable = self.inference.can_avoid(self.graph, anomaly, &mut budget);
         self.steps += budget.steps;
+        if is_avoidable? {
+            self.proved.push(model);
+        } else {
+            let adds_model = |other: &Anomaly| {
+                Consistency::ALL.iter().any(|model| model.forbids(*other) && !model.forbids(anomaly))
+            };
+            self.unavoidable.retain(adds_model);
+            self.unavoidable.push(anomaly);
+        }
+        Ok(())
     }
 
     fn linear_steps(&self) -> u64 {

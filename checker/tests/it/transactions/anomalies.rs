@@ -190,14 +190,14 @@ const CASES: [[&str; 5]; 34] = [
         "fractured-read",
         "monotonic-atomic-view",
         "read-atomic",
-        "T2 read [1] from key 2, after T1 appended 1",
+        "T2 read [1] from key 2, with the 1 that T1 appended",
     ],
     [
         TORN_READ,
         "fractured-read",
         "read-committed",
         "snapshot-isolation",
-        "T3 read 2 from key :x, after T2 wrote 2; T1 wrote 1, so T1 precedes T2 or is not visible to T3",
+        "T3 read 2 from key :x, which T2 wrote; T1 wrote 1, so T1 precedes T2 or is not visible to T3",
     ],
     [
         "0 [:w 1 1]; 0 [:r 1 nil]",

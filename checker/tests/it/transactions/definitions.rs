@@ -7,7 +7,7 @@
 use eraft_checker::transactions::Consistency::{self, *};
 use eraft_checker::transactions::{MicroOp, Outcome};
 
-use super::database::{State, Transaction, execute, is_write, key_of};
+use super::database::{Transaction, is_write, key_of};
 
 /// A set of places in the commit order.
 type Set = u32;
@@ -106,13 +106,15 @@ fn closure(order: &Order<'_>, set: Set) -> Set {
     (0..).zip(order).filter(|(place, _)| set >> place & 1 == 1).fold(set, |set, (_, (_, own))| set | own)
 }
 
-/// The state after the transactions in `set`.
-fn state(order: &Order<'_>, set: Set) -> State {
-    let mut state = State::new();
-    for (_, (one, _)) in (0..).zip(order).filter(|(place, _)| set >> place & 1 == 1) {
-        one.ops.iter().for_each(|op| drop(execute(&mut state, op)));
+/// Whether `read` returns its result after the transactions in `set` and then the operations in `own`.
+fn returns(read: &MicroOp, order: &Order<'_>, set: Set, own: &[MicroOp]) -> bool {
+    let members = (0..).zip(order).filter(|(place, _)| set >> place & 1 == 1);
+    let written =
+        members.map(|(_, (one, _))| &one.ops[..]).chain([own]).flat_map(|ops| writes(ops, key_of(read)));
+    match read {
+        MicroOp::Read(_, value) => written.last() == *value,
+        _ => written.eq(values(read).iter().copied()),
     }
-    state
 }
 
 /// Checks that each read of `next` returns a committed version or an earlier write of its own. Returns each read's place, the
@@ -121,17 +123,11 @@ fn committed_reads(order: &Order<'_>, next: &Transaction) -> Option<Vec<(usize, 
     let check = |(place, read): (usize, &MicroOp)| {
         let key = key_of(read);
         let seen = set_of(order, |one| writes(&one.ops, key).any(|value| values(read).contains(&value)));
-        let returns = |mut state: State| execute(&mut state, read) == *read;
-        let mut prefixes = (0..=order.len()).map(|length| (1 << length) - 1);
-        if let Some(prefix) = prefixes.find(|prefix| returns(state(order, *prefix))) {
+        let prefix = (seen + 1).next_power_of_two() - 1;
+        if returns(read, order, prefix, &[]) {
             return Some((place, seen, writers(order, key) & !prefix));
         }
-        let mut own = state(order, Set::MAX);
-        let mut is_returned = |op: &MicroOp| {
-            execute(&mut own, op);
-            returns(own.clone())
-        };
-        next.ops[..place].iter().any(&mut is_returned).then_some((place, seen, 0))
+        (1..=place).any(|end| returns(read, order, Set::MAX, &next.ops[..end])).then_some((place, seen, 0))
     };
     reads(next).map(check).collect()
 }
@@ -176,14 +172,14 @@ impl Definition {
         let can_be_next = |(place, next): (usize, &&Transaction)| {
             let rest = [&left[..place], &left[place + 1..]].concat();
             !rest.iter().any(|other| precedes(other, next))
-                && (self.sets(history, order, next).into_iter())
-                    .any(|set| self.can_extend(history, &[order, &[(next, set)]].concat(), &rest))
+                && (self.set(history, order, next))
+                    .is_some_and(|set| self.can_extend(history, &[order, &[(next, set)]].concat(), &rest))
         };
         !left.iter().any(is_required) || left.iter().enumerate().any(can_be_next)
     }
 
-    /// The sets with which `next` can follow `order`.
-    fn sets(self, history: &[Transaction], order: &Order<'_>, next: &Transaction) -> Vec<Set> {
+    /// The smallest set with which `next` can follow `order`. A larger one would only restrict later transactions.
+    fn set(self, history: &[Transaction], order: &Order<'_>, next: &Transaction) -> Option<Set> {
         let Definition(_, condition, precedes) = self;
         let written = || next.ops.iter().filter(|op| is_write(op));
         if condition == Condition::Uncommitted {
@@ -196,9 +192,9 @@ impl Definition {
             let mut lists =
                 history.iter().flat_map(reads).filter(|(_, read)| matches!(read, MicroOp::ReadList(..)));
             let is_possible = lists.all(|(_, read)| written().all(|append| is_in_order(append, read)));
-            return Vec::from_iter(is_possible.then_some(0));
+            return is_possible.then_some(0);
         }
-        let Some(results) = committed_reads(order, next) else { return Vec::new() };
+        let results = committed_reads(order, next)?;
         let all: Set = (1 << order.len()) - 1;
         let conflicting = written().fold(0, |set, op| set | writers(order, key_of(op)));
         let seen_before = |end| results.iter().filter(|one| one.0 < end).fold(0, |set, one| set | one.1);
@@ -211,7 +207,7 @@ impl Definition {
             _ => 0,
         };
         if results.iter().any(|(place, _, missed)| missed & must_see(*place) != 0) {
-            return Vec::new();
+            return None;
         }
         let contains = |set: Set, part: Set| set & part == part;
         let is_allowed = |set: &Set| match condition {
@@ -222,17 +218,15 @@ impl Definition {
             _ => *set == all,
         };
         let predecessors = set_of(order, |one| precedes(one, next));
-        let explains = |set: &Set| {
-            let mut state = state(order, *set);
-            contains(*set, predecessors)
-                && (next.outcome == Outcome::Info || next.ops.iter().all(|op| execute(&mut state, op) == *op))
-        };
-        let sets = (0..=all).filter(is_allowed).filter(explains);
+        let explains =
+            |set: &Set| reads(next).all(|(place, read)| returns(read, order, *set, &next.ops[..place]));
         match condition {
-            Condition::Causal | Condition::Parallel => sets.collect(),
-            // Later transactions do not depend on which of the sets it was.
-            Condition::Atomic | Condition::Snapshot | Condition::Serial => sets.take(1).collect(),
-            _ => vec![dependencies],
+            Condition::Committed
+            | Condition::Monotonic
+            | Condition::Cursor
+            | Condition::Consistent
+            | Condition::Repeatable => Some(dependencies),
+            _ => (0..=all).filter(|set| contains(*set, predecessors)).filter(is_allowed).find(explains),
         }
     }
 }
