@@ -21,7 +21,7 @@ impl History {
     /// The dependency graph is checked in about linear time, regardless of `options`. [`Options::steps_max`] and
     /// [`Options::memory_bytes_max`] limit each further search, and [`Options::timeout`] limits all of them together. A model
     /// whose search reaches a limit is listed in [`Report::unproved`]. With [`Options::verdict_only`], the report has no
-    /// examples, and only the requested models are searched.
+    /// examples, and only the models that can affect the verdict are searched.
     pub fn check(&self, models: &[Consistency], options: &Options) -> Report {
         let models = if models.is_empty() { &[Consistency::StrictSerializable] } else { models };
         let deadline = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
