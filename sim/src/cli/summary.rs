@@ -7,7 +7,9 @@ use serde::Serialize;
 use super::output::{shortened, top_counts};
 use crate::coverage::Coverage;
 use crate::fuzz::{Run, Summary};
-use crate::scenario::oracles::{self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, occasions_key};
+use crate::scenario::oracles::{
+    self, AVAILABILITY_CLIENTS, AVAILABILITY_LEADER, TXN_SERIALIZABLE, TXN_UNPROVED, occasions_key,
+};
 
 /// The oracles that count the occasions on which they might apply, each with the name of an occasion.
 const CONDITIONAL: [(&str, &str); 2] =
@@ -19,6 +21,8 @@ pub(super) struct Statistics {
     /// The checks and the occasions of each oracle in `CONDITIONAL`.
     applied: [(u64, u64); CONDITIONAL.len()],
     runs: u64,
+    /// The runs whose transactions showed no anomaly, but were not proved serializable.
+    unproved: u64,
     /// Each enabled oracle, with the number of runs in which it checked something.
     exercised: BTreeMap<String, u64>,
     /// Each enabled kind of fault, with the kinds that had an effect in a run in which it had one.
@@ -38,6 +42,7 @@ impl Statistics {
             *occasions += run.judged.get(&occasions_key(oracle)).unwrap_or(&0);
         }
         self.runs += 1;
+        self.unproved += u64::from(run.judged.contains_key(TXN_UNPROVED));
         let conditional = run.judged.keys().filter(|id| oracles::ids().any(|oracle| oracle == *id));
         for oracle in run.checks.iter().chain(conditional).collect::<BTreeSet<_>>() {
             *self.exercised.entry(oracle.clone()).or_default() +=
@@ -70,8 +75,14 @@ impl Statistics {
             summary: &'a Summary,
             pairs_never_combined: Vec<[&'a str; 2]>,
             runs_by_oracle: &'a BTreeMap<String, u64>,
+            runs_unproved: u64,
         }
-        Whole { summary, pairs_never_combined: self.uncombined(), runs_by_oracle: &self.exercised }
+        Whole {
+            summary,
+            pairs_never_combined: self.uncombined(),
+            runs_by_oracle: &self.exercised,
+            runs_unproved: self.unproved,
+        }
     }
 
     fn facts(&self, details: bool) -> Vec<(&'static str, String)> {
@@ -93,6 +104,13 @@ impl Statistics {
             facts.push((
                 "runs checked",
                 shortened("", &exercised.into_iter().map(share).collect::<Vec<_>>(), details),
+            ));
+        }
+        if self.unproved > 0 {
+            let (unproved, runs) = (self.unproved, self.runs);
+            facts.push((
+                "unproved",
+                format!("{TXN_SERIALIZABLE} in {unproved} of {runs} runs; no anomaly was found"),
             ));
         }
         let (kinds, never) = (self.partners.len(), self.uncombined());
@@ -193,6 +211,15 @@ mod tests {
             judged,
             ..Line { faults, ..Line::new(&request, &outcome) }.into()
         }
+    }
+
+    #[test]
+    fn statistics_count_unproved_runs() {
+        let unproved = Run { judged: [(TXN_UNPROVED.to_owned(), 1)].into(), ..run(&[], 0) };
+        let statistics = Statistics::of(&[unproved, run(&[], 0)]);
+        let line = "txn.serializable in 1 of 2 runs; no anomaly was found".to_owned();
+        assert!(statistics.facts(false).contains(&("unproved", line)));
+        assert_eq!(serde_json::to_value(statistics.with(&Summary::default())).unwrap()["runs_unproved"], 1);
     }
 
     #[test]

@@ -63,7 +63,9 @@ pub(crate) fn judge(
     let mut violation = seen.violation;
     let checks = &request.plan.configuration.checks;
     let checks = |oracle: &str| checks.iter().any(|check| check == oracle);
-    for (oracle, count) in looked.into_iter().filter(|(oracle, _)| checks(oracle)) {
+    for (oracle, count) in
+        looked.into_iter().filter(|(oracle, _)| checks(oracle) || *oracle == oracles::TXN_UNPROVED)
+    {
         *judged.entry(oracle.to_owned()).or_default() += count;
     }
     if violation.is_none() && is_complete {

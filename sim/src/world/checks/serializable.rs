@@ -1,33 +1,36 @@
 //! Checks txn.serializable: the isolation checker accepts the history of the lists of `client.transactions`.
 
 use eraft_checker::Options;
-use eraft_checker::transactions::{Consistency, Error, History, HistoryBuilder, MicroOp, Verdict};
+use eraft_checker::transactions::{Consistency, Error, History, HistoryBuilder, MicroOp, Report, Verdict};
 use eraft_sim_workloads::{ListCall, ListOp};
 
 use super::Checks;
 use crate::observer::calls::violation;
-use crate::scenario::oracles::TXN_SERIALIZABLE;
+use crate::scenario::oracles::{TXN_SERIALIZABLE, TXN_UNPROVED};
 
 impl Checks<'_> {
     pub(crate) fn check_serializable(&self, calls: &[ListCall]) {
         if self.world.watcher.checks(TXN_SERIALIZABLE) {
             self.world
                 .judged(TXN_SERIALIZABLE, calls.iter().filter(|it| !it.operations.is_empty()).count() as u64);
-            if let Some(message) = anomaly(calls) {
+            let report = check(calls);
+            if report.verdict == Verdict::Violation {
+                let message =
+                    format!("{report} (the process is the number of the call){}", report.explanation());
                 self.world.watcher.violate(violation(TXN_SERIALIZABLE, message));
+            } else if !report.unproved.is_empty() {
+                // If few transactions commit, none depends on another. Such a run passes, and the summary counts it.
+                self.world.judged(TXN_UNPROVED, 1);
             }
         }
     }
 }
 
-fn anomaly(calls: &[ListCall]) -> Option<String> {
+fn check(calls: &[ListCall]) -> Report {
     let options = Options { timeout: None, jobs: 1, ..Options::default() };
-    let report = history(calls)
+    history(calls)
         .expect("the workload's history is well formed")
-        .check(&[Consistency::StrictSerializable], &options);
-    // A run in which few transactions commit is undecided, because none depends on another.
-    (report.verdict == Verdict::Violation)
-        .then(|| format!("{report} (the process is the number of the call){}", report.explanation()))
+        .check(&[Consistency::StrictSerializable], &options)
 }
 
 fn history(calls: &[ListCall]) -> Result<History, Error> {
@@ -63,7 +66,7 @@ mod tests {
 
     /// Violates txn.serializable.
     #[test]
-    fn anomaly_finds_a_read_that_misses_an_acknowledged_append() {
+    fn check_finds_a_read_that_misses_an_acknowledged_append() {
         let call = |operation, begun, ended| ListCall {
             operations: vec![operation],
             begun: Duration::from_secs(begun),
@@ -71,8 +74,12 @@ mod tests {
         };
         let append = || call(ListOp::Append("x".into(), "1".into()), 1, 3);
         let read = |begun| call(ListOp::Read("x".into(), Vec::new()), begun, 5);
-        assert_eq!(anomaly(&[append()]), None);
-        assert_eq!(anomaly(&[append(), read(2)]), None);
-        assert!(anomaly(&[append(), read(4)]).is_some());
+        let outcome = |calls: &[ListCall]| {
+            let report = check(calls);
+            (report.verdict, report.unproved.is_empty())
+        };
+        assert_eq!(outcome(&[append()]), (Verdict::Undecided, false));
+        assert_eq!(outcome(&[append(), read(2)]), (Verdict::Valid, true));
+        assert_eq!(outcome(&[append(), read(4)]), (Verdict::Violation, true));
     }
 }

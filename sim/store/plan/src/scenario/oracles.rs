@@ -109,6 +109,9 @@ pub(crate) const TRANSACTION_ORACLES: [&str; 6] =
     [TXN_SERIALIZABLE, TXN_LOCKS_END, LEASE_NOT_EARLY, LEASE_EXPIRES, WATCH_EVENTS, VERSION_RISES];
 #[doc(hidden)]
 pub const TXN_SERIALIZABLE: &str = "txn.serializable";
+/// The key in a run's check counts that is 1 if its transactions showed no anomaly, but were not proved serializable.
+#[doc(hidden)]
+pub const TXN_UNPROVED: &str = "txn.serializable.unproved";
 #[doc(hidden)]
 pub const TXN_LOCKS_END: &str = "txn.locks_end";
 #[doc(hidden)]
