@@ -8,6 +8,7 @@ use eraft_testbed_core::timeline::Asked;
 
 use crate::config::Config;
 use crate::observer::Observer;
+use crate::outcome::Remark;
 use crate::plan::{MS, Operation, Plan};
 use crate::workload::{Event, Findings};
 use crate::{History, NodeId, RequestId, Workload};
@@ -232,14 +233,25 @@ impl<W: Workload> Clients<W> {
                 ("linearizability", self.explain(report, observer), report.verdict == Verdict::Undecided)
             }
             Findings::Isolation(report) => match report.anomalies.first() {
-                Some(Finding { anomaly, definition, transactions, cycle, conclusion, .. }) => {
-                    let proof = cycle.iter().map(ToString::to_string).chain([conclusion.clone()]);
+                Some(Finding {
+                    anomaly, definition, transactions, cycle, constraints, conclusion, ..
+                }) => {
+                    let proof = cycle
+                        .iter()
+                        .map(ToString::to_string)
+                        .chain(constraints.iter().chain([conclusion]).cloned());
                     let names =
                         transactions.iter().map(|one| format!("{} is {}", one.name, request(one.process)));
                     let sentences = proof.chain(names).collect::<Vec<_>>().join("; ");
                     ("isolation", format!("{anomaly} ({definition}): {sentences}"), false)
                 }
-                None if report.verdict == transactions::Verdict::Valid || report.dependencies == 0 => return,
+                None if report.verdict == transactions::Verdict::Valid || report.dependencies == 0 => {
+                    if !report.unproved.is_empty() {
+                        let text = "no anomaly was found, but the isolation level is not proved";
+                        observer.remark(Remark::Unproved, text.to_owned());
+                    }
+                    return;
+                }
                 None => ("isolation", report.reason.clone(), true),
             },
             Findings::Malformed(Some(id), error) => {

@@ -184,7 +184,6 @@ impl Observer {
         }
     }
 
-    #[cfg_attr(not(feature = "tokio"), expect(dead_code, reason = "only the simulated kernel has remarks"))]
     pub fn remark(&mut self, remark: Remark, text: String) {
         let is_full =
             self.outcome.remarks.iter().filter(|(other, _)| *other == remark).count() >= REMARKS_MAX;

@@ -59,6 +59,8 @@ pub(crate) enum Remark {
     /// A system call that is not simulated has returned an error.
     Unknown,
     Warning,
+    /// The checker has neither found an anomaly in the transactions nor proved their model.
+    Unproved,
 }
 
 impl Remark {
@@ -67,6 +69,7 @@ impl Remark {
             Self::Absent => "absent",
             Self::Unknown => "unknown",
             Self::Warning => "warning",
+            Self::Unproved => "unproved",
         }
     }
 }
