@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Write as _};
 use std::ops::{Range, RangeBounds};
+use std::path::PathBuf;
 
 use eraft_assert::registry::{self, Kind};
 use eraft_checker::text;
@@ -17,6 +18,7 @@ use crate::durability::Durability;
 use crate::events::{self, Class};
 use crate::outcome::{Events, Hit, Outcome, Remark, Setting, violation};
 use crate::plan::{Fault, MS, Plan};
+use crate::system::Inspection;
 use crate::triggers::Triggers;
 use crate::{NodeId, Rng};
 
@@ -59,6 +61,9 @@ pub(crate) struct Observer {
     pub wants_calls: bool,
     /// Whether the run has only the `prepare` commands, and returns their files.
     pub is_preparation: bool,
+    pub inspection: Option<Inspection>,
+    /// The file that gets the packets.
+    pub pcap: Option<PathBuf>,
     coverage: Option<Coverage>,
     /// The fault phase in nanoseconds, once the plan has begun.
     fault_phase: Range<u64>,
@@ -97,6 +102,8 @@ impl Observer {
             wants_output: false,
             wants_calls: false,
             is_preparation: false,
+            inspection: None,
+            pcap: None,
             coverage: None,
             fault_phase: 0..0,
             durability: config.durable_copies.map(|copies| Durability::new(copies.unwrap_or(majority))),

@@ -7,6 +7,8 @@ use std::os::fd::AsRawFd;
 use std::process::Command;
 use std::sync::OnceLock;
 
+#[cfg(feature = "tokio")]
+use eraft_testbed_os::kernel::Saved;
 use serde::{Deserialize, Serialize};
 
 /// The variable that names the file from which a worker reads them.
@@ -21,6 +23,19 @@ pub(crate) enum Content {
 
 /// The path, the content and the permissions of each file of a host.
 pub(crate) type Tree = Vec<(Vec<u8>, Content, u32)>;
+
+#[cfg(feature = "tokio")]
+pub(crate) fn tree(files: Vec<(std::path::PathBuf, Saved, u32)>) -> Tree {
+    let entry = |(path, saved, permissions): (std::path::PathBuf, _, _)| {
+        let content = match saved {
+            Saved::Directory => Content::Directory,
+            Saved::File(bytes) => Content::File(bytes),
+            Saved::Link(target) => Content::Link(target),
+        };
+        (path.into_os_string().into_encoded_bytes(), content, permissions)
+    };
+    files.into_iter().map(entry).collect()
+}
 
 /// For each host, its files if it has such a command. A process runs only one test file.
 static TREES: OnceLock<Vec<Option<Tree>>> = OnceLock::new();

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -32,6 +33,9 @@ const RUN_SECONDS_MAX: u32 = 60;
 /// Runs a case in the current process. An error is a failure of the testbed, not of the tested code.
 type Engine = dyn Fn(&Config, &Case<Plan>, Observer) -> Result<Observer, String> + Send + Sync;
 
+/// The file with the [`prepared`] files for the workers, if the test has any, or else the run that has failed to make them.
+type Preparation = Result<Option<File>, Box<Outcome>>;
+
 /// A complete test, for [`main`](crate::main). Create it from a [`Sim`](crate::Sim) with `into`.
 pub struct Test {
     pub(crate) config: Config,
@@ -42,8 +46,7 @@ pub struct Test {
     idle_workers: Mutex<Vec<Worker>>,
     /// Whether the tested code's standard output and error are shown.
     shows_output: AtomicBool,
-    /// The result of the preparation, once it has run: the file for the workers if there is one, or else a failed run.
-    prepared: OnceLock<Result<Result<Option<File>, Outcome>, RunError>>,
+    prepared: OnceLock<Result<Preparation, RunError>>,
 }
 
 /// The additional result that a run returns in [`Outcome::attachment`].
@@ -56,13 +59,29 @@ pub(crate) enum Attachment {
     /// The trace. The output of the tested code is printed with its hosts, and perhaps its system calls.
     Replay {
         strace: bool,
+        /// The file that gets the packets.
+        pcap: Option<PathBuf>,
     },
+    /// The files of a host, or the output of a command.
+    Inspection(Inspection),
     /// The timeline, with the commands that reproduce the run.
     Timeline(Vec<String>),
     /// The [`prepared`] files. The output of their commands may be printed.
     Preparation {
         is_shown: bool,
     },
+}
+
+/// Where and when a run is inspected.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Inspection {
+    /// The position of the node in the plan.
+    pub host: usize,
+    /// The time in nanoseconds, unless it is the end of the run.
+    pub at: Option<u64>,
+    /// The command to run. Without one, the files below `path` are saved.
+    pub command: Option<String>,
+    pub path: PathBuf,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -119,7 +138,7 @@ impl Test {
     }
 
     /// Runs the `prepare` commands, unless that has been done. Their seed is always 0, so every machine gets the same files.
-    pub(crate) fn prepare(&self) -> Result<&Result<Option<File>, Outcome>, RunError> {
+    pub(crate) fn prepare(&self) -> Result<&Preparation, RunError> {
         let run = || {
             if self.config.commands.iter().all(|command| command.stage != Stage::Prepare) {
                 return Ok(Ok(None));
@@ -128,7 +147,7 @@ impl Test {
             let outcome = self.execute_with(&self.case(0), &attachment, None)?;
             lock(&self.idle_workers).clear();
             if outcome.violation.is_some() {
-                return Ok(Err(outcome));
+                return Ok(Err(Box::new(outcome)));
             }
             let failed = |error| {
                 RunError::Internal(format!(
@@ -145,7 +164,7 @@ impl Test {
     pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
         match self.prepare()? {
             Ok(files) => self.execute_with(case, attachment, files.as_ref()),
-            Err(failed) => Ok(failed.clone()),
+            Err(failed) => Ok(Outcome::clone(failed)),
         }
     }
 
@@ -223,9 +242,14 @@ impl Test {
             output::capture(!matches!(attachment, Attachment::Timeline(_)))
                 .map_err(|error| error.to_string())?;
             observer.wants_output = true;
-            observer.wants_calls = matches!(attachment, Attachment::Replay { strace: true });
+            observer.wants_calls = matches!(attachment, Attachment::Replay { strace: true, .. });
         }
-        observer.is_preparation = matches!(attachment, Attachment::Preparation { .. });
+        match &attachment {
+            Attachment::Preparation { .. } => observer.is_preparation = true,
+            Attachment::Inspection(inspection) => observer.inspection = Some(inspection.clone()),
+            Attachment::Replay { pcap, .. } => observer.pcap = pcap.clone(),
+            _ => {}
+        }
         let mut observer = (self.engine)(&self.config, case, observer)?;
         let lines = output::finish();
         let mut outcome = observer.finish();

@@ -34,6 +34,9 @@ pub(super) struct Replay {
     /// Print every system call.
     #[arg(long)]
     strace: bool,
+    /// Write the packets that the hosts receive to this file, for tshark or Wireshark.
+    #[arg(long, value_name = "FILE", conflicts_with = "gdb")]
+    pcap: Option<PathBuf>,
     /// Run it in gdb, which stops at the violation.
     #[arg(long, conflicts_with = "trace")]
     gdb: bool,
@@ -97,6 +100,16 @@ pub(super) fn print_run(out: &mut impl Write, plan: &Plan, outcome: &Outcome) ->
     }
 }
 
+fn refuse_overwriting(path: &Path, artifact: &Path, flag: &str) -> Result<(), Failure> {
+    if path.canonicalize().is_ok_and(|path| artifact.canonicalize().is_ok_and(|input| input == path)) {
+        return Err(Failure::usage(format!(
+            "{}: this is the artifact itself; choose another {flag}",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Replaces this process with gdb. Returns only if that fails.
 fn start_gdb(artifact: &Path) -> Failure {
     // The simulated kernel gets system calls as SIGSYS, and `rdtsc` as SIGSEGV.
@@ -120,7 +133,15 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
         return Err(start_gdb(&arguments.artifact));
     }
     test.show_output();
-    let attachment = Attachment::Replay { strace: arguments.strace };
+    if let Some(path) = &arguments.pcap {
+        if !test.config.has_kernel {
+            return Err(Failure::usage("the messages of a sans-IO protocol are not packets; use --trace"));
+        }
+        refuse_overwriting(path, &arguments.artifact, "--pcap")?;
+        std::fs::File::create(path)
+            .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+    }
+    let attachment = Attachment::Replay { strace: arguments.strace, pcap: arguments.pcap.clone() };
     let outcome = match arguments.in_process {
         true if test.prepare()?.is_ok() => {
             test.run_here(&artifact.case, attachment).map_err(Failure::internal)?
@@ -220,15 +241,7 @@ pub(super) fn shrink(arguments: &Shrink, tests: &[Test], out: &mut impl Write) -
 pub(super) fn explain(arguments: &Explain, tests: &[Test], out: &mut impl Write) -> Result<u8, Failure> {
     let (artifact, test) = read(&arguments.artifact, tests)?;
     let path = arguments.html.clone().unwrap_or_else(|| arguments.artifact.with_extension("html"));
-    if path
-        .canonicalize()
-        .is_ok_and(|path| arguments.artifact.canonicalize().is_ok_and(|input| input == path))
-    {
-        return Err(Failure::usage(format!(
-            "{}: this is the artifact itself; choose another --html",
-            path.display()
-        )));
-    }
+    refuse_overwriting(&path, &arguments.artifact, "--html")?;
     let again = vec![paths::command("replay", &arguments.artifact)];
     let outcome = test.execute(&artifact.case, &Attachment::Timeline(again))?;
     print_run(out, &artifact.case.plan, &outcome)?;

@@ -6,6 +6,7 @@ mod crash;
 mod fuzz;
 mod groups;
 mod harness;
+mod inspect;
 mod merge;
 mod paths;
 #[cfg(feature = "programs")]
@@ -39,6 +40,8 @@ enum Command {
     Shrink(artifacts::Shrink),
     /// Render an artifact's run as an HTML timeline.
     Explain(artifacts::Explain),
+    /// Stop an artifact's run at any time, and save the files of a host or run a command on it.
+    Inspect(inspect::Arguments),
     /// Save an artifact as a regression test, which plain `cargo test` runs.
     Keep(artifacts::Keep),
 }
@@ -96,6 +99,7 @@ fn execute(command: Command, tests: &[Test]) -> Result<ExitCode, Failure> {
         Command::Replay(arguments) => artifacts::replay(&arguments, tests, out),
         Command::Shrink(arguments) => artifacts::shrink(&arguments, tests, out),
         Command::Explain(arguments) => artifacts::explain(&arguments, tests, out),
+        Command::Inspect(arguments) => inspect::execute(&arguments, tests, out),
         Command::Keep(arguments) => artifacts::keep(&arguments, tests, out),
     };
     code.map(ExitCode::from)

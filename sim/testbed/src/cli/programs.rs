@@ -9,7 +9,7 @@ use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::output::Stream;
 use eraft_testbed_core::{RunResult, output};
 
-use super::{Command, artifacts, crash, paths};
+use super::{Command, artifacts, crash, inspect, paths};
 use crate::artifact::Artifact;
 use crate::service::programs::load;
 use crate::system::{Attachment, WORKER_VARIABLE};
@@ -40,7 +40,7 @@ impl Run {
         let mut case = test.case(self.seed);
         case.plan.continues_on_unknown = self.continue_on_unknown;
         test.show_output();
-        let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace })?;
+        let outcome = test.execute(&case, &Attachment::Replay { strace: self.strace, pcap: None })?;
         artifacts::print_run(out, &case.plan, &outcome)?;
         let artifact = Artifact::new(&self.file, self.seed, &case, &outcome);
         let path = self.out.unwrap_or_else(paths::artifacts).join(artifact.file_name());
@@ -123,6 +123,7 @@ fn run() -> Result<ExitCode, Failure> {
         Command::Fuzz(arguments) => arguments.test.as_deref().map(load).transpose()?,
         Command::Replay(artifacts::Replay { artifact, .. })
         | Command::Shrink(artifacts::Shrink { artifact, .. })
+        | Command::Inspect(inspect::Arguments { artifact, .. })
         | Command::Explain(artifacts::Explain { artifact, .. }) => {
             let hint = |failure: Failure| {
                 let origin =

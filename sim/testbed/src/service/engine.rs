@@ -13,9 +13,10 @@ use eraft_testbed_os::kernel::{
 use tokio::sync::mpsc;
 
 use super::node::{Action, Identity};
+use super::pcap::Capture;
 use super::runner::Runner;
 use super::shared::{RUN, STATICS_HINT, Shared};
-use super::{Client, Node, Program, Programs, processes, runtime, statements, wire};
+use super::{Client, Node, Program, Programs, inspection, processes, runtime, statements, wire};
 use crate::backtrace::callers;
 use crate::clients::{self, Clients};
 use crate::commands::Stage;
@@ -59,6 +60,8 @@ struct Driver<'a> {
     runner: Option<Runner<'a>>,
     /// Whether [`Self::run_until`] returns as soon as no command is running or due.
     awaits_commands: bool,
+    /// The time at which the run ends for an inspection.
+    stops_at: u64,
 }
 
 /// The driver under the control of a script.
@@ -131,7 +134,11 @@ pub(super) fn run<W: Workload>(
         traces_calls: observer.wants_calls,
         halts_immediately: plan.tests_applications,
         traces_files: observer.drawing.is_some(),
+        captures: observer.pcap.is_some(),
     };
+    let capture =
+        observer.pcap.as_ref().map(|path| std::fs::File::create(path).and_then(Capture::new).into());
+    let inspection = observer.inspection.clone();
     let shared = Arc::new(Shared {
         clients: count,
         wants_fields: observer.wants_fields(),
@@ -147,6 +154,7 @@ pub(super) fn run<W: Workload>(
         lines: Mutex::default(),
         failed_starts: Mutex::default(),
         has_traffic: AtomicBool::new(false),
+        capture,
         inbox: Mutex::default(),
         has_news: AtomicBool::new(false),
         statements: Mutex::default(),
@@ -185,6 +193,7 @@ pub(super) fn run<W: Workload>(
         processes,
         runner,
         awaits_commands,
+        stops_at: inspection.as_ref().and_then(|it| it.at).unwrap_or(u64::MAX),
     };
     let clients = Arc::new(Mutex::new(Clients::<W>::new(config, plan)));
     for host in 0..shared.nodes.len() + count {
@@ -244,6 +253,13 @@ pub(super) fn run<W: Workload>(
         }
     }
     driver.run_checks()?;
+    if let Some(request) = &inspection {
+        let (ended, is_up) = (kernel::now(), driver.processes[request.host].actions.is_some());
+        inspection::inspect(&mut driver.kernel, &shared, request, is_up);
+        return driver.into_observer(ended);
+    } else if let Some(Err(error)) = shared.capture.as_ref().map(lock).as_deref() {
+        return Err(format!("cannot write the packets: {error}"));
+    }
     driver.kernel.discard_programs();
     shared.read_last_statements();
     let mut observer = lock(&shared.observer).take().ok_or("the observer is missing")?;
@@ -353,12 +369,20 @@ impl<'a> Driver<'a> {
     /// Runs the `prepare` commands, and returns the observer with their files.
     fn prepare(mut self) -> Result<Observer, String> {
         self.run_commands(|_, _| {})?;
-        let trees = self.runner.map(|runner| runner.save_prepared(&mut self.kernel)).unwrap_or_default();
-        self.kernel.discard_programs();
-        let mut observer = lock(&self.shared.observer).take().ok_or("the observer is missing")?;
+        let trees =
+            self.runner.take().map(|runner| runner.save_prepared(&mut self.kernel)).unwrap_or_default();
+        let mut observer = self.into_observer(kernel::now())?;
         if !observer.has_failed() {
             observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
         }
+        Ok(observer)
+    }
+
+    /// Ends a run whose history is not checked.
+    fn into_observer(mut self, now: u64) -> Result<Observer, String> {
+        self.kernel.discard_programs();
+        let mut observer = lock(&self.shared.observer).take().ok_or("the observer is missing")?;
+        observer.now = now;
         Ok(observer)
     }
 
@@ -469,7 +493,7 @@ impl<'a> Driver<'a> {
                 }
                 continue;
             }
-            let due = self.serve_hosts()?;
+            let due = self.serve_hosts()?.min(self.stops_at);
             if let Some(runner) = &self.runner {
                 let has_failed = self.shared.observe(|observer| observer.has_failed());
                 if has_failed || (self.awaits_commands && runner.is_idle()) {
@@ -488,6 +512,9 @@ impl<'a> Driver<'a> {
             match halt {
                 None => match self.shared.observe(|observer| self.faults.due(observer)) {
                     Some(step) => self.step(step)?,
+                    None if kernel::now() >= self.stops_at => {
+                        self.violate(0, "inspection", "", "is inspected")
+                    }
                     None if kernel::now() >= limit => return Ok(true),
                     None => {}
                 },

@@ -2,8 +2,10 @@
 
 mod client;
 mod engine;
+mod inspection;
 mod lines;
 mod node;
+mod pcap;
 mod processes;
 #[cfg(feature = "programs")]
 pub(crate) mod programs;
@@ -78,7 +80,11 @@ struct External {
     /// One for each of [`Config::commands`].
     launchers: Vec<runner::Launcher>,
     awaits_setup_complete: bool,
+    /// For each role, the function that turns a shell command into a launcher, and adds its mounts.
+    shells: Vec<(String, Shell)>,
 }
+
+type Shell = Arc<dyn Fn(&str, &mut External) -> runner::Launcher + Send + Sync>;
 
 impl Programs {
     fn main_of(&self, config: &Config, plan: &Plan, node: NodeId) -> Program<Node> {

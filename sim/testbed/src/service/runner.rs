@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsRawFd, RawFd};
-use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
-use eraft_testbed_os::kernel::{self, Child, Host, Kernel, Saved};
+use eraft_testbed_os::kernel::{self, Child, Host, Kernel};
 
 use super::shared::Shared;
 use super::{Error, processes};
@@ -16,7 +15,7 @@ use crate::config::Config;
 use crate::observer::WORLD;
 use crate::output::is_sdk_banner;
 use crate::plan::{INVOCATIONS_MAX, MS};
-use crate::prepared::{Content, Tree};
+use crate::prepared::{self, Tree};
 use crate::property::{Claim, Property};
 use crate::system::lock;
 
@@ -204,15 +203,7 @@ impl<'a> Runner<'a> {
                 self.fail(&running, "", "has left more than 1 GiB in /data; move it to `setup`");
                 break;
             };
-            let entry = |(path, saved, permissions): (PathBuf, _, _)| {
-                let content = match saved {
-                    Saved::Directory => Content::Directory,
-                    Saved::File(bytes) => Content::File(bytes),
-                    Saved::Link(target) => Content::Link(target),
-                };
-                (path.into_os_string().into_encoded_bytes(), content, permissions)
-            };
-            trees[host] = Some(files.into_iter().map(entry).collect());
+            trees[host] = Some(prepared::tree(files));
         }
         trees
     }

@@ -1,14 +1,17 @@
 //! The state that the driver shares with all hosts, and the kernel's events that it passes to the observer.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use eraft_testbed_os::kernel::{self, Event, Host, LastCall};
 
 use super::lines::Lines;
+use super::pcap::Capture;
 use super::runner::{FIRST_LABEL, Inbox};
-use super::{External, processes, statements, wire};
+use super::{External, inspection, processes, statements, wire};
 use crate::events::Class;
 use crate::observer::{Observer, WORLD};
 use crate::outcome::{Remark, Taken};
@@ -67,6 +70,8 @@ pub(super) struct Shared {
     pub failed_starts: Mutex<BTreeMap<Host, (Vec<u64>, String)>>,
     /// Whether a host has sent data to another one.
     pub has_traffic: AtomicBool,
+    /// The file of packets, if one is written, and its first error.
+    pub capture: Option<Mutex<io::Result<Capture<File>>>>,
     pub inbox: Mutex<Inbox>,
     /// Whether the tracer has put something into the inbox.
     pub has_news: AtomicBool,
@@ -116,6 +121,17 @@ impl Shared {
     pub fn trace(&self, event: Event<'_>, observer: &mut Observer) {
         let (now, hosts) = (observer.now, self.nodes.len() + self.clients);
         match event {
+            Event::Output(_, stream, bytes) if stream == inspection::LABEL as i32 => {
+                let output = &mut observer.outcome.attachment;
+                output.extend(bytes.iter().take(inspection::OUTPUT_BYTES_MAX - output.len()));
+            }
+            Event::Captured(frame) => {
+                if let Some(mut capture) = self.capture.as_ref().map(lock)
+                    && let Ok(Err(error)) = capture.as_mut().map(|capture| capture.add(now, &frame))
+                {
+                    *capture = Err(error);
+                }
+            }
             Event::Output(host, stream, bytes) => {
                 if self.plan.digests_effects {
                     observer.record(self.node(host), "output", bytes);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::process::ExitStatus;
 
@@ -88,6 +89,30 @@ pub struct Options {
     pub halts_immediately: bool,
     /// The calls of programs that read or change files are reported as [`Event::FileUsed`].
     pub traces_files: bool,
+    /// Each packet that is delivered is reported as an [`Event::Captured`].
+    pub captures: bool,
+}
+
+/// A packet with its addresses. A host's own address stands for its loopback address.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the fields explain themselves")]
+pub struct Frame<'a> {
+    pub source: SocketAddr,
+    pub destination: SocketAddr,
+    pub kind: FrameKind,
+    pub data: &'a [u8],
+}
+
+/// A UDP datagram, or the kind of a TCP segment.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "TCP's names")]
+pub enum FrameKind {
+    Datagram,
+    Syn,
+    SynAck,
+    Data,
+    Fin,
+    Reset,
 }
 
 /// Selects the system calls after which the threads of programs are preempted and held back. Times are in nanoseconds.
@@ -171,6 +196,8 @@ pub enum Event<'a> {
     /// A packet has arrived or was lost, `age` nanoseconds after it was sent. Without `data`, it is a TCP reset.
     #[allow(missing_docs, reason = "the fields explain themselves")]
     Packet { from: Host, to: Host, age: u64, is_delivered: bool, data: Option<&'a [u8]> },
+    /// A packet has been delivered, under [`Options::captures`].
+    Captured(Frame<'a>),
     /// A sync has completed after this many nanoseconds.
     Synced(Host, u64),
     /// A host's disk has changed, by a `write`, `resize`, `create`, `rename`, `link` or `remove`.

@@ -158,6 +158,11 @@ impl Kernel {
         entry::with(|state| state.save_tree(host, top, bytes_max))
     }
 
+    /// Shows further real paths on the disk of a host, like [`ProgramSetup::mounts`].
+    pub fn mount(&mut self, host: Host, paths: &[PathBuf]) {
+        entry::with(|state| state.mount(host, paths));
+    }
+
     /// Makes everything on a host's disk durable.
     pub fn sync_disk(&mut self, host: Host) {
         entry::with(|state| state.write_back_all(host));

@@ -8,6 +8,7 @@ use super::launch::Launch;
 use super::manifest::{Hosts, Invalid, Lines};
 use crate::commands::{Command, Stage};
 use crate::service::External;
+use crate::service::runner::Launcher;
 
 /// The prefixes of the Antithesis test composer.
 const PREFIXES: [(&str, Stage); 7] = [
@@ -25,6 +26,10 @@ const NAME_CHARS_MAX: usize = 80;
 fn name_of(line: &str) -> String {
     let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
     line.char_indices().nth(NAME_CHARS_MAX).map_or(line.clone(), |(end, _)| format!("{}…", &line[..end]))
+}
+
+fn launcher(launch: Launch) -> Launcher {
+    Arc::new(move |shared, output, label| launch.start(shared, [0, output, output], label))
 }
 
 /// Returns the commands of a table, and adds their launchers to `external` in the same order.
@@ -80,10 +85,13 @@ pub(super) fn commands(
             ));
         }
     }
+    let (contents, directory) = (contents.clone(), directory.to_owned());
+    let shell = move |line: &str, external: &mut External| {
+        launcher(Launch::of_line(line, contents.clone(), &directory, external))
+    };
+    external.shells.push((hosts.name().to_owned(), Arc::new(shell)));
     let command = |(stage, name, launch): (Stage, String, Launch)| {
-        external
-            .launchers
-            .push(Arc::new(move |shared, output, label| launch.start(shared, [0, output, output], label)));
+        external.launchers.push(launcher(launch));
         Command { role: hosts.name().to_owned(), stage, name }
     };
     Ok(found.into_iter().map(command).collect())

@@ -13,7 +13,7 @@ use super::tcp::Segment;
 use super::udp::Datagram;
 use crate::kernel::abi::{Result, errno};
 use crate::kernel::descriptors::Id;
-use crate::kernel::interface::{Event, Host, Link};
+use crate::kernel::interface::{Event, Frame, FrameKind, Host, Link};
 use crate::kernel::waiting::{Due, Random};
 
 const LOOPBACK_LATENCY: u64 = 10_000;
@@ -216,7 +216,45 @@ impl Network {
         }
     }
 
+    #[cold]
+    fn capture(&mut self, packet: &Packet) {
+        let (kind, data, ends) = match &packet.payload {
+            Payload::Datagram(it) => {
+                (FrameKind::Datagram, it.data.as_slice(), Some((it.source, it.destination)))
+            }
+            Payload::Segment(segment) => {
+                let (kind, data) = match segment {
+                    Segment::Syn => (FrameKind::Syn, &[][..]),
+                    Segment::SynAck => (FrameKind::SynAck, &[][..]),
+                    Segment::Data(data) => (FrameKind::Data, data.as_slice()),
+                    Segment::Fin => (FrameKind::Fin, &[][..]),
+                    Segment::Reset => (FrameKind::Reset, &[][..]),
+                };
+                // The sender of a refusal has no addresses.
+                let peer = self.tcp(packet.sender).peer;
+                let ends = |id| self.socket_of(id).local.zip(self.socket_of(id).remote);
+                (
+                    kind,
+                    data,
+                    ends(packet.sender).or_else(|| ends(peer?).map(|(local, remote)| (remote, local))),
+                )
+            }
+        };
+        let Some((source, destination)) = ends else { return };
+        let is_v6 = destination.ip().to_canonical().is_ipv6();
+        let [source, destination] =
+            [(source, packet.from), (destination, packet.to)].map(|(address, host)| {
+                let ip =
+                    Some(address.ip().to_canonical()).filter(|it| !it.is_loopback() && !it.is_unspecified());
+                SocketAddr::new(ip.unwrap_or(self.address(host, is_v6)), address.port())
+            });
+        self.trace(Event::Captured(Frame { source, destination, kind, data }));
+    }
+
     pub(super) fn trace_packet(&mut self, packet: &Packet, is_delivered: bool) {
+        if is_delivered && self.options.captures {
+            self.capture(packet);
+        }
         let data = match &packet.payload {
             Payload::Segment(Segment::Data(data)) => Some(data.as_slice()),
             Payload::Datagram(datagram) => Some(datagram.data.as_slice()),

@@ -21,8 +21,8 @@ pub(super) const DATAGRAM_OVERHEAD: usize = 768;
 
 #[derive(Clone)]
 pub(super) struct Datagram {
-    source: SocketAddr,
-    destination: SocketAddr,
+    pub source: SocketAddr,
+    pub destination: SocketAddr,
     /// The type of service or traffic class, which includes the ECN bits.
     class: u8,
     /// The time to live or hop limit.
