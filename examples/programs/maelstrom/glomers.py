@@ -60,7 +60,7 @@ class Node:
         if body["type"] == "read":
             values = list(self.state.values())
             return {"messages": values, "value": sum(values) if WORKLOAD == "pn-counter" else values}
-        self.state[f"{self.name} {next(self.numbers)}"] = body.get("message", body.get("element", body.get("delta")))
+        self.state[f"{self.name} {next(self.numbers)}"] = next(body[key] for key in ("message", "element", "delta") if key in body)
         self.gossip()
         return {}
 
