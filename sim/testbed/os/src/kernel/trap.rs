@@ -12,6 +12,7 @@ const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 const NUMBER: u32 = 0;
 const ARCHITECTURE: u32 = 4;
 const INSTRUCTION: u32 = 8;
+const THIRD_ARGUMENT: u32 = 16 + 2 * 8;
 const FOURTH_ARGUMENT: u32 = 16 + 3 * 8;
 
 /// The filter of this process raises `SIGSYS`, and that of a program stops it for its tracer.
@@ -33,6 +34,15 @@ fn filter(is_traced: bool) -> Vec<sock_filter> {
         filter.extend([load(INSTRUCTION + 4), test(libc::BPF_JEQ, (stub >> 32) as u32, 0, 1), allow]);
     }
     filter.push(load(NUMBER));
+    if is_traced {
+        // The tracer must learn that a mapped file becomes writable.
+        filter.extend([test(libc::BPF_JEQ, libc::SYS_mprotect as u32, 0, 4), load(THIRD_ARGUMENT)]);
+        filter.extend([
+            test(libc::BPF_JSET, libc::PROT_WRITE as u32, 0, 1),
+            give(libc::SECCOMP_RET_TRACE),
+            allow,
+        ]);
+    }
     filter.extend(
         calls::native(is_traced).flat_map(|number| [test(libc::BPF_JEQ, number as u32, 0, 1), allow]),
     );

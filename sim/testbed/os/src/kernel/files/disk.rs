@@ -120,6 +120,8 @@ pub(super) struct Disk {
     pub sector_bytes: usize,
     /// Whether a full disk still accepts one short write.
     pub has_space_left: bool,
+    /// Whether a program has mapped a file that it could make writable with `mprotect`.
+    pub has_read_only_mappings: bool,
     /// The number of transactions so far.
     pub transactions: u64,
     durable_names: BTreeMap<Name, Inode>,

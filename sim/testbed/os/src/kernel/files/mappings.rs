@@ -1,5 +1,6 @@
 //! `mmap` and `msync` for files.
 
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 
 use super::disk::Storage;
@@ -33,9 +34,25 @@ impl Files {
         file.check_seals(when(is_shared && protection & libc::PROT_WRITE != 0, WRITE_SEALS))?;
         let (found, may_change) = ((open.disk, open.inode), is_shared && open.is_writable());
         call.arguments[4] = self.real_descriptor(found)?;
-        // `mprotect` can make the mapping writable later.
-        self.inode(found).contents.expect_stores(may_change);
+        // `mprotect` can make the mapping writable later, and only that of a program is seen.
+        if protection & libc::PROT_WRITE != 0 || self.program().is_none() {
+            self.inode(found).contents.expect_stores(may_change);
+        } else {
+            self.disks[found.0].has_read_only_mappings |= may_change;
+        }
         Err(Stop::Real)
+    }
+
+    /// Notes that the calling program makes `addresses` writable. Until then, a sync need not look for stores in the files there.
+    pub fn allow_stores(&mut self, addresses: Range<usize>) {
+        let (host, process) = (self.host(), self.process(self.caller()).real);
+        let mirrors = self.disks[host].has_read_only_mappings.then(|| mirror::mapped_at(process, addresses));
+        for (name, _) in mirrors.flatten().unwrap_or_default() {
+            let inode = name.rsplit('.').next().and_then(|inode| inode.parse::<usize>().ok());
+            if let Some(file) = inode.and_then(|inode| self.disks[host].files.get_mut(inode)) {
+                file.contents.expect_stores(true);
+            }
+        }
     }
 
     /// The name under which the mappings of a file appear in the real `/proc`.

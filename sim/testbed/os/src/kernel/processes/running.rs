@@ -112,6 +112,12 @@ impl Processes {
             let stopped = tracee.resume(signal);
             tracee.load_registers();
             match stopped {
+                // It stays a native call, which neither takes time nor counts.
+                Stopped::Call if tracee.registers.orig_rax == libc::SYS_mprotect as u64 => {
+                    let [address, length, ..] = tracee::arguments(&tracee.registers);
+                    self.allow_stores(address..address.saturating_add(length));
+                    signal = 0;
+                }
                 Stopped::Call => {
                     let (number, arguments) =
                         (tracee.registers.orig_rax as i64, tracee::arguments(&tracee.registers));
