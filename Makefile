@@ -10,7 +10,7 @@ PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
-.PHONY: bench-coordination bench-failover bench-search bench-testbed adapters compatibility fuzz-production programs
+.PHONY: bench-coordination bench-failover bench-programs bench-search bench-testbed adapters compatibility fuzz-production programs
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -118,6 +118,9 @@ adapters: ## find, shrink and draw known bugs of published crates, and run their
 programs: ## find, shrink and draw known failures of etcd, Redis and PySyncObj, run twelve common servers, and follow the tutorials
 	@scripts/programs
 	@scripts/tutorial-check docs/testbed/TUTORIAL_PROGRAMS.md docs/testbed/TUTORIAL_APPLICATION.md
+
+bench-programs: ## compare the speed of campaigns on five real servers with that of release 6d821b65
+	@scripts/bench-programs
 
 bench-search: ## compare guided and random search on the hard bugs that it was not tuned on
 	@scripts/bench-search
