@@ -287,3 +287,27 @@ impl Drawing {
         evidence
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn evidence_has_the_faults_and_lost_messages_before_the_conflict() {
+        let mut drawing =
+            Drawing::new(&crate::swarm::plan(&Config::new("test", |_, _| true), |_, _| None, 0));
+        drawing.fault(1_000, 0, FaultKind::Partition, &[1], "partition n1");
+        drawing.message((2_000, 3_000), "n1", "n2", "lost", "RPUSH 1 3");
+        drawing.fault(9_000, 1, FaultKind::Pause, &[2], "pause n2");
+        drawing.operations.push(Asked {
+            end: Some(5),
+            role: Some(eraft_checker::Role::Unplaceable),
+            ..Asked::default()
+        });
+        routine::note_losses(&mut drawing.scene);
+        let text = |place: usize| drawing.scene.texts.word(drawing.scene.happenings[place].text);
+        let texts: Vec<&str> = drawing.evidence().into_iter().map(text).collect();
+        assert_eq!(texts, ["partition n1", "loses 1 message to n2, beginning with: RPUSH 1 3"]);
+    }
+}

@@ -61,6 +61,8 @@ pub(crate) enum Remark {
     Warning,
     /// The checker has neither found an anomaly in the transactions nor proved their model.
     Unproved,
+    /// A warning that counts only if all runs of a campaign have it, because faults can cause it in some.
+    Persistent,
 }
 
 impl Remark {
@@ -68,7 +70,7 @@ impl Remark {
         match self {
             Self::Absent => "absent",
             Self::Unknown => "unknown",
-            Self::Warning => "warning",
+            Self::Warning | Self::Persistent => "warning",
             Self::Unproved => "unproved",
         }
     }

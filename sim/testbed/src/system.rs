@@ -138,13 +138,15 @@ impl Test {
     }
 
     /// Runs the `prepare` commands, unless that has been done. Their seed is always 0, so every machine gets the same files.
-    pub(crate) fn prepare(&self) -> Result<&Preparation, RunError> {
+    pub(crate) fn prepare(&self, continues_on_unknown: bool) -> Result<&Preparation, RunError> {
         let run = || {
             if self.config.commands.iter().all(|command| command.stage != Stage::Prepare) {
                 return Ok(Ok(None));
             }
             let attachment = Attachment::Preparation { is_shown: self.shows_output.load(Ordering::Relaxed) };
-            let outcome = self.execute_with(&self.case(0), &attachment, None)?;
+            let mut case = self.case(0);
+            case.plan.continues_on_unknown = continues_on_unknown;
+            let outcome = self.execute_with(&case, &attachment, None)?;
             lock(&self.idle_workers).clear();
             if outcome.violation.is_some() {
                 return Ok(Err(Box::new(outcome)));
@@ -162,7 +164,7 @@ impl Test {
 
     /// Runs a case in a new process.
     pub(crate) fn execute(&self, case: &Case<Plan>, attachment: &Attachment) -> Result<Outcome, RunError> {
-        match self.prepare()? {
+        match self.prepare(case.plan.continues_on_unknown)? {
             Ok(files) => self.execute_with(case, attachment, files.as_ref()),
             Err(failed) => Ok(Outcome::clone(failed)),
         }

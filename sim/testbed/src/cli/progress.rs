@@ -35,14 +35,19 @@ impl Progress {
 
     /// Shows `text`, unless the last one is recent.
     pub fn show(&self, text: impl FnOnce() -> String) {
-        let mut shown = lock(&self.shown);
-        if shown.elapsed() >= INTERVALS[usize::from(!self.is_terminal)] {
-            let (before, after) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
-            let _ =
-                write!(std::io::stderr(), "{before}after {} s: {}{after}", self.elapsed().as_secs(), text());
+        if let Some(update) = self.update(Instant::now(), text) {
+            let _ = write!(std::io::stderr(), "{update}");
             IS_SHOWN.store(self.is_terminal, Ordering::Relaxed);
-            *shown = Instant::now();
         }
+    }
+
+    fn update(&self, now: Instant, text: impl FnOnce() -> String) -> Option<String> {
+        let mut shown = lock(&self.shown);
+        let (before, after) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
+        (now - *shown >= INTERVALS[usize::from(!self.is_terminal)]).then(|| {
+            *shown = now;
+            format!("{before}after {} s: {}{after}", (now - self.begun).as_secs(), text())
+        })
     }
 
     /// Makes room for other output.
@@ -56,5 +61,21 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         Self::clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_adds_a_line_to_a_log_every_ten_seconds() {
+        let begun = Instant::now();
+        let progress = Progress { begun, shown: begun.into(), is_terminal: false };
+        let update = |seconds| progress.update(begun + Duration::from_secs(seconds), || "7 runs".to_owned());
+        assert_eq!(
+            (0..25).filter_map(update).collect::<String>(),
+            "after 10 s: 7 runs\nafter 20 s: 7 runs\n"
+        );
     }
 }

@@ -311,7 +311,9 @@ impl Tally {
             facts.push(("clients", format!("{succeeded} of {} succeeded", count(started, "operation"))));
         }
         for (remark, texts) in &self.remarks {
-            facts.extend(texts.iter().map(|(text, (runs, seed))| {
+            let texts =
+                texts.iter().filter(|(_, (runs, _))| *remark != Remark::Persistent || *runs == self.runs);
+            facts.extend(texts.map(|(text, (runs, seed))| {
                 let text = eraft_checker::text::message(text);
                 (remark.word(), format!("{text} ({}, first seed {seed})", count(*runs, "run")))
             }));

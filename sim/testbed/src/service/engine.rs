@@ -273,7 +273,7 @@ pub(super) fn run<W: Workload>(
         {
             let text =
                 "no host has sent anything to another one; check the host names and ports in the commands";
-            observer.remark(Remark::Warning, text.to_owned());
+            observer.remark(Remark::Persistent, text.to_owned());
         }
         shared.check_restart_loops(&mut observer, origin + plan.fault_phase_ms * MS);
         for host in 0..shared.nodes.len() {
