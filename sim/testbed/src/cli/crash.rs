@@ -54,6 +54,9 @@ pub(super) struct Arguments {
     /// What a power loss keeps: what ext4 and XFS guarantee, or only what a sync promises.
     #[arg(long, value_name = "MODEL", default_value = "linux", value_parser = ["linux", "posix"])]
     disk_model: String,
+    /// Continue after a failure, and count all of them.
+    #[arg(long)]
+    keep_going: bool,
     /// Start no run after this time.
     #[arg(long)]
     seconds: Option<u64>,
@@ -138,8 +141,14 @@ impl Arguments {
         )?;
         // Syncs take other times with other seeds.
         let phase_ms = 2 * (last_us / 1_000).saturating_sub(outcome.origin_ms) + 100;
-        let arguments =
-            fuzz::Arguments::sweep(points * rounds, self.seconds, self.jobs, self.out, self.junit);
+        let arguments = fuzz::Arguments::sweep(
+            points * rounds,
+            self.keep_going,
+            self.seconds,
+            self.jobs,
+            self.out,
+            self.junit,
+        );
         fuzz::execute(&arguments, &[test(points, phase_ms)?], out)
     }
 }

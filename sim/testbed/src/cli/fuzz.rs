@@ -113,12 +113,14 @@ impl Arguments {
     #[cfg(feature = "programs")]
     pub(super) fn sweep(
         seeds: u64,
+        keep_going: bool,
         seconds: Option<u64>,
         jobs: Option<u16>,
         out: Option<PathBuf>,
         junit: Option<PathBuf>,
     ) -> Self {
         Self {
+            keep_going,
             seconds,
             jobs,
             out,
