@@ -117,6 +117,10 @@ impl Contents {
         self.cached.length
     }
 
+    pub fn durable_len(&self) -> usize {
+        self.durable.length
+    }
+
     pub fn allocated_bytes(&self) -> usize {
         let reserved: usize = self.reserved.iter().map(Range::len).sum();
         (self.cached.pages.len() * PAGE).max(reserved.next_multiple_of(PAGE))

@@ -156,7 +156,7 @@ impl Disk {
         ] {
             disk.create((devices, name.into()), Kind::Device(device), 0o666, now);
         }
-        disk.sync_names(None, disk.transactions);
+        disk.sync_names(None, disk.transactions, true);
         disk
     }
 
@@ -274,17 +274,19 @@ impl Disk {
         names + usize::from(names > 0 && self.files[inode].is_directory()) + subdirectories
     }
 
-    /// Commits what a sync of a file, or of the whole disk, promises of the first `count` transactions.
-    pub fn sync_names(&mut self, inode: Option<Inode>, count: u64) {
+    /// Commits what a sync of a file, or of the whole disk, promises of the first `count` transactions. `has_metadata` tells
+    /// whether it writes the file's inode, which a rename has changed too.
+    pub fn sync_names(&mut self, inode: Option<Inode>, count: u64, has_metadata: bool) {
         let (mut is_committed, mut needed, mut rest) = (false, BTreeSet::new(), Vec::new());
         let mut committed = Vec::new();
         for (number, transaction) in std::mem::take(&mut self.journal).into_iter().rev() {
             let changes =
                 transaction.iter().any(|((directory, _), _)| inode.is_none_or(|it| it == *directory));
-            let creates = matches!(transaction[..], [(_, created)] if created == inode);
+            let names = (has_metadata || transaction.len() == 1)
+                && transaction.iter().any(|(_, named)| *named == inode);
             is_committed = number < count
                 && match self.model {
-                    DiskModel::Linux => is_committed || changes || creates,
+                    DiskModel::Linux => is_committed || changes || names,
                     DiskModel::Posix => changes || transaction.iter().any(|(name, _)| needed.contains(name)),
                 };
             if is_committed {
@@ -392,7 +394,7 @@ mod tests {
         let undone = |seed| {
             let mut disk = Disk::new(0);
             let file = create(&mut disk, DATA, "new");
-            disk.sync_names(None, disk.transactions);
+            disk.sync_names(None, disk.transactions, true);
             disk.files[file].contents.write(0, b"abc");
             disk.change_names(vec![((DATA, "new".into()), None), ((DATA, "state".into()), Some(file))], 0);
             disk.lose_power(&mut Random(seed)).join("; ")
@@ -404,14 +406,17 @@ mod tests {
     }
 
     #[test]
-    fn file_sync_commits_the_creation_only_in_the_linux_model_and_never_a_rename() {
-        let change = |disk: &mut Disk| {
-            let file = create(disk, DATA, "a");
-            disk.change_names(vec![((DATA, "a".into()), None), ((DATA, "b".into()), Some(file))], 0);
-            disk.sync_names(Some(file), disk.transactions);
+    fn file_sync_commits_names_only_in_the_linux_model_and_a_rename_only_with_the_inode() {
+        let change = |has_metadata| {
+            move |disk: &mut Disk| {
+                let file = create(disk, DATA, "a");
+                disk.change_names(vec![((DATA, "a".into()), None), ((DATA, "b".into()), Some(file))], 0);
+                disk.sync_names(Some(file), disk.transactions, has_metadata);
+            }
         };
-        assert_eq!(outcomes(DiskModel::Linux, change), ["a", "b"]);
-        assert_eq!(outcomes(DiskModel::Posix, change), ["", "a", "b"]);
+        assert_eq!(outcomes(DiskModel::Linux, change(false)), ["a", "b"]);
+        assert_eq!(outcomes(DiskModel::Linux, change(true)), ["b"]);
+        assert_eq!(outcomes(DiskModel::Posix, change(true)), ["", "a", "b"]);
     }
 
     #[test]
@@ -421,7 +426,7 @@ mod tests {
             create(disk, TMP, "t");
             let count = disk.transactions;
             create(disk, DATA, "b");
-            disk.sync_names(Some(DATA), count);
+            disk.sync_names(Some(DATA), count, true);
         };
         assert_eq!(outcomes(DiskModel::Linux, change), ["a", "abt", "at"]);
         assert_eq!(outcomes(DiskModel::Posix, change), ["a", "ab", "abt", "at"]);

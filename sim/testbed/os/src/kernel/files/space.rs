@@ -64,7 +64,7 @@ impl Disk {
             return wanted;
         }
         if self.bytes_of(|file| file.links + file.holds == 0) > DELETED_BYTES_MAX {
-            self.sync_names(None, self.transactions);
+            self.sync_names(None, self.transactions, true);
         }
         let free = self.free_bytes();
         self.space.allowance = free.saturating_sub(charged).min(RECOUNT_BYTES);
@@ -89,7 +89,7 @@ impl Disk {
         files
             .into_iter()
             .for_each(|(inode, count)| self.files[inode].contents.finish_sync(count, EVERYTHING));
-        self.sync_names(None, transactions);
+        self.sync_names(None, transactions, true);
     }
 
     /// Turns the stores through all mappings into writes.
@@ -164,12 +164,12 @@ mod tests {
         let mut disk = Disk::new(0);
         let file = write(&mut disk, "a");
         disk.files[file].holds = 1;
-        disk.sync_names(None, disk.transactions);
+        disk.sync_names(None, disk.transactions, true);
         disk.change_names(vec![((DATA, "a".into()), None)], 0);
         assert_eq!(disk.free_bytes(), DISK_BYTES - PAGE);
         disk.release(file);
         assert_eq!((disk.free_bytes(), disk.files[file].contents.len()), (DISK_BYTES, PAGE));
-        disk.sync_names(None, disk.transactions);
+        disk.sync_names(None, disk.transactions, true);
         assert_eq!(disk.files[file].contents.len(), 0);
     }
 }

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 
 use super::contents::EVERYTHING;
-use super::disk::{Inode, ROOT, Storage};
+use super::disk::{Disk, Inode, ROOT, Storage};
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::descriptors::Id;
@@ -132,12 +132,15 @@ impl Files {
             return Err(stop);
         }
         let (result, disk) = (self.check_disk((host, ROOT), false), &mut self.disks[host]);
+        let durable_length = |disk: &Disk| inode.map(|inode| disk.files[inode].contents.durable_len());
+        let before = durable_length(disk);
         for (inode, count) in covered.files {
             let (contents, range) = (&mut disk.files[inode].contents, covered.range.clone());
             if result.is_ok() { contents.finish_sync(count, range) } else { contents.fail_sync(count, range) }
         }
         result?;
-        disk.sync_names(inode, covered.transactions);
+        let has_metadata = call.number == libc::SYS_fsync || durable_length(disk) != before;
+        disk.sync_names(inode, covered.transactions, has_metadata);
         let duration = self.now() - covered.began;
         self.trace(Event::Synced(host, duration));
         Ok(0)
