@@ -185,7 +185,7 @@ fn simpler_faults(plan: &Plan) -> Vec<Plan> {
     plans
 }
 
-/// Removes half of each long interval in which the plan has no event.
+/// Removes nearly all, or else half, of each long interval in which the plan has no event.
 fn shorter(plan: &Plan) -> Vec<Plan> {
     /// Shorter intervals are kept. Shifts are multiples of it, so that events keep their position between ticks.
     const STEP_MS: u64 = 100;
@@ -211,8 +211,13 @@ fn shorter(plan: &Plan) -> Vec<Plan> {
             plan.fault_phase_ms = moved(plan.fault_phase_ms);
         })
     };
-    let gaps = times.windows(2).map(|pair| (pair[1], (pair[1] - pair[0]) / 2 / STEP_MS * STEP_MS));
-    gaps.filter(|(_, by_ms)| *by_ms > 0).map(|(from_ms, by_ms)| shift(from_ms, by_ms)).collect()
+    let cuts = |pair: &[u64]| {
+        let steps = (pair[1] - pair[0]) / STEP_MS;
+        let most = steps.checked_sub(1).filter(|most| *most > steps / 2);
+        let counts = most.into_iter().chain([steps / 2]).filter(|count| *count > 0);
+        counts.map(|count| shift(pair[1], count * STEP_MS)).collect::<Vec<_>>()
+    };
+    times.windows(2).flat_map(cuts).collect()
 }
 
 #[cfg(test)]
@@ -229,6 +234,13 @@ mod tests {
         let nodes: Vec<_> =
             fewer_nodes(&plan, &config).iter().map(|plan| (plan.validate(), plan.nodes())).collect();
         assert_eq!(nodes, vec![(Ok(()), vec![1, 2, 3, 4]); 5]);
+    }
+
+    #[test]
+    fn shorter_tries_the_whole_idle_interval_before_its_half() {
+        let mut plan = swarm::plan(&Config::new("test", |_, _| true), |_, _| None, 1);
+        (plan.faults, plan.fault_phase_ms) = (Vec::new(), 1_050);
+        assert_eq!(shorter(&plan).iter().map(|plan| plan.fault_phase_ms).collect::<Vec<_>>(), [150, 550]);
     }
 
     #[test]
