@@ -10,6 +10,11 @@ use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, w
 use crate::kernel::descriptors::{Device, RealFile};
 use crate::kernel::native::mirror;
 
+/// The parts of a [`Files::mirror_name`].
+fn numbers(name: &str) -> Vec<usize> {
+    name.split('.').filter_map(|number| number.parse().ok()).collect()
+}
+
 impl Files {
     /// The real kernel makes the mapping, from a real descriptor that replaces `fd`.
     pub fn mmap(&mut self, call: &mut Call, protection: i32, flags: i32, fd: Fd) -> Result {
@@ -48,8 +53,8 @@ impl Files {
         let (host, process) = (self.host(), self.process(self.caller()).real);
         let mirrors = self.disks[host].has_read_only_mappings.then(|| mirror::mapped_at(process, addresses));
         for (name, _) in mirrors.flatten().unwrap_or_default() {
-            let inode = name.rsplit('.').next().and_then(|inode| inode.parse::<usize>().ok());
-            if let Some(file) = inode.and_then(|inode| self.disks[host].files.get_mut(inode)) {
+            if let Some(file) = numbers(&name).last().and_then(|inode| self.disks[host].files.get_mut(*inode))
+            {
                 file.contents.expect_stores(true);
             }
         }
@@ -85,7 +90,7 @@ impl Files {
         };
         let is_contiguous =
             mirrors.windows(2).all(|pair| pair[0].0 == pair[1].0 && pair[0].1.end == pair[1].1.start);
-        match name.split('.').filter_map(|number| number.parse().ok()).collect::<Vec<usize>>()[..] {
+        match numbers(name)[..] {
             [_] => Ok(0),
             [host, generation, _] if self.machine(host).generation != generation as u64 => errno(libc::EIO),
             [host, _, inode] if is_contiguous => self.sync(call, host, Some(inode), first.start..last.end),
