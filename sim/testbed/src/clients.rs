@@ -47,6 +47,9 @@ pub(crate) struct Clients<W: Workload> {
     recovery: Option<u64>,
     /// The number of final operations that have neither ended nor been given up.
     open_final: usize,
+    /// The client, the ID and the start time of each planned operation.
+    #[cfg(feature = "tokio")]
+    starts: Vec<(u64, RequestId, u64)>,
 }
 
 /// The start time of an operation, in nanoseconds since the start of the plan.
@@ -75,6 +78,12 @@ impl<W: Workload> Clients<W> {
             faults_end: u64::MAX,
             recovery: config.recovery.map(|limit| limit.as_nanos() as u64),
             open_final: plan.operations.iter().filter(|operation| operation.is_final).count(),
+            #[cfg(feature = "tokio")]
+            starts: plan
+                .operations
+                .iter()
+                .map(|it| (it.client, it.id, start_time(config, plan, it)))
+                .collect(),
         }
     }
 
@@ -109,6 +118,15 @@ impl<W: Workload> Clients<W> {
     #[cfg(feature = "tokio")]
     pub fn is_final(&self, id: RequestId) -> bool {
         self.calls.get(&id).is_some_and(|call| call.planned.is_final)
+    }
+
+    /// The operations of a client in the order of their start times, which are nanoseconds since the start of the plan.
+    #[cfg(feature = "tokio")]
+    pub fn schedule(&self, client: u64) -> Vec<(RequestId, u64)> {
+        let own = self.starts.iter().filter(|(other, ..)| *other == client);
+        let mut operations: Vec<_> = own.map(|(_, id, start)| (*id, *start)).collect();
+        operations.sort_by_key(|(_, start)| *start);
+        operations
     }
 
     /// The number of attempts that an operation has started.

@@ -72,6 +72,7 @@ pub(crate) struct Config {
     /// Whether a test file describes it.
     pub has_programs: bool,
     pub has_switches: bool,
+    pub has_precise_timers: bool,
     pub counts_from_zero: bool,
     pub commands: Vec<Command>,
     pub invocations_max: u64,
@@ -122,6 +123,7 @@ impl Config {
             disk_bytes: None,
             has_programs: false,
             has_switches: false,
+            has_precise_timers: false,
             counts_from_zero: false,
             commands: Vec::new(),
             invocations_max: 16,

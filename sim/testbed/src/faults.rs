@@ -80,6 +80,12 @@ impl<'a> Faults<'a> {
         }
     }
 
+    /// Ends a start-up that has had another plan, and no faults.
+    #[cfg(feature = "tokio")]
+    pub fn replace_plan(&mut self, plan: &'a Plan, seed: u64) {
+        *self = Self { quiet_until: self.quiet_until, ..Self::new(self.config, plan, seed) };
+    }
+
     /// Schedules the plan, whose times count from `origin`. The faults that a script has left end with the fault phase.
     pub fn schedule(&mut self, origin: u64) {
         let (plan, end_ms) = (self.plan, self.plan.fault_phase_ms);

@@ -83,12 +83,14 @@ mod script;
 mod service;
 mod shrink;
 mod sim;
+mod start_up;
 mod story;
 mod swarm;
 mod switches;
 mod system;
 mod transactions;
 mod triggers;
+mod workers;
 mod workload;
 pub mod workloads;
 

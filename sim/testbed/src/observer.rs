@@ -61,12 +61,14 @@ pub(crate) struct Observer {
     pub wants_calls: bool,
     /// Whether the run has only the `prepare` commands, and returns their files.
     pub is_preparation: bool,
+    /// Whether the worker should keep a snapshot from the end of the start-up.
+    pub wants_snapshot: bool,
     pub inspection: Option<Inspection>,
     /// The file that gets the packets.
     pub pcap: Option<PathBuf>,
-    coverage: Option<Coverage>,
     /// The fault phase in nanoseconds, once the plan has begun.
-    fault_phase: Range<u64>,
+    pub fault_phase: Range<u64>,
+    coverage: Option<Coverage>,
     durability: Option<Durability>,
     rng: Rng,
     recorder: Recorder,
@@ -102,6 +104,7 @@ impl Observer {
             wants_output: false,
             wants_calls: false,
             is_preparation: false,
+            wants_snapshot: false,
             inspection: None,
             pcap: None,
             coverage: None,
@@ -128,6 +131,12 @@ impl Observer {
     pub fn collect_coverage(&mut self, seed: u64) {
         events::listen_to_assertions();
         (self.coverage, self.wants_events) = (Some(Coverage::new(seed)), true);
+    }
+
+    /// Ends a start-up that has had another seed.
+    #[cfg(feature = "tokio")]
+    pub fn reseed(&mut self, case: &Case<Plan>) {
+        (self.rng, self.settings_seed) = (Rng::new(case.seed, "generators"), case.plan.settings_seed);
     }
 
     /// Notes that the plan's times count from now, which is a whole millisecond.
@@ -192,8 +201,9 @@ impl Observer {
     }
 
     pub fn remark(&mut self, remark: Remark, text: String) {
-        let is_full =
-            self.outcome.remarks.iter().filter(|(other, _)| *other == remark).count() >= REMARKS_MAX;
+        let remarks = &self.outcome.remarks;
+        let is_full = remarks.len() >= REMARKS_MAX
+            && remarks.iter().filter(|(other, _)| *other == remark).count() >= REMARKS_MAX;
         let text = if is_full {
             format!("more than {REMARKS_MAX} in one run; the others are not listed")
         } else {

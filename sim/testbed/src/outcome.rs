@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eraft_testbed_core::RunResult;
 use eraft_testbed_core::comparison::Recorded;
 use eraft_testbed_core::digest::{Checkpoint, Trail, hex};
 use eraft_testbed_core::verdict::{Verdict, Violation};
+use eraft_testbed_core::{RunResult, campaign};
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
@@ -46,6 +46,8 @@ pub(crate) struct Outcome {
     pub files: Vec<String>,
     /// What the user should know about the run, whatever its verdict.
     pub remarks: BTreeSet<(Remark, String)>,
+    /// Whether the run has continued from a snapshot, which its worker then holds.
+    pub is_from_snapshot: bool,
     pub sim_seconds: f64,
     pub core_seconds: f64,
     /// The whole trace or the HTML timeline, if one was requested.
@@ -97,6 +99,11 @@ pub(crate) struct Taken {
 
 /// The oracle for a run that exceeds its limit of real time.
 pub(crate) const STUCK: &str = "stuck";
+
+/// Whether a failure of this kind can be run again. A stuck run would take as long again.
+pub(crate) fn can_repeat(fingerprint: &str) -> bool {
+    ![STUCK, campaign::DETERMINISM].contains(&fingerprint.split(':').next().unwrap_or_default())
+}
 
 impl Outcome {
     /// Whether the run has exceeded its limit of real time. It then has no events.

@@ -61,6 +61,23 @@ pub(crate) struct Plan {
     /// The switches besides those of `switching`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub switches: Vec<Switch>,
+    /// The interval at which the sleeps and timeouts of programs end, or 0 if they are exact.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub timer_tick_us: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_up: Option<StartUp>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// What applies until the plan begins, in place of the plan's own seed, latency and timer tick.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StartUp {
+    pub seed: u64,
+    pub latency_us: u64,
+    pub timer_tick_us: u64,
 }
 
 /// One start of a workload command. It waits while its node is not ready.
@@ -271,6 +288,11 @@ impl Plan {
         [&self.members[..], &self.spares].concat()
     }
 
+    /// The number of clients that the operations need.
+    pub fn clients(&self) -> u64 {
+        self.operations.iter().map(|operation| operation.client).max().unwrap_or(0)
+    }
+
     pub fn with_role(&self, role: &str) -> Vec<NodeId> {
         self.roles.iter().filter(|(_, other)| *other == role).map(|(node, _)| *node).collect()
     }
@@ -316,8 +338,10 @@ impl Plan {
         if self.roles.values().any(|role| !role.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')) {
             return Err("roles: expected names of letters, digits and hyphens".to_owned());
         }
-        if !is_time(self.fault_phase_ms) || !is_time(self.latency_us / 1_000) {
-            return Err("fault_phase_ms or latency_us exceeds the limit of one day".to_owned());
+        let start_up = self.start_up.iter().flat_map(|it| [it.latency_us, it.timer_tick_us]);
+        let mut micros = start_up.chain([self.latency_us, self.timer_tick_us]);
+        if !is_time(self.fault_phase_ms) || !micros.all(|us| is_time(us / 1_000)) {
+            return Err("fault_phase_ms, latency_us or timer_tick_us exceeds the limit of one day".to_owned());
         }
         let wrong = |list: &str, place: Option<usize>, why: &str| {
             place.map_or(Ok(()), |place| Err(format!("{list}[{place}]: {why}")))

@@ -4,7 +4,7 @@
 
 use crate::config::Config;
 use crate::plan::{Action, Fault, FaultKind, Operation, Plan};
-use crate::{NodeId, Rng, commands, switches};
+use crate::{NodeId, Rng, commands, start_up, switches};
 
 const FAULTS_MAX: u64 = 16;
 const ACTIONS_MAX: u64 = 8;
@@ -24,8 +24,7 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
     let ids = if config.has_sparse_ids && rng.percent(50) { 2 * count } else { count };
     let mut members = rng.subset(&(1..=ids as NodeId).collect::<Vec<_>>(), count);
     let spares = members.split_off(size);
-    let (phase_ms, latency_us) =
-        (config.fault_phase.as_millis() as u64, config.latency_max.as_micros() as u64);
+    let phase_ms = config.fault_phase.as_millis() as u64;
     let mut plan = Plan {
         continues_on_unknown: false,
         digests_effects: config.has_kernel,
@@ -34,11 +33,13 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
         invocations: Vec::new(),
         switching: None,
         switches: Vec::new(),
+        timer_tick_us: 0,
+        start_up: None,
         members,
         spares,
         others: Vec::new(),
         roles: Default::default(),
-        latency_us: rng.spread(latency_us / 32, latency_us),
+        latency_us: latency_us(config, &mut rng),
         fault_phase_ms: rng.spread(phase_ms / 4, phase_ms),
         settings_seed: seed,
         settings: Default::default(),
@@ -59,7 +60,15 @@ pub(crate) fn plan(config: &Config, generate: Generate, seed: u64) -> Plan {
     if config.has_switches {
         switches::add(config, &mut plan, &mut Rng::new(seed, "switches"));
     }
+    if config.has_programs {
+        start_up::add(config, &mut plan, seed);
+    }
     plan
+}
+
+pub(crate) fn latency_us(config: &Config, rng: &mut Rng) -> u64 {
+    let longest = config.latency_max.as_micros() as u64;
+    rng.spread(longest / 32, longest)
 }
 
 /// Like [`plan`], but more events coincide: it has many short faults, many actions, all operations and a high latency. Half of

@@ -21,7 +21,8 @@ use crate::observer::Observer;
 use crate::outcome::{Outcome, STUCK, violation};
 use crate::plan::{Invocation, Plan};
 use crate::swarm::{self, Generate};
-use crate::{Rng, Workload, backtrace, commands, output, prepared, story};
+use crate::workers::Workers;
+use crate::{Rng, Workload, backtrace, commands, output, prepared, start_up, story};
 
 /// The variable that makes the test binary a worker. Its value is the name of the test.
 pub(crate) const WORKER_VARIABLE: &str = "ERAFT_TESTBED_WORKER";
@@ -43,7 +44,7 @@ pub struct Test {
     /// Checks that a stored operation belongs to the workload.
     validate: fn(&serde_json::Value) -> serde_json::Result<()>,
     engine: Box<Engine>,
-    idle_workers: Mutex<Vec<Worker>>,
+    workers: Mutex<Workers>,
     /// Whether the tested code's standard output and error are shown.
     shows_output: AtomicBool,
     prepared: OnceLock<Result<Preparation, RunError>>,
@@ -71,6 +72,9 @@ pub(crate) enum Attachment {
         is_shown: bool,
     },
 }
+
+/// What a worker gets for a run. The flag tells whether it should keep a snapshot.
+pub(crate) type Request = (Case<Plan>, Attachment, bool);
 
 /// Where and when a run is inspected.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -101,7 +105,7 @@ impl Test {
             },
             validate: |op| W::Op::deserialize(op).map(drop),
             engine: Box::new(engine),
-            idle_workers: Mutex::default(),
+            workers: Mutex::default(),
             shows_output: AtomicBool::new(false),
             prepared: OnceLock::new(),
         }
@@ -145,9 +149,9 @@ impl Test {
             }
             let attachment = Attachment::Preparation { is_shown: self.shows_output.load(Ordering::Relaxed) };
             let mut case = self.case(0);
-            case.plan.continues_on_unknown = continues_on_unknown;
+            (case.plan.continues_on_unknown, case.plan.start_up) = (continues_on_unknown, None);
             let outcome = self.execute_with(&case, &attachment, None)?;
-            lock(&self.idle_workers).clear();
+            lock(&self.workers).clear();
             if outcome.violation.is_some() {
                 return Ok(Err(Box::new(outcome)));
             }
@@ -177,8 +181,16 @@ impl Test {
         files: Option<&File>,
     ) -> Result<Outcome, RunError> {
         let failed = |error: &dyn std::fmt::Display| RunError::Internal(format!("worker process: {error}"));
-        let request = serde_json::to_vec(&(case, attachment)).map_err(|error| failed(&error))?;
-        let idle = lock(&self.idle_workers).pop();
+        // The other attachments cover the start-up too.
+        let covers = matches!(attachment, Attachment::Coverage);
+        let snapshot = start_up::key(case)
+            .filter(|key| {
+                lock(&self.workers).is_repeated(*key) && (covers || matches!(attachment, Attachment::None))
+            })
+            .map(|key| (key, covers));
+        let request =
+            serde_json::to_vec(&(case, attachment, snapshot.is_some())).map_err(|error| failed(&error))?;
+        let idle = lock(&self.workers).take(snapshot);
         let mut worker = idle.map_or_else(|| self.spawn_worker(files), Ok).map_err(|error| failed(&error))?;
         let ended = worker.run(&request, seconds_max()).map_err(|error| failed(&error))?;
         let mut outcome = match &ended.response {
@@ -190,7 +202,7 @@ impl Test {
             None => died(&ended),
         };
         if ended.response.is_some() && ended.status.success() {
-            lock(&self.idle_workers).push(worker);
+            lock(&self.workers).put(snapshot.filter(|_| outcome.is_from_snapshot), worker);
         }
         outcome.core_seconds = ended.cpu.as_secs_f64();
         Ok(outcome)
@@ -210,33 +222,34 @@ impl Test {
     pub(crate) fn serve(&self) -> io::Result<()> {
         prepared::receive()?;
         process::serve(|request, responder| {
-            let Ok((case, attachment)) = serde_json::from_slice::<(Case<Plan>, Attachment)>(&request) else {
-                return;
-            };
+            let Ok(request) = serde_json::from_slice(&request) else { return };
             // The handler of the timeout must not read the environment, whose lock the run may hold.
             seconds_max();
             if responder.on_timeout(report_timeout).is_err() {
                 return;
             }
-            responder.finish(&bincode::serialize(&self.run_here(&case, attachment)).unwrap_or_default())
+            responder.finish(&bincode::serialize(&self.run_here(request)).unwrap_or_default())
         })
     }
 
     /// Runs a case in this process, whose time and entropy stay simulated afterwards.
-    pub(crate) fn run_here(&self, case: &Case<Plan>, attachment: Attachment) -> Result<Outcome, String> {
-        ambient::simulate(Rng::new(case.seed, "entropy").bits());
-        let result = panics::catch(|| self.simulate(case, attachment));
+    pub(crate) fn run_here(&self, request: Request) -> Result<Outcome, String> {
+        let result = panics::catch(|| self.simulate(request));
         result.unwrap_or_else(|panic| Err(format!("{} at {}", panic.message, panic.location)))
     }
 
-    fn simulate(&self, case: &Case<Plan>, attachment: Attachment) -> Result<Outcome, String> {
+    fn simulate(&self, (case, attachment, wants_snapshot): Request) -> Result<Outcome, String> {
+        let start_up = start_up::case(&case);
+        let first = start_up.as_ref().unwrap_or(&case);
+        ambient::simulate(Rng::new(first.seed, "entropy").bits());
         let trace = SharedBuffer::default();
         let sink = matches!(attachment, Attachment::Trace | Attachment::Replay { .. })
             .then(|| Box::new(trace.clone()) as Sink);
         let drawing = matches!(attachment, Attachment::Timeline(_)).then(|| Drawing::new(&case.plan));
-        let mut observer = Observer::new(&self.config, case, sink, drawing);
+        let mut observer = Observer::new(&self.config, first, sink, drawing);
+        observer.wants_snapshot = wants_snapshot;
         if matches!(attachment, Attachment::Coverage | Attachment::Trace) {
-            observer.collect_coverage(case.seed);
+            observer.collect_coverage(first.seed);
         } else if matches!(
             attachment,
             Attachment::Replay { .. } | Attachment::Timeline(_) | Attachment::Preparation { is_shown: true }
@@ -252,7 +265,7 @@ impl Test {
             Attachment::Replay { pcap, .. } => observer.pcap = pcap.clone(),
             _ => {}
         }
-        let mut observer = (self.engine)(&self.config, case, observer)?;
+        let mut observer = (self.engine)(&self.config, &case, observer)?;
         let lines = output::finish();
         let mut outcome = observer.finish();
         outcome.attachment.append(&mut lock(&trace.0));

@@ -142,12 +142,7 @@ pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
             return Err(io::Error::last_os_error());
         }
         if child == 0 {
-            // SAFETY: These calls take no pointers.
-            unsafe {
-                libc::alarm(u32::from_le_bytes(seconds));
-                #[cfg(target_os = "linux")]
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-            }
+            limit_life(u32::from_le_bytes(seconds));
             run(read_frame(&mut socket)?, Responder(socket));
             return Err(io::Error::other("the run sent no response"));
         }
@@ -156,16 +151,84 @@ pub fn serve(run: impl FnOnce(Vec<u8>, Responder)) -> io::Result<()> {
             // The run ends with the worker.
             break;
         }
-        let (status, micros) = wait(child)?;
-        let mut report = [EXIT; 13];
-        report[1..5].copy_from_slice(&status.to_le_bytes());
-        report[5..].copy_from_slice(&micros.to_le_bytes());
-        socket.write_all(&report)?;
+        let (_, status, micros) = wait(child)?;
+        report_exit(&mut socket, status, micros)?;
         if status != 0 {
             break;
         }
     }
     Ok(())
+}
+
+/// The run that a copy of a process must continue.
+#[derive(Debug)]
+pub enum Resumed {
+    /// The run of that process.
+    Original,
+    /// The run of a later request.
+    Request(Vec<u8>),
+}
+
+/// Makes the process of a run take the place of its worker, and returns only in the processes that it forks. Its other children
+/// are those of the runs, or have used `other_micros` of CPU time so far.
+#[cfg(all(feature = "kernel", target_os = "linux"))]
+pub(crate) fn serve_copies(mut seconds: u32, other_micros: impl Fn() -> u64) -> io::Result<Resumed> {
+    let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    // SAFETY: `alarm` takes no pointers.
+    unsafe { libc::alarm(0) };
+    let mut reported = None;
+    loop {
+        // SAFETY: The process has one kernel thread. libc's `fork` would make a call that the simulated kernel answers.
+        let child = unsafe { crate::raw::syscall(libc::SYS_fork, [0; 6]) } as i32;
+        if child < 0 {
+            return Err(io::Error::from_raw_os_error(-child));
+        } else if child == 0 {
+            limit_life(seconds);
+            return reported.map_or(Ok(Resumed::Original), |_| read_frame(&mut socket).map(Resumed::Request));
+        }
+        let status = loop {
+            let (ended, status, _) = wait(-1)?;
+            if ended == child {
+                break status;
+            }
+        };
+        // SAFETY: Zero is valid for the integers of `rusage`, and the pointers are null or refer to a local variable.
+        let own = unsafe {
+            while libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) > 0 {}
+            [libc::RUSAGE_SELF, libc::RUSAGE_CHILDREN].map(|who| {
+                let mut usage = std::mem::zeroed();
+                libc::getrusage(who, &raw mut usage);
+                cpu_micros(&usage)
+            })
+        };
+        let total = own[0] + own[1] + other_micros();
+        let result =
+            report_exit(&mut socket, status, total.saturating_sub(reported.replace(total).unwrap_or(0)));
+        match result
+            .and_then(|()| if status == 0 { read(&mut socket) } else { Err(io::ErrorKind::Other.into()) })
+        {
+            Ok(next) => seconds = u32::from_le_bytes(next),
+            // SAFETY: `_exit` has no preconditions.
+            Err(_) => unsafe { libc::_exit(1) },
+        }
+    }
+}
+
+/// Makes the process of a run end after `seconds`, or with its parent.
+fn limit_life(seconds: u32) {
+    // SAFETY: These calls take no pointers.
+    unsafe {
+        libc::alarm(seconds);
+        #[cfg(target_os = "linux")]
+        libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+    }
+}
+
+fn report_exit(socket: &mut UnixStream, status: i32, micros: u64) -> io::Result<()> {
+    let mut report = [EXIT; 13];
+    report[1..5].copy_from_slice(&status.to_le_bytes());
+    report[5..].copy_from_slice(&micros.to_le_bytes());
+    socket.write_all(&report)
 }
 
 /// Waits until a child has exited, or until the worker's parent has closed the socket. Returns true in the second case.
@@ -185,20 +248,27 @@ fn is_abandoned(child: libc::pid_t, socket: &UnixStream) -> bool {
     }
 }
 
-/// Waits for a child. Returns its raw status and its CPU time in microseconds.
-fn wait(child: libc::pid_t) -> io::Result<(i32, u64)> {
+/// Waits for a child, or for any if it is -1. Returns its ID, its raw status and its CPU time in microseconds.
+fn wait(child: libc::pid_t) -> io::Result<(libc::pid_t, i32, u64)> {
     let mut status = 0;
     // SAFETY: `rusage` consists of integers, for which zero is valid.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    // SAFETY: Both pointers refer to local variables.
-    while unsafe { libc::wait4(child, &raw mut status, 0, &raw mut usage) } < 0 {
+    loop {
+        // SAFETY: Both pointers refer to local variables.
+        let ended = unsafe { libc::wait4(child, &raw mut status, 0, &raw mut usage) };
+        if ended >= 0 {
+            return Ok((ended, status, cpu_micros(&usage)));
+        }
         let error = io::Error::last_os_error();
         if error.kind() != io::ErrorKind::Interrupted {
             return Err(error);
         }
     }
+}
+
+fn cpu_micros(usage: &libc::rusage) -> u64 {
     let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
-    Ok((status, micros(usage.ru_utime) + micros(usage.ru_stime)))
+    micros(usage.ru_utime) + micros(usage.ru_stime)
 }
 
 fn frame(bytes: &[u8]) -> Vec<u8> {

@@ -144,7 +144,7 @@ pub(super) fn replay(arguments: &Replay, tests: &[Test], out: &mut impl Write) -
     let attachment = Attachment::Replay { strace: arguments.strace, pcap: arguments.pcap.clone() };
     let outcome = match arguments.in_process {
         true if test.prepare(artifact.case.plan.continues_on_unknown)?.is_ok() => {
-            test.run_here(&artifact.case, attachment).map_err(Failure::internal)?
+            test.run_here((artifact.case.clone(), attachment, false)).map_err(Failure::internal)?
         }
         _ => test.execute(&artifact.case, &attachment)?,
     };

@@ -24,6 +24,7 @@ use crate::observer::describe;
 use crate::outcome::{Outcome, violation};
 use crate::plan::Plan;
 use crate::system::{Attachment, Test};
+use crate::workers::SNAPSHOTS_VARIABLE;
 use crate::{Rng, story};
 
 const CHECK_DETERMINISM_PERCENT: u8 = 5;
@@ -184,7 +185,8 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
         let percent = u64::from(arguments.check_determinism);
         let twice = (position == 0 && percent > 0) || Rng::new(seed, "determinism").percent(percent);
         let attachment = if guides { Attachment::Coverage } else { Attachment::None };
-        let outcome = if twice { run_twice(test, &case) } else { test.execute(&case, &attachment) };
+        let outcome =
+            if twice { run_twice(test, &case, &attachment) } else { test.execute(&case, &attachment) };
         Some(outcome.inspect_err(|_| proposals.close()).map(|outcome| Run {
             position,
             seed,
@@ -252,19 +254,25 @@ fn run(arguments: &Arguments, test: &Test, out: &mut impl Write) -> Result<Tally
     Ok(tally)
 }
 
-/// Runs a case in two processes. If their digests differ, the violation names the first event that differs. A run
-/// that is cut short by the limit of real time has no digest to compare.
-fn run_twice(test: &Test, case: &Case<Plan>) -> Result<Outcome, RunError> {
+/// Runs a case in two processes, the second time from a snapshot if it can have one. If their digests differ, the violation names
+/// the first event that differs. A run that is cut short by the limit of real time has no digest to compare.
+fn run_twice(test: &Test, case: &Case<Plan>, usual: &Attachment) -> Result<Outcome, RunError> {
     let mut first = test.execute(case, &Attachment::Trace)?;
     if first.is_timed_out() {
         return Ok(first);
     }
-    let second = test.execute(case, &Attachment::Trace)?;
+    let has_start_up = case.plan.start_up.is_some();
+    let second = test.execute(case, if has_start_up { usual } else { &Attachment::Trace })?;
     if second.is_timed_out() {
         return Ok(second);
     }
+    first.is_from_snapshot = second.is_from_snapshot;
     if let Some(found) = campaign::nondeterminism(case.seed, &first, &second) {
-        let difference = first_difference(&first.attachment, &second.attachment).unwrap_or_default();
+        let traced = if has_start_up { test.execute(case, &Attachment::Trace)? } else { second };
+        let hint = format!("; only the run from a snapshot differs, so set {SNAPSHOTS_VARIABLE}=0");
+        let difference = first_difference(&first.attachment, &traced.attachment)
+            .or(first.is_from_snapshot.then_some(hint))
+            .unwrap_or_default();
         first.violation = Some(violation(&found.oracle, "", format!("{}{difference}", found.message)));
         first.is_undecided = false;
     }

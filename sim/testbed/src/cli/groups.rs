@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use eraft_testbed_core::shrink::{Effort, Search, ShrinkError};
-use eraft_testbed_core::{Case, RunError, campaign};
+use eraft_testbed_core::{Case, RunError};
 
 use super::artifacts::watch_shrinking;
 use super::tally::Group;
-use crate::outcome::{Outcome, STUCK};
+use crate::outcome::{Outcome, can_repeat};
 use crate::plan::{FaultKind, Plan};
 use crate::system::{AsSubject, Test};
 
@@ -81,7 +81,7 @@ impl Grouper<'_> {
         let is_explained = known.iter().any(|group| group.needs.iter().all(|need| present.contains(need)));
         if known.len() >= self.limit
             || (is_explained && 2 * self.runs > campaign_runs)
-            || [STUCK, campaign::DETERMINISM].contains(&violation.oracle.as_str())
+            || !can_repeat(&violation.fingerprint)
         {
             return Ok(None);
         }

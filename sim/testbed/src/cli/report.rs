@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use eraft_checker::{html, text};
 use eraft_testbed_core::failure::Failure;
 use eraft_testbed_core::plural::count;
-use eraft_testbed_core::{campaign, files, timeline};
+use eraft_testbed_core::{files, timeline};
 use serde::{Deserialize, Serialize};
 
 use super::paths;
 use super::tally::Tally;
 use crate::artifact::Artifact;
-use crate::outcome::STUCK;
+use crate::outcome::can_repeat;
 use crate::story;
 use crate::system::{Attachment, Test};
 
@@ -44,11 +44,7 @@ impl Exhibit {
 
 /// Writes the timeline of each exhibit beside its artifact.
 pub(super) fn draw(test: &Test, exhibits: &mut [Exhibit]) -> Result<(), Failure> {
-    // A stuck run would take as long again, and one that does not repeat has no single timeline.
-    let can_draw = |it: &&mut Exhibit| {
-        ![STUCK, campaign::DETERMINISM].iter().any(|oracle| it.fingerprint.starts_with(oracle))
-    };
-    for exhibit in exhibits.iter_mut().filter(can_draw).take(TIMELINES_MAX) {
+    for exhibit in exhibits.iter_mut().filter(|it| can_repeat(&it.fingerprint)).take(TIMELINES_MAX) {
         let case = Artifact::read(&exhibit.artifact)?.case;
         let outcome = test.execute(&case, &Attachment::Timeline(exhibit.commands.clone()))?;
         if !outcome.attachment.is_empty() {
@@ -88,7 +84,7 @@ fn failure(tally: &Tally, exhibit: &Exhibit, is_open: bool, directories: &[PathB
         || "not shrunk".to_owned(),
         |it| format!("shrunk, with {}", super::groups::describe(it)),
     );
-    let facts = format!("Seed {}, {needs}. This failure has ended {}.", exhibit.seed, count(runs, "run"));
+    let facts = format!("Seed {}, {needs}. {} failed in this way.", exhibit.seed, count(runs, "run"));
     let name = exhibit
         .artifact
         .with_extension("html")

@@ -48,6 +48,9 @@ pub(super) struct Tally {
     /// The number of runs with each remark, and the seed of the first one.
     #[serde(default)]
     remarks: BTreeMap<Remark, BTreeMap<String, (u64, u64)>>,
+    /// The number of runs that have continued from a snapshot.
+    #[serde(default)]
+    from_snapshots: u64,
     sim_seconds: f64,
     core_seconds: f64,
 }
@@ -133,6 +136,7 @@ impl Tally {
             assertions: registry::sites().map(assertion).collect(),
             properties: BTreeMap::new(),
             remarks: BTreeMap::new(),
+            from_snapshots: 0,
             sim_seconds: 0.0,
             core_seconds: 0.0,
         }
@@ -140,6 +144,7 @@ impl Tally {
 
     pub fn add(&mut self, seed: u64, plan: &Plan, outcome: &Outcome) {
         self.runs += 1;
+        self.from_snapshots += u64::from(outcome.is_from_snapshot);
         self.add_totals(outcome.digest(), outcome.events.records, outcome.operations);
         self.sim_seconds += outcome.sim_seconds;
         self.core_seconds += outcome.core_seconds;
@@ -205,6 +210,7 @@ impl Tally {
         self.guided = (self.guided.0.saturating_add(other.guided.0), self.guided.1.max(other.guided.1));
         self.add_totals(other.digest, other.events, other.operations);
         self.seconds = self.seconds.max(other.seconds);
+        self.from_snapshots = self.from_snapshots.saturating_add(other.from_snapshots);
         self.sim_seconds += other.sim_seconds;
         self.core_seconds += other.core_seconds;
         self.failures.extend(other.failures);
@@ -297,6 +303,12 @@ impl Tally {
             ("events", format!("{}, digest {}", self.events, hex::text(self.digest))),
             ("faults", output::top_counts(&self.faults, details)),
         ]);
+        if details && self.from_snapshots > 0 {
+            facts.push((
+                "start-up",
+                format!("{} continued from a snapshot", count(self.from_snapshots, "run")),
+            ));
+        }
         if let (runs @ 1.., states) = self.guided {
             facts.push((
                 "guided",

@@ -55,8 +55,8 @@ pub struct Client<W: Workload> {
     pub(super) clients: Arc<Mutex<Clients<W>>>,
     /// The operations of the script. The channel is closed when the plan begins.
     pub(super) scripted: Option<mpsc::UnboundedReceiver<RequestId>>,
-    /// The operations, with their start times in nanoseconds since the start of the plan.
-    pub(super) operations: Vec<(RequestId, u64)>,
+    /// Its position among the clients, counted from 1.
+    pub(super) number: u64,
     pub(super) timeout: Duration,
 }
 
@@ -92,7 +92,8 @@ impl<W: Workload> Client<W> {
         }
         let origin =
             boot + Duration::from_millis(both.0.shared.observe(|observer| observer.outcome.origin_ms));
-        for (id, start) in both.0.operations.clone() {
+        let operations = lock(&both.0.clients).schedule(both.0.number);
+        for (id, start) in operations {
             sleep_until(origin + Duration::from_nanos(start)).await;
             spawn(id);
         }

@@ -1,10 +1,10 @@
 //! Looks at one host of a run that has been stopped: it saves the host's files, or runs a command there.
 
-use std::os::fd::AsRawFd;
 use std::sync::{Arc, Mutex};
 
 use eraft_testbed_os::kernel::{self, Conditions, Host, Kernel, Options, Switches};
 
+use super::runner::run_command;
 use super::shared::Shared;
 use super::{Error, External, processes};
 use crate::outcome::violation;
@@ -56,10 +56,7 @@ fn run(kernel: &mut Kernel, shared: &Arc<Shared>, host: Host, is_up: bool, line:
     let (shared, ended) = (shared.clone(), Arc::new(Mutex::new(None)));
     let result = ended.clone();
     let main = move || {
-        let run = || {
-            Ok::<_, Error>(launch(&shared, kernel::open_output(LABEL as i32)?.as_raw_fd(), LABEL)?.wait()?)
-        };
-        let status = run();
+        let status = run_command(&launch, &shared, LABEL);
         *lock(&result) = Some(status);
         kernel::interrupt();
     };

@@ -14,7 +14,7 @@ use crate::commands::{self, Command, Stage};
 use crate::config::Config;
 use crate::observer::WORLD;
 use crate::output::is_sdk_banner;
-use crate::plan::{INVOCATIONS_MAX, MS};
+use crate::plan::{INVOCATIONS_MAX, MS, Plan};
 use crate::prepared::{self, Tree};
 use crate::property::{Claim, Property};
 use crate::system::lock;
@@ -30,6 +30,16 @@ const TAIL_BYTES: usize = 4_096;
 
 /// Starts a command on the calling host, with a descriptor for its output, and a label.
 pub(super) type Launcher = Arc<dyn Fn(&Shared, RawFd, u32) -> Result<Child, Error> + Send + Sync>;
+
+/// Runs a command to its end on the calling host.
+pub(super) fn run_command(launch: &Launcher, shared: &Shared, label: u32) -> Result<ExitStatus, Error> {
+    Ok(launch(shared, kernel::open_output(label as i32)?.as_raw_fd(), label)?.wait()?)
+}
+
+/// Chooses one of a template's commands for the whole run.
+fn choose(steps: &[(Host, usize)], seed: u64, purpose: &str) -> Option<(Host, usize)> {
+    steps.get(Rng::new(seed, purpose).below(steps.len() as u64) as usize).copied()
+}
 
 /// What the hosts tell the driver.
 #[derive(Default)]
@@ -187,13 +197,6 @@ impl<'a> Runner<'a> {
             .extend(steps.into_iter().map(|(host, command)| Step::Run(host, command)));
     }
 
-    /// Chooses one of a template's commands for the whole run.
-    fn choose(&self, steps: &[(Host, usize)], purpose: &str) -> Option<(Host, usize)> {
-        steps
-            .get(Rng::new(self.shared.plan.settings_seed, purpose).below(steps.len() as u64) as usize)
-            .copied()
-    }
-
     /// Ends the preparation. Returns the files in `/data` of each host that has taken part.
     pub fn save_prepared(&self, kernel: &mut Kernel) -> Vec<Option<Tree>> {
         let mut trees: Vec<_> = self.is_up.iter().map(|_| None).collect();
@@ -208,16 +211,20 @@ impl<'a> Runner<'a> {
         trees
     }
 
-    /// Queues what must happen when all hosts are ready.
-    pub fn queue_first(&mut self) {
+    /// Queues the wait for a program's `setup_complete`, if the test has one.
+    pub fn await_setup_complete(&mut self) {
         let awaits = self.shared.external.as_ref().is_some_and(|it| it.awaits_setup_complete);
         self.queues[self.is_up.len()].steps.extend(awaits.then_some(Step::AwaitSetupComplete));
-        let chosen = self.choose(&self.steps(Stage::OneFirst), "first");
+    }
+
+    /// Queues what must happen when all hosts are ready.
+    pub fn queue_first(&mut self, seed: u64) {
+        let chosen = choose(&self.steps(Stage::OneFirst), seed, "first");
         self.enqueue(self.steps(Stage::First).into_iter().chain(chosen));
     }
 
-    pub fn begin_plan(&mut self, origin: u64) {
-        let (plan, workloads) = (&self.shared.plan, commands::workloads(self.config));
+    pub fn begin_plan(&mut self, plan: &Plan, origin: u64) {
+        let workloads = commands::workloads(self.config);
         self.faults_end = origin + plan.fault_phase_ms * MS;
         for it in &plan.invocations {
             let host = self.shared.nodes.iter().position(|node| *node == it.node).unwrap_or_default();
@@ -227,9 +234,9 @@ impl<'a> Runner<'a> {
     }
 
     /// Returns the final checks, which must wait until this is idle. A template's `eventually_` command first ends the workloads.
-    pub fn end_workloads(&mut self, kernel: &mut Kernel) -> Vec<(Host, usize)> {
+    pub fn end_workloads(&mut self, kernel: &mut Kernel, seed: u64) -> Vec<(Host, usize)> {
         let finally = self.steps(Stage::Finally).into_iter().filter(|_| !self.is_interrupted);
-        let chosen = self.choose(&finally.chain(self.steps(Stage::Eventually)).collect::<Vec<_>>(), "last");
+        let chosen = choose(&finally.chain(self.steps(Stage::Eventually)).collect::<Vec<_>>(), seed, "last");
         if chosen.is_some_and(|(_, command)| self.config.commands[command].stage == Stage::Eventually) {
             self.pending.clear();
             for (label, running) in self.abandon(|running| running.queue.is_none(), "is killed") {
@@ -360,8 +367,7 @@ impl<'a> Runner<'a> {
         });
         self.running.insert(label, running);
         kernel.spawn(host, move || {
-            let run = || Ok(launch(&shared, kernel::open_output(label as i32)?.as_raw_fd(), label)?.wait()?);
-            let result = run().map_err(|error: Error| error.to_string());
+            let result = run_command(&launch, &shared, label).map_err(|error| error.to_string());
             lock(&shared.inbox).ended.push((label, result));
             kernel::interrupt();
         })

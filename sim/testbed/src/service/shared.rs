@@ -15,7 +15,7 @@ use super::{External, inspection, processes, statements, wire};
 use crate::events::Class;
 use crate::observer::{Observer, WORLD};
 use crate::outcome::{Remark, Taken};
-use crate::plan::{MS, Plan, Switch};
+use crate::plan::{Plan, Switch};
 use crate::system::lock;
 use crate::{NodeId, output};
 
@@ -50,6 +50,7 @@ pub(crate) fn assertion_held(name: &str) -> bool {
 /// The hosts of the nodes come first, and then those of the clients.
 pub(super) struct Shared {
     pub observer: Mutex<Option<Observer>>,
+    /// The plan of the start-up, which may lack the faults, operations and invocations of the run.
     pub plan: Plan,
     /// The node of each host.
     pub nodes: Vec<NodeId>,
@@ -157,7 +158,7 @@ impl Shared {
             Event::Stopped(host, call) if observer.triggers.has_fired() => observer.note(
                 self.node(host),
                 "call",
-                &format!("stops {} after {}", self.thread(&call), call.text),
+                &format!("is interrupted after {} has called {}", self.thread(&call), call.text),
             ),
             Event::FileUsed(host, call) if observer.is_in_fault_phase() && host < self.nodes.len() => {
                 let text = format!("{}: {}", self.thread(&call), call.text);
@@ -247,8 +248,7 @@ impl Shared {
     }
 
     fn note_switch(&self, observer: &mut Observer, host: Host, point: u64, hold: u64, call: &LastCall) {
-        let (node, faults_end) =
-            (self.node(host), (observer.outcome.origin_ms + self.plan.fault_phase_ms) * MS);
+        let (node, faults_end) = (self.node(host), observer.fault_phase.end);
         let (began, ended) = (observer.now / 1_000, faults_end.min(observer.now + hold) / 1_000);
         let text = format!(
             "{} is held back for {} ms after {}",

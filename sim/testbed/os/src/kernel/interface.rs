@@ -91,6 +91,8 @@ pub struct Options {
     pub traces_files: bool,
     /// Each packet that is delivered is reported as an [`Event::Captured`].
     pub captures: bool,
+    /// The sleeps and timeouts of programs end only at intervals of this many nanoseconds, unless it is 0.
+    pub timer_tick: u64,
 }
 
 /// A packet with its addresses. A host's own address stands for its loopback address.

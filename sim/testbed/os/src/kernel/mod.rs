@@ -64,6 +64,8 @@ pub use processes::ProgramSetup;
 pub(crate) use processes::is_forked;
 use signals::Reaction;
 
+use crate::process::Resumed;
+
 /// The driver's handle to the kernel.
 #[derive(Debug)]
 pub struct Kernel(PhantomData<*mut ()>);
@@ -232,6 +234,20 @@ impl Kernel {
     /// Makes the current time the time 0 of [`now`], [`Kernel::run_until`] and the tracer. The hosts' clocks are not affected.
     pub fn restart_time(&mut self) {
         entry::with(|state| state.restart_time());
+    }
+
+    /// Derives all further random choices from another seed.
+    pub fn reseed(&mut self, seed: u64) {
+        entry::with(|state| state.reseed(seed));
+    }
+
+    /// Takes a snapshot of all hosts, and makes this process the worker. This returns in a copy of it, first for the current
+    /// run, which has `seconds` of real time, and then for each further request. If a program cannot be copied, it returns
+    /// `None` immediately.
+    pub fn serve_from_snapshot(&mut self, seconds: u32) -> io::Result<Option<Resumed>> {
+        let Some(snapshot) = entry::with(|state| state.take_snapshot())? else { return Ok(None) };
+        let resumed = crate::process::serve_copies(seconds, || snapshot.cpu_time() / 1_000)?;
+        entry::with(|state| state.restore_snapshot(&snapshot)).map(|()| Some(resumed))
     }
 
     /// Runs the hosts until the time `limit`, or until something halts them.

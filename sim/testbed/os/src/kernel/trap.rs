@@ -4,6 +4,7 @@ use std::io;
 
 use libc::{c_int, c_void, sock_filter};
 
+use super::native::vdso;
 use super::{calls, entry};
 use crate::raw;
 
@@ -41,6 +42,15 @@ fn filter(is_traced: bool) -> Vec<sock_filter> {
             test(libc::BPF_JSET, libc::PROT_WRITE as u32, 0, 1),
             give(libc::SECCOMP_RET_TRACE),
             allow,
+        ]);
+        // The image of a snapshot waits in this call, without a tracer.
+        let parked = vdso::SYSCALL + 2;
+        filter.extend([test(libc::BPF_JEQ, libc::SYS_pause as u32, 0, 6), load(INSTRUCTION)]);
+        filter.extend([test(libc::BPF_JEQ, parked as u32, 0, 3), load(INSTRUCTION + 4)]);
+        filter.extend([
+            test(libc::BPF_JEQ, (parked >> 32) as u32, 0, 1),
+            allow,
+            give(libc::SECCOMP_RET_TRACE),
         ]);
     }
     filter.extend(

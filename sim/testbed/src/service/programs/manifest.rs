@@ -66,6 +66,7 @@ pub(super) struct Manifest {
     pub command_timeout: Option<Time>,
     pub await_setup_complete: bool,
     pub switches: Option<bool>,
+    pub precise_timers: bool,
     pub crash_points: Option<Spanned<u64>>,
     /// Where relative paths begin, if not in the file's own directory.
     pub directory: PathBuf,

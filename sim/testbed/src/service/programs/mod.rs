@@ -154,6 +154,7 @@ fn configure(sim: &mut Sim<Tokio>, manifest: &Manifest) -> Result<(), Invalid> {
     (config.calm, config.has_programs) = (manifest.calm_phase.map(|it| it.0), true);
     config.crash_points = manifest.crash_points.as_ref().map(|points| *points.get_ref());
     config.has_switches = manifest.switches.unwrap_or(config.crash_points.is_none());
+    config.has_precise_timers = manifest.precise_timers;
     config.counts_from_zero = manifest.protocol == Protocol::Maelstrom
         && manifest.first_node.as_ref().is_none_or(|first| *first.get_ref() == FirstNode::N0);
     // The clients wait for the script, so a test whose plan begins after some commands needs one.

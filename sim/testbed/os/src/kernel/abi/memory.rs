@@ -118,6 +118,11 @@ impl Memory {
         Self(Some(Box::new(Remote { thread, has_faulted: Cell::new(false), time: Cell::new(None) })))
     }
 
+    /// Makes the memory of a traced thread that of its copy.
+    pub fn move_to(&mut self, thread: i32) {
+        self.0.iter_mut().for_each(|remote| remote.thread = thread);
+    }
+
     /// Whether a method that cannot fail has been given an invalid address of a program.
     pub fn has_faulted(&self) -> bool {
         self.0.as_ref().is_some_and(|remote| remote.has_faulted.get())

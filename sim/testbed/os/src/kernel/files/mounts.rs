@@ -182,7 +182,7 @@ impl Files {
         if self.program().is_some() && path == HOSTS_FILE.as_bytes() {
             call.kept = Some(Box::new(()));
             let delay = self.machine(self.host()).conditions.lookup_delay;
-            self.sleep(call, delay)?;
+            self.take_time(call, delay)?;
         }
         Ok(())
     }

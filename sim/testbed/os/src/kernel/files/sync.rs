@@ -127,7 +127,7 @@ impl Files {
         let machine = self.machine_mut(host);
         let duration =
             SYNC_DURATION.0 + machine.random.below(SYNC_DURATION.1 + machine.conditions.sync_delay);
-        if let Err(stop) = self.sleep(call, duration) {
+        if let Err(stop) = self.take_time(call, duration) {
             call.kept = Some(covered);
             return Err(stop);
         }

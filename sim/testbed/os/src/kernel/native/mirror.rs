@@ -3,9 +3,10 @@
 
 use std::ffi::CString;
 use std::fs::File;
+use std::io;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use crate::raw;
 
@@ -59,6 +60,38 @@ impl Mirror {
             extents.push((start, bytes));
         }
         extents
+    }
+}
+
+/// The contents that a mirror had when a snapshot was taken.
+pub(crate) struct Backup {
+    pub inode: u64,
+    mirror: Mirror,
+    length: usize,
+    extents: Vec<(usize, Vec<u8>)>,
+}
+
+impl Backup {
+    pub fn of_all_mirrors() -> io::Result<Vec<Self>> {
+        let mut paths =
+            std::fs::read_dir("/proc/self/fd")?.map(|it| Ok(it?.path())).collect::<io::Result<Vec<_>>>()?;
+        paths.retain(|path| {
+            path.read_link().is_ok_and(|target| target.to_string_lossy().starts_with("/memfd:"))
+        });
+        let backup = |path| {
+            let mirror =
+                Mirror { file: File::options().read(true).write(true).open(path)?, is_writable: true };
+            let metadata = mirror.file.metadata()?;
+            let length = metadata.len() as usize;
+            Ok(Self { inode: metadata.ino(), length, extents: mirror.extents(0..length), mirror })
+        };
+        paths.into_iter().map(backup).collect()
+    }
+
+    pub fn restore(&self) {
+        self.mirror.resize(0);
+        self.mirror.resize(self.length);
+        self.extents.iter().for_each(|(offset, bytes)| self.mirror.write(*offset, bytes));
     }
 }
 

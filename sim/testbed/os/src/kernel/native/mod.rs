@@ -2,6 +2,7 @@
 
 pub(super) mod context;
 mod elf;
+pub(super) mod image;
 pub(super) mod instructions;
 pub(super) mod mirror;
 pub(super) mod stack;

@@ -1,7 +1,10 @@
 //! A real thread under ptrace. It is stopped, except during the methods that wait for it.
 
+use std::io;
+
 use libc::user_regs_struct;
 
+use super::vdso;
 use crate::kernel::abi::{Memory, Plain, SECOND};
 use crate::raw;
 
@@ -10,6 +13,18 @@ pub(crate) const SPIN_SECONDS: u64 = 5;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
 const SYSCALL_CODE: u64 = 0x050f;
+/// The flags of `clone` that the real kernel gets for a thread, which must have all of them.
+pub(crate) const THREAD_FLAGS: i32 =
+    libc::CLONE_VM | libc::CLONE_FS | libc::CLONE_FILES | libc::CLONE_SIGHAND | libc::CLONE_THREAD;
+const OPTIONS: i32 = libc::PTRACE_O_EXITKILL
+    | libc::PTRACE_O_TRACESECCOMP
+    | libc::PTRACE_O_TRACESYSGOOD
+    | libc::PTRACE_O_TRACECLONE
+    | libc::PTRACE_O_TRACEFORK
+    | libc::PTRACE_O_TRACEEXEC;
+/// `NT_X86_XSTATE`, and a size that exceeds that of this set of registers on any CPU.
+const VECTOR_REGISTERS: usize = 0x202;
+const VECTOR_BYTES_MAX: usize = 32 << 10;
 
 /// Why a thread has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +75,7 @@ pub(crate) fn next_status(thread: i32) -> Option<i32> {
     (result != -libc::EINTR as isize).then_some(status)
 }
 
-/// Whether a process is a child of this one that has not been reaped.
+/// Whether a process is a child or a tracee of this one that has not been reaped.
 pub(crate) fn is_child(process: i32) -> bool {
     let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT | libc::__WALL;
     // SAFETY: The call gets no pointers.
@@ -75,6 +90,21 @@ pub(crate) fn reap(thread: i32) {
     while next_status(thread).is_none_or(|status| libc::WIFSTOPPED(status)) {}
 }
 
+/// Kills a process, and waits until it and its threads are gone.
+pub(crate) fn kill(process: i32, threads: impl Iterator<Item = i32>) {
+    plain_call(libc::SYS_kill, [process as usize, libc::SIGKILL as usize, 0]);
+    threads.filter(|thread| *thread != process).chain([process]).for_each(reap);
+}
+
+/// The CPU time of a process, in nanoseconds.
+pub(crate) fn cpu_time(process: i32) -> u64 {
+    // The encoding of `clock_getcpuclockid`.
+    let (clock, mut time) = (!process << 3 | 2, [0u64; 2]);
+    // SAFETY: The array has the layout of a `timespec`.
+    unsafe { raw::syscall(libc::SYS_clock_gettime, [clock as usize, &raw mut time as usize, 0, 0, 0, 0]) };
+    time[0] * SECOND + time[1]
+}
+
 impl Tracee {
     /// Waits for the first stop of a new thread.
     pub fn attach(process: i32, thread: i32) -> (Self, Stopped) {
@@ -83,6 +113,34 @@ impl Tracee {
         let stopped = tracee.wait();
         tracee.load_registers();
         (tracee, stopped)
+    }
+
+    /// Applies to all of its descendants too.
+    pub fn set_options(&self) {
+        self.request(libc::PTRACE_SETOPTIONS, 0, OPTIONS as usize);
+    }
+
+    /// Makes [`Self::execute`] work wherever the thread has stopped.
+    pub fn divert(&mut self) {
+        self.registers.rip = vdso::SYSCALL as u64 + SYSCALL_BYTES;
+    }
+
+    /// Stops tracing a diverted process, which blocks all signals. It then waits for [`Self::unpark`].
+    pub fn park(mut self) {
+        self.registers.orig_rax = libc::SYS_pause as u64;
+        self.restart();
+        self.request(libc::PTRACE_DETACH, 0, 0);
+    }
+
+    pub fn unpark(process: i32) -> io::Result<Self> {
+        let result = plain_call(libc::SYS_ptrace, [libc::PTRACE_ATTACH as usize, process as usize, 0]);
+        if result < 0 {
+            return Err(io::Error::from_raw_os_error(-result as i32));
+        }
+        let (mut tracee, _) = Self::attach(process, process);
+        tracee.set_options();
+        tracee.divert();
+        Ok(tracee)
     }
 
     pub fn memory(&self) -> Memory {
@@ -111,6 +169,18 @@ impl Tracee {
 
     pub fn store_registers(&self) {
         self.exchange(libc::PTRACE_SETREGS, 0, self.registers);
+    }
+
+    pub fn vector_registers(&self) -> Vec<u8> {
+        let mut bytes = vec![0; VECTOR_BYTES_MAX];
+        let buffer = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+        bytes.truncate(self.exchange(libc::PTRACE_GETREGSET, VECTOR_REGISTERS, buffer).iov_len);
+        bytes
+    }
+
+    pub fn set_vector_registers(&self, bytes: &[u8]) {
+        let buffer = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+        self.exchange(libc::PTRACE_SETREGSET, VECTOR_REGISTERS, buffer);
     }
 
     /// The `siginfo_t` of the signal that is about to be delivered.
@@ -167,24 +237,24 @@ impl Tracee {
 
     /// CPU time does not depend on the load of the machine.
     fn is_spinning(&mut self) -> bool {
-        // The encoding of `clock_getcpuclockid`.
-        let (clock, mut time) = (!self.process << 3 | 2, [0u64; 2]);
-        // SAFETY: The array has the layout of a `timespec`.
-        unsafe {
-            raw::syscall(libc::SYS_clock_gettime, [clock as usize, &raw mut time as usize, 0, 0, 0, 0])
-        };
-        let now = time[0] * SECOND + time[1];
+        let now = cpu_time(self.process);
         now.saturating_sub(*self.busy_since.get_or_insert(now)) >= SPIN_SECONDS * SECOND
     }
 
-    /// Makes the thread execute a real system call, and returns the result. Its own registers must follow a `syscall`.
-    pub fn execute(&mut self, number: i64, arguments: [usize; 6]) -> isize {
-        let mut it = self.registers;
+    /// Has the filter stop the thread, unless it has already. Its own registers must follow a `syscall`.
+    pub fn enter_call(&mut self) {
         if !self.is_at_entry {
+            let it = self.registers;
             let (rip, rax) = (it.rip - SYSCALL_BYTES, libc::SYS_getpid as u64);
             self.exchange(libc::PTRACE_SETREGS, 0, user_regs_struct { rip, rax, orig_rax: u64::MAX, ..it });
             while let Stopped::Signal(_) = self.resume(0) {}
         }
+    }
+
+    /// Makes the thread execute a real system call, and returns the result. Its own registers must follow a `syscall`.
+    pub fn execute(&mut self, number: i64, arguments: [usize; 6]) -> isize {
+        self.enter_call();
+        let mut it = self.registers;
         it.orig_rax = number as u64;
         [it.rdi, it.rsi, it.rdx, it.r10, it.r8, it.r9] = arguments.map(|argument| argument as u64);
         self.exchange(libc::PTRACE_SETREGS, 0, it);

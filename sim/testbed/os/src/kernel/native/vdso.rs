@@ -23,6 +23,10 @@ const REPLACED: [i64; 4] =
 const FUNCTION_BYTES: usize = 128;
 /// The address of `clock_gettime`.
 pub(crate) const CLOCK_FUNCTION: usize = BASE + CODE;
+/// The address of a `syscall` that any thread can be made to execute. An invalid instruction follows it.
+pub(crate) const SYSCALL: usize = CLOCK_FUNCTION + REPLACED.len() * FUNCTION_BYTES;
+/// The address of a page for the arguments and results of such a call.
+pub(crate) const SCRATCH: usize = BASE + PATH;
 /// After this many reads of a clock without a system call, the functions make one, so that time can pass.
 const READS_MAX: u64 = 1_000;
 /// The real descriptor under which a program has the memory's file.
@@ -145,6 +149,7 @@ impl Vdso {
         file.write(CODE, unsafe {
             std::slice::from_raw_parts(functions as *const u8, REPLACED.len() * FUNCTION_BYTES)
         });
+        file.write(SYSCALL - BASE, &[0x0f, 0x05, 0x0f, 0x0b]);
         for (address, number) in vdso_functions() {
             let offset = address - real;
             // `jmp`, whose distance counts from its end.
@@ -200,6 +205,6 @@ impl Vdso {
     /// Stores the path for a real system call, and returns its address in a program.
     pub fn path(&self, path: &[u8]) -> usize {
         self.file.write(PATH, &[&path[..path.len().min(PAGE - 1)], &[0]].concat());
-        BASE + PATH
+        SCRATCH
     }
 }

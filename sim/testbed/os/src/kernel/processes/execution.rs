@@ -136,6 +136,7 @@ impl Processes {
         }
         (self.task().auxiliary_vector, self.own_thread().clears) = (self.rewrite_auxiliary_vector()?, 0);
         self.task().mapped.clear();
+        self.task().shares_memory = false;
         *self.executable(number) = self.path_of(found);
         Ok(())
     }

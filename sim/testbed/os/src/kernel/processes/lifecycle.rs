@@ -14,12 +14,10 @@ use crate::kernel::abi::{Call, Fd, Result, Stop, names, unknown};
 use crate::kernel::descriptors;
 use crate::kernel::interface::{Event, Exit, Host, Origin};
 use crate::kernel::native::context;
-use crate::kernel::native::tracee::{self, Tracee, plain_call};
+use crate::kernel::native::tracee::{self, THREAD_FLAGS, Tracee, plain_call};
 use crate::kernel::signals::Signal;
 use crate::kernel::waiting::{Limits, Process, Random};
 
-/// The flags of `clone` that the real kernel gets for a thread, which must have all of them.
-const THREAD: i32 = CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD;
 /// The flags that are simulated, or that have no effect.
 const SIMULATED: i32 = CSIGNAL
     | CLONE_VFORK
@@ -147,7 +145,7 @@ impl Processes {
             (cloning, self.caller());
         let (real, when) =
             (flags & !SIMULATED, |flag: i32, address: usize| if flags & flag != 0 { address } else { 0 });
-        if !matches!(real & !CLONE_SETTLS, 0 | CLONE_VM | THREAD) {
+        if !matches!(real & !CLONE_SETTLS, 0 | CLONE_VM | THREAD_FLAGS) {
             return unknown(EINVAL, format!("the flags {}", names::flags(names::CLONE_FLAGS, real)));
         }
         let (tracee, id) =
@@ -162,6 +160,7 @@ impl Processes {
             let child = Task {
                 parent,
                 suspends_parent,
+                shares_memory: flags & CLONE_VM != 0,
                 change: None,
                 death_signal: 0,
                 is_subreaper: false,

@@ -19,6 +19,7 @@ mod proc;
 mod running;
 mod semaphores;
 mod shared_memory;
+mod snapshot;
 mod switches;
 mod system;
 mod template;
@@ -62,6 +63,8 @@ struct Task {
     status: Option<i32>,
     /// Whether its parent waits in `vfork`.
     suspends_parent: bool,
+    /// Whether it has the address space of its parent.
+    shares_memory: bool,
     /// The time of the monotonic clock at its start.
     started: u64,
     is_stopped: bool,

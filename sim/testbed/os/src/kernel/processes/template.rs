@@ -14,12 +14,6 @@ use crate::raw;
 
 /// The interval at which the wait for a thread is interrupted, to check whether it spins.
 const WATCHDOG_NANOSECONDS: usize = 250_000_000;
-const OPTIONS: i32 = libc::PTRACE_O_EXITKILL
-    | libc::PTRACE_O_TRACESECCOMP
-    | libc::PTRACE_O_TRACESYSGOOD
-    | libc::PTRACE_O_TRACECLONE
-    | libc::PTRACE_O_TRACEFORK
-    | libc::PTRACE_O_TRACEEXEC;
 
 /// What a machine can forbid. The template exits with the position of the refusal.
 const REFUSALS: [&str; 4] = [
@@ -46,7 +40,11 @@ pub(super) struct Template {
     pub auxiliary_vector: Vec<u8>,
     /// The real ID of this process.
     pub supervisor: i32,
+    /// The CPUs that this process could use at first.
+    cpus: Cpus,
 }
+
+type Cpus = [u64; 64];
 
 impl Template {
     pub fn start(main: &dyn Fn(), apply_filter: fn() -> bool) -> io::Result<Self> {
@@ -54,7 +52,8 @@ impl Template {
         let auxiliary_vector = std::fs::read("/proc/self/auxv").map_err(without_proc)?;
         let executable = std::env::current_exe().map_err(without_proc)?.into_os_string().into_vec();
         let (vdso, supervisor) = (Vdso::new()?, std::process::id() as i32);
-        stay_on_this_cpu();
+        let cpus = affinity(libc::SYS_sched_getaffinity, 0, Cpus::zero());
+        stay_on_this_cpu(std::iter::empty());
         // SAFETY: The process has one thread, so the child may do anything that the parent could.
         let child = unsafe { libc::fork() };
         if child < 0 {
@@ -68,7 +67,7 @@ impl Template {
             unsafe { libc::_exit(status) };
         }
         let (mut tracee, mut stopped) = Tracee::attach(child, child);
-        tracee.request(libc::PTRACE_SETOPTIONS, 0, OPTIONS as usize);
+        tracee.set_options();
         while let Stopped::Signal(_) = stopped {
             stopped = tracee.resume(0);
         }
@@ -80,23 +79,33 @@ impl Template {
         }
         tracee.load_registers();
         start_watchdog()?;
-        Ok(Self { tracee, vdso, executable, auxiliary_vector, supervisor })
+        Ok(Self { tracee, vdso, executable, auxiliary_vector, supervisor, cpus })
+    }
+
+    /// Undoes [`stay_on_this_cpu`] for this process, so that its next child starts on an idle CPU.
+    pub fn leave_cpu(&self) {
+        affinity(libc::SYS_sched_setaffinity, 0, self.cpus);
     }
 }
 
 /// Only one thread runs at a time, and switching between them is several times as fast on one CPU. Linux has just started
-/// this process on an idle one, if there is any.
-fn stay_on_this_cpu() {
-    let (mut set, mut cpu) = ([0u64; 64], 0u32);
-    // SAFETY: The pointers refer to local variables. A failure only costs time.
-    unsafe {
-        raw::syscall(libc::SYS_getcpu, [&raw mut cpu as usize, 0, 0, 0, 0, 0]);
-        set.get_mut(cpu as usize / 64).into_iter().for_each(|word| *word = 1 << (cpu % 64));
-        raw::syscall(libc::SYS_sched_setaffinity, [0, size_of_val(&set), &raw const set as usize, 0, 0, 0]);
-    }
+/// this process on an idle one, if there is any. The `others` follow it there.
+pub(super) fn stay_on_this_cpu(others: impl Iterator<Item = i32>) {
+    let (mut set, mut cpu) = (Cpus::zero(), 0u32);
+    // SAFETY: The pointer refers to a local variable.
+    unsafe { raw::syscall(libc::SYS_getcpu, [&raw mut cpu as usize, 0, 0, 0, 0, 0]) };
+    set.get_mut(cpu as usize / 64).into_iter().for_each(|word| *word = 1 << (cpu % 64));
+    others.chain([0]).for_each(|process| _ = affinity(libc::SYS_sched_setaffinity, process, set));
 }
 
-fn start_watchdog() -> io::Result<()> {
+/// Sets or gets the CPUs of a process. A failure only costs time.
+fn affinity(number: i64, process: i32, mut set: Cpus) -> Cpus {
+    // SAFETY: The pointer refers to a local variable of the given size.
+    unsafe { raw::syscall(number, [process as usize, size_of_val(&set), &raw mut set as usize, 0, 0, 0]) };
+    set
+}
+
+pub(super) fn start_watchdog() -> io::Result<()> {
     extern "C" fn interrupt(_: i32) {}
     // A `sigevent` with the signal, and an `itimerspec`.
     let (mut event, times) = (<[i32; 16]>::zero(), [0, WATCHDOG_NANOSECONDS, 0, WATCHDOG_NANOSECONDS]);

@@ -249,11 +249,23 @@ impl Scheduler {
         (self.spawns_on, self.host) = (host, host);
     }
 
-    /// Starts a host. Returns the process that the caller must add for it.
-    pub fn power_on(&mut self, host: Host) -> Process {
+    /// Derives all further random choices from another seed.
+    pub fn reseed(&mut self, seed: u64) {
+        self.random = Random(seed);
+        self.hosts().for_each(|host| self.seed_host(host));
+    }
+
+    fn seed_host(&mut self, host: Host) {
         let machine = &mut self.hosts[host];
         machine.random = self.random.at(host as u64).at(machine.generation);
-        (machine.entropy, machine.has_power) = (machine.random.at(0).0, true);
+        machine.entropy = machine.random.at(0).0;
+    }
+
+    /// Starts a host. Returns the process that the caller must add for it.
+    pub fn power_on(&mut self, host: Host) -> Process {
+        self.seed_host(host);
+        let machine = &mut self.hosts[host];
+        machine.has_power = true;
         let id = host + PROCESS_ID_STEP * (1 + machine.generation as usize);
         self.spawn_on(host);
         Process { id, host, ..Process::default() }

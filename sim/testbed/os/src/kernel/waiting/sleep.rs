@@ -1,6 +1,6 @@
 //! Blocking and waking, timeouts, and the time that polling takes.
 
-use super::{Due, Scheduler};
+use super::{Due, Random, Scheduler};
 use crate::kernel::abi::{Call, Result, Stop, WALL_CLOCKS, errno, is_ordinary_clock, names, unknown};
 use crate::kernel::interface::Host;
 
@@ -62,16 +62,28 @@ impl Scheduler {
         self.own_thread().is_blocked = false;
     }
 
-    /// Blocks the calling thread until it is woken, or until its monotonic clock reaches `deadline`.
+    /// Blocks the calling thread until it is woken, or until its monotonic clock reaches `deadline`. A program then waits for
+    /// the next timer tick.
     #[inline]
     pub fn block(&mut self, deadline: Option<u64>) -> Waiter {
+        self.block_with_tick(deadline, self.program.map_or(0, |_| self.options.timer_tick))
+    }
+
+    #[inline]
+    fn block_with_tick(&mut self, deadline: Option<u64>, tick: u64) -> Waiter {
         let (current, now, clock) = (self.current, self.now, self.hosts[self.host].clock);
         let thread = self.own_thread();
         (thread.is_blocked, thread.was_signalled, thread.waits) = (true, false, thread.waits + 1);
         let waiter = Waiter { thread: current, wait: thread.waits };
         let remaining = deadline.map(|deadline| deadline.saturating_sub(clock.monotonic(now)));
         if let Some(remaining) = remaining.filter(|remaining| *remaining < HORIZON) {
-            self.schedule(now + clock.true_duration(remaining), Due::Wake(waiter));
+            let mut at = now + clock.true_duration(remaining);
+            if tick > 0 {
+                // Hosts tick at different times.
+                let phase = Random(self.host as u64).below(tick);
+                at = (at + phase).next_multiple_of(tick) - phase;
+            }
+            self.schedule(at, Due::Wake(waiter));
         }
         waiter
     }
@@ -96,12 +108,21 @@ impl Scheduler {
     }
 
     /// Returns `Ok` once `duration` has passed since the call first slept.
-    pub fn sleep(&mut self, call: &mut Call, duration: u64) -> Result {
+    fn sleep(&mut self, call: &mut Call, duration: u64) -> Result {
         if self.has_expired(call, Some(duration)) { Ok(0) } else { self.wait(call) }
     }
 
+    /// Like [`Self::sleep`], for the duration of work, which does not end with a timer.
+    pub fn take_time(&mut self, call: &mut Call, duration: u64) -> Result {
+        if self.has_expired(call, Some(duration)) {
+            return Ok(0);
+        }
+        self.block_with_tick(call.deadline, 0);
+        Err(Stop::Retry)
+    }
+
     pub fn sched_yield(&mut self, call: &mut Call) -> Result {
-        self.sleep(call, YIELD_DURATION)
+        self.take_time(call, YIELD_DURATION)
     }
 
     pub fn clock_nanosleep(
@@ -141,7 +162,7 @@ impl Scheduler {
     pub fn suspend_poller(&mut self, duration: u64) -> u64 {
         let (now, clock) = (self.now, self.hosts[self.host].clock);
         self.own_process().busy += duration;
-        self.block(Some(clock.monotonic(now) + duration));
+        self.block_with_tick(Some(clock.monotonic(now) + duration), 0);
         now + clock.true_duration(duration)
     }
 }

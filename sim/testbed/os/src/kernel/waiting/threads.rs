@@ -94,6 +94,12 @@ impl Scheduler {
         }
     }
 
+    /// Makes a traced thread and its process stand for other real ones.
+    pub fn set_real_ids(&mut self, number: usize, (process, thread): (i32, i32)) {
+        self.threads[number].real = Some(thread);
+        self.processes[self.threads[number].process].real = Some(process);
+    }
+
     pub fn end_thread(&mut self, number: usize) {
         let thread = &mut self.threads[number];
         thread.has_ended = true;

@@ -1,40 +1,37 @@
 //! Drives the simulated kernel: starts the hosts, applies the plan's faults, and passes events to the observer.
 
+mod injection;
+mod phases;
+
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use eraft_testbed_core::Case;
 use eraft_testbed_core::panics::Panic;
-use eraft_testbed_os::kernel::{
-    self, Conditions, Event, Halt, Hold, Host, Kernel, Link, Options, ProgramSetup, Scope, Switches,
-    Termination,
-};
+use eraft_testbed_os::kernel::{self, Event, Halt, Host, Kernel, Options, ProgramSetup};
 use tokio::sync::mpsc;
 
-use super::node::{Action, Identity};
+use super::node::Action;
 use super::pcap::Capture;
 use super::runner::Runner;
 use super::shared::{RUN, STATICS_HINT, Shared};
-use super::{Client, Node, Program, Programs, inspection, processes, runtime, statements, wire};
+use super::{Client, Program, Programs, inspection, processes, runtime, statements};
 use crate::backtrace::callers;
 use crate::clients::{self, Clients};
-use crate::commands::Stage;
 use crate::config::Config;
-use crate::faults::{self, Faults, Step};
+use crate::faults::{Faults, Step};
 use crate::observer::{Observer, WORLD};
 use crate::outcome::{Remark, STUCK};
-use crate::plan::{Calls, FaultKind, MS, Plan};
+use crate::plan::{MS, Plan};
 use crate::script::{self, Body, World};
 use crate::system::lock;
-use crate::{NodeId, RequestId, Rng, Workload};
+use crate::{NodeId, RequestId, Rng, Workload, start_up};
 
 /// The interval at which the driver checks whether the final operations are over.
 const SLICE: u64 = 20 * MS;
 /// The time after which a node that has exited because of a disk error is restarted.
 const RESTART_DELAY: u64 = 200 * MS;
-/// The simulated time within which the setup function must finish.
-const SETUP_MAX: u64 = 60_000 * MS;
 /// The oracles that a static can trigger when it outlives its process.
 const STATIC_SYMPTOMS: [&str; 4] = ["panic", "exit", "recovery", "convergence"];
 
@@ -121,20 +118,20 @@ pub(super) fn run<W: Workload>(
     client: &Program<Client<W>>,
     observer: Observer,
 ) -> Result<Observer, String> {
-    let plan = &case.plan;
+    let (start_up, mut resumed) = (start_up::case(case), None);
+    let Case { seed, plan } = start_up.as_ref().unwrap_or(case);
     let script = programs.script.as_ref().map(|script| script.downcast_ref::<Body<W>>());
     let script = script
         .map(|script| script.ok_or("the script's workload differs from that of `clients`"))
         .transpose()?;
-    let scripted = script.map(|_| config.clients.min(1));
-    let count =
-        plan.operations.iter().map(|operation| operation.client).chain(scripted).max().unwrap_or(0) as usize;
+    let count = case.plan.clients().max(script.map_or(0, |_| config.clients.min(1))) as usize;
     let options = Options {
         continues_at_unknown: plan.continues_on_unknown,
         traces_calls: observer.wants_calls,
         halts_immediately: plan.tests_applications,
         traces_files: observer.drawing.is_some(),
         captures: observer.pcap.is_some(),
+        timer_tick: plan.timer_tick_us * 1_000,
     };
     let capture =
         observer.pcap.as_ref().map(|path| std::fs::File::create(path).and_then(Capture::new).into());
@@ -175,11 +172,11 @@ pub(super) fn run<W: Workload>(
             main: &main,
         }
     });
-    let kernel = Kernel::boot(Rng::new(case.seed, "kernel").bits(), tracer, setup);
+    let kernel = Kernel::boot(Rng::new(*seed, "kernel").bits(), tracer, setup);
     let mut kernel = kernel.map_err(|error| format!("cannot start the simulated kernel: {error}"))?;
     kernel.set_options(options);
     let processes = shared.nodes.iter().map(|_| Process::default()).collect();
-    let faults = Faults::new(config, plan, case.seed);
+    let faults = Faults::new(config, plan, *seed);
     let has_commands =
         !config.commands.is_empty() || programs.external.as_ref().is_some_and(|it| it.awaits_setup_complete);
     let (runner, awaits_commands) = (has_commands.then(|| Runner::new(config, shared.clone())), false);
@@ -219,26 +216,29 @@ pub(super) fn run<W: Workload>(
     }
     let mut requests = Vec::new();
     for (number, host) in (1..).zip(shared.nodes.len()..).take(count) {
-        let own = plan.operations.iter().filter(|operation| operation.client == number);
-        let mut operations: Vec<_> = own.map(|it| (it.id, clients::start_time(config, plan, it))).collect();
-        operations.sort_by_key(|(_, start)| *start);
         let (sender, scripted) = script.map(|_| mpsc::unbounded_channel()).unzip();
         requests.extend(sender);
         let (shared, clients, timeout) = (shared.clone(), clients.clone(), config.timeout);
-        driver.start(host, client.clone(), Client { shared, clients, scripted, operations, timeout })?;
+        driver.start(host, client.clone(), Client { shared, clients, scripted, number, timeout })?;
     }
     if let Some(script) = script {
         driver.run_commands(|_, _| {})?;
         let mut world = Scripted { driver: &mut driver, clients: &clients, requests, result: Ok(()) };
         script::run(script, &mut world, plan, &config.supported().collect::<Vec<_>>());
         world.result?;
+        world.driver.run_commands(|runner, _| runner.await_setup_complete())?;
+        if start_up.is_some() {
+            let case = world.driver.take_snapshot()?.map_or(case, |other| resumed.insert(other));
+            *lock(&clients) = Clients::new(config, &case.plan);
+            world.driver.end_start_up(case, options)?;
+        }
         world.driver.run_first_commands()?;
     }
-    let origin = kernel::now();
+    let (plan, origin) = (driver.plan, kernel::now());
     shared.observe(|observer| observer.begin_plan(plan));
     lock(&clients).begin_plan(plan, origin);
     driver.faults.schedule(origin);
-    driver.runner.iter_mut().for_each(|runner| runner.begin_plan(origin));
+    driver.runner.iter_mut().for_each(|runner| runner.begin_plan(plan, origin));
     driver.switch_from(origin);
     let mut end = origin + clients::calm_end(config, plan);
     let limit = end
@@ -355,84 +355,6 @@ impl<'a> Driver<'a> {
         started.map_err(|error| format!("cannot start a host: {error}"))
     }
 
-    /// Lets `queue` add commands, and runs the hosts until none is left.
-    fn run_commands(&mut self, queue: impl FnOnce(&mut Runner<'a>, &mut Kernel)) -> Result<(), String> {
-        let Some(runner) = &mut self.runner else { return Ok(()) };
-        queue(runner, &mut self.kernel);
-        self.awaits_commands = true;
-        // Each command has a time limit.
-        let result = self.run_until(u64::MAX / 2);
-        self.awaits_commands = false;
-        result.map(drop)
-    }
-
-    /// Runs the `prepare` commands, and returns the observer with their files.
-    fn prepare(mut self) -> Result<Observer, String> {
-        self.run_commands(|_, _| {})?;
-        let trees =
-            self.runner.take().map(|runner| runner.save_prepared(&mut self.kernel)).unwrap_or_default();
-        let mut observer = self.into_observer(kernel::now())?;
-        if !observer.has_failed() {
-            observer.outcome.attachment = bincode::serialize(&trees).map_err(|error| error.to_string())?;
-        }
-        Ok(observer)
-    }
-
-    /// Ends a run whose history is not checked.
-    fn into_observer(mut self, now: u64) -> Result<Observer, String> {
-        self.kernel.discard_programs();
-        let mut observer = lock(&self.shared.observer).take().ok_or("the observer is missing")?;
-        observer.now = now;
-        Ok(observer)
-    }
-
-    /// Ends the start-up at a whole millisecond. No fault may undo what its commands have written.
-    fn run_first_commands(&mut self) -> Result<(), String> {
-        if self.runner.is_some() {
-            self.run_commands(|runner, _| runner.queue_first())?;
-            self.run_until(kernel::now().next_multiple_of(MS))?;
-        }
-        if self
-            .config
-            .commands
-            .iter()
-            .any(|it| matches!(it.stage, Stage::Setup | Stage::First | Stage::OneFirst))
-        {
-            (0..self.processes.len()).for_each(|host| self.kernel.sync_disk(host));
-        }
-        Ok(())
-    }
-
-    fn run_checks(&mut self) -> Result<(), String> {
-        if self.shared.observe(|observer| observer.has_failed()) {
-            return Ok(());
-        }
-        let mut checks = Vec::new();
-        self.run_commands(|runner, kernel| checks = runner.end_workloads(kernel))?;
-        let operations = self.shared.observe(|observer| observer.outcome.disk_operations);
-        self.run_commands(|runner, _| runner.enqueue(checks))?;
-        self.shared.observe(|observer| observer.outcome.disk_operations = operations);
-        Ok(())
-    }
-
-    /// Makes the plan's switches apply from the time `start` to the end of the fault phase.
-    fn switch_from(&mut self, start: u64) {
-        let (plan, origin_ms) = (self.plan, self.shared.observe(|observer| observer.outcome.origin_ms));
-        let has_switches = plan.switching.is_some() || !plan.switches.is_empty();
-        self.kernel.set_switches(Switches {
-            hosts: if has_switches { self.processes.len() } else { 0 },
-            period: start..(origin_ms + plan.fault_phase_ms) * MS,
-            listed: plan.switches.iter().map(|switch| (switch.point, switch.hold_us * 1_000)).collect(),
-            one_in: plan.switching.map_or(0, |it| it.one_in),
-            hold_max: plan.switching.map_or(0, |it| it.hold_us_max * 1_000),
-            scope: match plan.switching.map(|it| it.calls) {
-                Some(Calls::All) => Scope::All,
-                Some(Calls::Shared) => Scope::Shared,
-                _ => Scope::Data,
-            },
-        });
-    }
-
     /// Acts on what the hosts have asked for, and on their commands. Returns the time at which it must be called again.
     fn serve_hosts(&mut self) -> Result<u64, String> {
         let quiet_until = lock(&self.shared.inbox).quiet_until.take();
@@ -443,39 +365,6 @@ impl<'a> Driver<'a> {
         let Some(runner) = &mut self.runner else { return Ok(u64::MAX) };
         runner.advance(&mut self.kernel).map_err(|error| format!("cannot start a command: {error}"))?;
         Ok(runner.next_at())
-    }
-
-    /// Runs the setup function on a host of its own, and then starts the time of the plan.
-    fn set_up(&mut self, setup: &Program<()>) -> Result<(), String> {
-        let (host, setup, is_done) =
-            (self.kernel.add_host(vec!["setup".to_owned()]), setup.clone(), Arc::new(AtomicBool::new(false)));
-        let done = is_done.clone();
-        let main = super::program(move |()| {
-            let (setup, done) = (setup(()), done.clone());
-            async move {
-                setup.await?;
-                done.store(true, Ordering::Relaxed);
-                kernel::interrupt();
-                Ok(())
-            }
-        });
-        self.start(host, main, ())?;
-        let halt = self.kernel.run_until(SETUP_MAX);
-        if !is_done.load(Ordering::Relaxed) {
-            self.violate(host, "setup", "", &format!("has not finished the setup function: {halt:?}"));
-        }
-        self.kernel.restart_time();
-        Ok(())
-    }
-
-    fn apply_link_faults(&mut self, from: Host, to: Host) {
-        let faults::Link { is_blocked, is_reset, latency, loss_percent, duplicate_percent, .. } =
-            self.faults.link(self.shared.node(from), self.shared.node(to));
-        self.kernel.set_link(
-            from,
-            to,
-            Link { is_blocked, is_reset, latency, loss_percent, duplicate_percent },
-        );
     }
 
     /// Runs the hosts and the steps until the time `limit`, or until the event that a script awaits. Returns false if the run
@@ -561,172 +450,5 @@ impl<'a> Driver<'a> {
     fn violate(&self, host: Host, oracle: &str, class: &str, text: &str) {
         let message = format!("{} {text}", self.shared.lane(host));
         self.shared.observe(|observer| observer.violate(self.shared.node(host), oracle, class, message));
-    }
-
-    fn step(&mut self, step: Step) -> Result<(), String> {
-        match step {
-            Step::Start(place) => self.start_fault(place, None)?,
-            Step::Triggered(place, source) => self.start_fault(place, Some(source))?,
-            Step::End(place) => {
-                self.shared.observe(|observer| self.faults.end(place, observer));
-                self.kernel.release(place);
-            }
-            Step::CheckConvergence => self.shared.observe(Observer::check_convergence),
-            Step::Action(place) => {
-                let action = &self.plan.actions[place];
-                let node = self.shared.observe(|observer| observer.actor()).unwrap_or(action.node);
-                // The action of an external program is a signal to it.
-                let node = if self.programs.external.is_some() { action.subject } else { node };
-                self.perform(node, &action.name, action.subject);
-            }
-        }
-        self.apply_faults()
-    }
-
-    fn start_fault(&mut self, place: usize, source: Option<NodeId>) -> Result<(), String> {
-        let kind = self.shared.observe(|observer| self.faults.start(place, source, observer));
-        if let Some((id, takes_copies, nodes, messages)) = self.faults.holds().find(|hold| hold.0 == place) {
-            let (shared, nodes, messages) = (self.shared.clone(), nodes.to_vec(), messages.clone());
-            let filter = move |from, to, data: &[u8]| {
-                messages.include(&nodes, (shared.node(from), shared.node(to)), wire::kind(data))
-            };
-            self.kernel.hold(Hold { id, takes_copies, filter: Box::new(filter) });
-        }
-        if kind == Some(FaultKind::Terminate) { self.terminate() } else { Ok(()) }
-    }
-
-    fn perform(&mut self, node: NodeId, name: &str, subject: NodeId) {
-        let host = self.shared.nodes.iter().position(|other| *other == node);
-        if let Some(actions) = host.and_then(|host| self.processes[host].actions.as_ref()) {
-            self.shared.observe(|observer| observer.action(node, name, subject));
-            let _ = actions.send((name.to_owned(), subject));
-        }
-    }
-
-    /// The running nodes for which `SIGTERM` is due.
-    fn to_terminate(&self) -> Vec<Host> {
-        let is_due = |host: &Host| {
-            self.faults.has(FaultKind::Terminate, self.shared.node(*host))
-                && self.processes[*host].actions.is_some()
-                && !self.shared.is_terminating(*host)
-        };
-        (0..self.processes.len()).filter(is_due).collect()
-    }
-
-    /// Sends `SIGTERM` for the fault that has just begun. A handler runs only once, because its statics inform all nodes.
-    fn terminate(&mut self) -> Result<(), String> {
-        let is_paused = |host: &Host| self.faults.has(FaultKind::Pause, self.shared.node(*host));
-        let Some(host) = self.to_terminate().into_iter().min_by_key(is_paused) else { return Ok(()) };
-        let failed = |error| format!("cannot send a signal: {error}");
-        match self.kernel.terminate(host).map_err(failed)? {
-            Termination::Ends => return Ok(()),
-            Termination::Handled => self.faults.spread_last(),
-            Termination::Sent => {
-                for other in self.to_terminate().into_iter().filter(|other| *other != host) {
-                    self.kernel.terminate(other).map_err(failed)?;
-                }
-            }
-            _ => {}
-        }
-        for host in self.to_terminate() {
-            self.shared.is_terminating.fetch_or(1 << host, Ordering::Relaxed);
-            self.shared.observe(|observer| {
-                observer.event(self.shared.node(host), "note", format_args!("receives SIGTERM"))
-            });
-        }
-        Ok(())
-    }
-
-    /// Brings the hosts and links into the condition that the active faults require.
-    fn apply_faults(&mut self) -> Result<(), String> {
-        let nodes = self.shared.nodes.clone();
-        // A test that allows a crash inside a sync has no global locks around its disk operations.
-        let halts_at_change =
-            self.config.has_script || self.config.fault_kinds().contains(&FaultKind::CrashAtSync);
-        for (host, node) in nodes.iter().copied().enumerate() {
-            let amount = |kind| self.faults.amount(kind, node).map_or(0, i64::unsigned_abs);
-            let conditions = Conditions {
-                is_paused: self.faults.has(FaultKind::Pause, node),
-                clock: Some(self.faults.clock(node)).filter(|clock| *clock != (100, 0)),
-                halts_at_sync: self.faults.has(FaultKind::CrashAtSync, node),
-                halts_at_change,
-                is_disk_full: self.faults.has(FaultKind::DiskFull, node),
-                disk_error_percent: amount(FaultKind::DiskError),
-                sync_delay: amount(FaultKind::DiskSlow) * MS,
-                lookup_delay: amount(FaultKind::DnsSlow) * MS,
-            };
-            self.kernel.set_conditions(host, conditions);
-            for other in 0..nodes.len() + self.shared.clients {
-                self.apply_link_faults(host, other);
-                self.apply_link_faults(other, host);
-            }
-            let (has_sigterm, is_terminating) =
-                (self.faults.has(FaultKind::Terminate, node), self.shared.is_terminating(host));
-            let has_exited =
-                self.processes[host].restart_at > kernel::now() || (has_sigterm && !is_terminating);
-            let is_down = self.faults.is_down(node) || has_exited;
-            // A node that exceeds its grace period is killed and restarted immediately.
-            if is_down || (is_terminating && !has_sigterm) {
-                self.stop_node(host, node, has_exited);
-            }
-            if !is_down && self.processes[host].actions.is_none() {
-                self.start_node(host, node)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn stop_node(&mut self, host: Host, node: NodeId, has_exited: bool) {
-        let (process, has_no_power) = (&mut self.processes[host], self.faults.has_no_power(node));
-        let loses_power = has_no_power && !std::mem::replace(&mut process.has_lost_power, true);
-        let undone = if loses_power { self.kernel.cut_power(host) } else { Vec::new() };
-        self.end_process(host, node, has_exited);
-        for change in undone {
-            self.shared
-                .observe(|observer| observer.note(node, "lost", &format!("loses the unsynced {change}")));
-        }
-    }
-
-    fn end_process(&mut self, host: Host, node: NodeId, has_exited: bool) {
-        let (process, has_no_power) = (&mut self.processes[host], self.faults.has_no_power(node));
-        let Some(actions) = process.actions.take() else { return };
-        // Dropping the sender would wake a task of the stopped process.
-        std::mem::forget(actions);
-        self.runner.iter_mut().for_each(|runner| runner.stop(host));
-        if !has_no_power {
-            self.kernel.kill(host);
-        }
-        if self.faults.has(FaultKind::Move, node) {
-            self.kernel.change_address(host);
-        }
-        self.shared.is_terminating.fetch_and(!(1 << host), Ordering::Relaxed);
-        let how = if has_no_power {
-            "loses power"
-        } else if has_exited {
-            "has exited"
-        } else {
-            "is killed"
-        };
-        self.shared.observe(|observer| observer.node_stopped(node, how));
-    }
-
-    fn start_node(&mut self, host: Host, node: NodeId) -> Result<(), String> {
-        let process = &mut self.processes[host];
-        let (handle, sender) = Node::new(self.shared.clone(), Identity::new(host, process.starts));
-        self.shared.has_restarted.fetch_or(process.starts > 0, Ordering::Relaxed);
-        (process.starts, process.actions, process.has_lost_power) = (process.starts + 1, Some(sender), false);
-        // A large server needs much of the limit for each start, and the plan bounds the number of starts.
-        if self.programs.external.is_some() {
-            eraft_testbed_os::process::renew_time_limit(crate::system::seconds_max());
-        }
-        lock(&self.shared.lines).remove(&host);
-        lock(&self.shared.failed_starts).remove(&host);
-        self.shared.has_disk_error.fetch_and(!(1 << host), Ordering::Relaxed);
-        self.shared.observe(|observer| observer.node_started(node));
-        let main = match self.programs.is_isolated {
-            true => super::program(processes::stand_in),
-            false => self.programs.main_of(self.config, self.plan, node),
-        };
-        self.start(host, main, handle)
     }
 }
