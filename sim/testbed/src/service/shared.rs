@@ -229,6 +229,8 @@ impl Shared {
             }
             Event::DiskError(host, kind) => {
                 self.has_disk_error.fetch_or(1 << host, Ordering::Relaxed);
+                // The fault explains the next exit, so that one does not continue a restart loop.
+                lock(&self.failed_starts).remove(&host);
                 observer.event(self.node(host), "disk", format_args!("disk error: {kind}"));
             }
         }
