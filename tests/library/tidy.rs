@@ -469,7 +469,7 @@ fn chinese_pages_have_the_code_blocks_of_the_english_ones() {
         "README",
         "docs/operate/BACKUP",
         "docs/operate/DEPLOYMENT",
-        "docs/operate/LOGS",
+        "docs/operate/MONITORING",
         "docs/operate/OPERATIONS",
         "docs/reference/SETTINGS",
     ];
