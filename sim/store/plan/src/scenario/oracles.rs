@@ -279,7 +279,7 @@ pub const ORACLES: &[Oracle] = &[
     Oracle {
         id: MEMBERSHIP_IDENTITY,
         about: "a group uses only features that all members support, and only a later epoch replaces or fences it",
-        source: "this project's docs/operate/RECOVERY.md",
+        source: "this project's docs/operate/TROUBLESHOOTING.md",
     },
     Oracle {
         id: ADMIN_BACKUP,
