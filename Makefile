@@ -85,6 +85,7 @@ fuzz: ## run a campaign on every swarm scenario and on the production build, in 
 	$(SIM) fuzz scenarios/swarm/shard_fencing.toml --seeds 0..100 --check-determinism 5
 	$(SIM) fuzz scenarios/swarm/admin.toml --seeds 0..200 --check-determinism 4
 	$(SIM) fuzz scenarios/swarm/shard_admin.toml --seeds 0..40 --check-determinism 1
+	$(SIM) fuzz scenarios/swarm/autoscale.toml --seeds 0..40 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/data_lost.toml --seeds 0..80 --check-determinism 2
 	$(SIM) fuzz scenarios/swarm/gateway.toml --seeds 0..24
 	$(SIM) fuzz scenarios/swarm/shard_gateway.toml --seeds 0..6

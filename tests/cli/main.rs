@@ -5,6 +5,7 @@ mod admin;
 mod alerts;
 mod app_page;
 mod applications;
+mod autoscale;
 mod backup;
 mod backup_origin;
 mod bench;

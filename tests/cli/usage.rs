@@ -61,6 +61,25 @@ fn wrong_usage_is_one_line_and_exit_code_2() {
         (&["query", "x", "--ctrlers", "a:1"], &["x", "[NUM]"]),
         (&["query", "--ctrlers", "nohost"], &["--ctrlers", "\"nohost\"", "HOST:PORT"]),
         (&["query"], &["required", "--ctrlers <A,B,C>"]),
+        (&["rebalance", "--standby", "2=a:1", "--group-requests", "9"], &["required", "--continuous"]),
+        (&["rebalance", "--continuous", "--dry-run"], &["required", "--standby"]),
+        (&["rebalance", "--continuous", "--standby", "2=a:1"], &["--group-requests or --group-bytes"]),
+        (
+            &["rebalance", "--continuous", "--standby", "2=a:1 2=b:1", "--group-bytes", "1GiB"],
+            &["group 2 twice"],
+        ),
+        (
+            &["rebalance", "--continuous", "--standby", "2=a:1 3=a:1", "--group-bytes", "1GiB"],
+            &["a:1", "its own ID"],
+        ),
+        (
+            &["rebalance", "--continuous", "--standby", "2=a:1", "--group-bytes", "0"],
+            &["--group-bytes", "50GiB"],
+        ),
+        (
+            &["rebalance", "--continuous", "--standby", "2=a:1", "--stop-command", "true"],
+            &["--start-command"],
+        ),
         (&["rebalance", "plan", "--move", "3", "--ctrlers", "a:1"], &["--move", "3=100"]),
         (&["bench", "--mix", "get=x", "--cluster", "a:1"], &["--mix"]),
         (&["completion", "csh"], &["csh", "bash"]),

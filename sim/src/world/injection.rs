@@ -209,6 +209,7 @@ pub(super) fn of(action: &Action) -> Injection {
         | Action::OpsDrain
         | Action::OpsSettings
         | Action::OpsInspect
+        | Action::OpsAutoscale
         | Action::OpsCompare
         | Action::OpsOldDisk
         | Action::OpsBadStart

@@ -9,6 +9,7 @@ mod groups;
 mod plan;
 mod query;
 mod rebalance;
+mod scale;
 mod visit;
 
 use serde_json::json;
@@ -83,9 +84,11 @@ The default is 10 shards. Exit code 1 if the cluster's config has already been c
   eraft rebalance                        measure for 10s and print a plan
   eraft rebalance --apply
   eraft rebalance --continuous --window 1m
+  eraft rebalance --continuous --standby 101=db4:5001,db5:5001,db6:5001 --group-requests 20000
   eraft rebalance plan --leave 100       preview the removal of a group
 
 Busy shards are swapped with quiet ones, so the numbers of shards stay even. Pinned shards never move.
+With --standby, groups also join and leave as the load changes: see docs/operate/AUTOSCALING.md.
 Exit code 3 while a shard is migrating or a group has no leader.")]
     Rebalance(Box<rebalance::Rebalance>),
 }

@@ -10,6 +10,7 @@ use super::super::output::{Output, note};
 use super::super::target::{Fallback, Target};
 use super::super::values::positive_ms;
 use super::plan;
+use super::scale::ScaleArgs;
 use crate::ops::rebalance::{Balancer, Metric, Plan, RebalanceOptions, apply, measure};
 use crate::ops::{Connection, ErrorKind};
 use crate::types::ConfigNum;
@@ -39,6 +40,8 @@ pub(in crate::cli) struct Rebalance {
     moves_max: u16,
     #[command(flatten)]
     ctrlers: CtrlersArgs,
+    #[command(flatten)]
+    scale: ScaleArgs,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -77,20 +80,27 @@ impl Rebalance {
         if let Some(Preview::Plan(plan)) = self.preview {
             return plan.run(output).await;
         }
-        let fallback = if self.apply || self.continuous { Fallback::Never } else { Fallback::Silent };
-        let ctrlers = self.ctrlers.resolve(fallback).await?;
-        let connect = || ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()));
         let mut options = RebalanceOptions::default();
         (options.metric, options.threshold_percent, options.moves_max) =
             (self.by, self.threshold, self.moves_max.into());
         let window = Duration::from_millis(self.window);
+        let scaler = self.scale.scaler(options, window)?;
+        let fallback = if self.apply || self.continuous { Fallback::Never } else { Fallback::Silent };
+        let ctrlers = self.ctrlers.resolve(fallback).await?;
+        let connect = || ctrlers.reach.connect(&Target::Ctrlers(ctrlers.addresses.clone()));
         note(&format!("measuring the load for {}", humantime::format_duration(window)));
         if self.continuous {
             let mut signals = signals()?;
+            let running = async {
+                match scaler {
+                    Some(scaler) => self.scale.run(scaler, connect, window, output).await,
+                    None => run_continuously(connect, options, window, output).await,
+                }
+            };
             return tokio::select! {
                 biased;
                 _ = signals.next() => Ok(()),
-                failed = run_continuously(connect, options, window, output) => failed,
+                failed = running => failed,
             };
         }
         let connection = connect()?;

@@ -4,6 +4,7 @@
 pub mod fencing;
 mod old_names;
 mod position;
+mod resize;
 mod status;
 
 /// Defines the module of one package. The generated code refers to other packages by relative paths, so the modules

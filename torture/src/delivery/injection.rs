@@ -83,6 +83,7 @@ pub(crate) fn of(action: &Action) -> Injection {
         | Action::OpsDrain
         | Action::OpsSettings
         | Action::OpsInspect
+        | Action::OpsAutoscale
         | Action::OpsCompare
         | Action::OpsReplace
         | Action::OpsOldDisk

@@ -582,6 +582,12 @@ catalogue! {
     TxnWaitsForDeadGroup = "txn"."waits_for_dead_group", caught by "availability.clients" at [Simulation],
         "A coordinator keeps its locks in healthy groups while it waits for a group that is down.",
         seen in "this project: a dead group blocked a healthy group's key for 40 s";
+    AutoscaleStartKeepsGeneration = "autoscale"."start_keeps_generation", caught by "admin.autoscale" at [Simulation],
+        "A start command has the same generation as an earlier stop command, so a delayed stop hits a group that has joined again.",
+        seen in "this project: a hazard of commands that outlive their scaler";
+    AutoscaleStopsBeforeHandover = "autoscale"."stops_before_handover", caught by "admin.autoscale" at [Simulation],
+        "The scaler stops a group as soon as it has left, while the other groups still need its data.",
+        seen in "this project: a hazard of asynchronous migration";
 
     @production
     BackupBuildsOnOtherCluster = "backup"."builds_on_other_cluster", found by "restore",

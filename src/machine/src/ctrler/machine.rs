@@ -108,16 +108,24 @@ impl CtrlerMachine {
     fn change(&self, view: &dyn View, change: &pb::Change, batch: &mut Batch) -> Result<Did, ViewError> {
         let state = load_state(view)?;
         let latest = latest_config(view, &state)?;
+        let outdated = |config: u64| {
+            format!("the moves were planned for config {config}, but the latest is {}", latest.num)
+        };
         let next = match &change.change {
             Some(pb::change::Change::Create(create)) => create_with(&state, &latest, create.shards),
             Some(pb::change::Change::Rollback(num)) => match load_config(view, &state, ConfigNum(*num))? {
                 Some(to) => self.next(&latest, &Change::Rollback(to)),
                 None => Err(not_kept(&state, ConfigNum(*num))),
             },
-            Some(pb::change::Change::Reassign(plan)) if plan.config != latest.num.0 => Err(format!(
-                "the moves were planned for config {}, but the latest is {}",
-                plan.config, latest.num
-            )),
+            Some(pb::change::Change::Reassign(plan)) if plan.config != latest.num.0 => {
+                Err(outdated(plan.config))
+            }
+            Some(pb::change::Change::Resize(plan)) if plan.config != latest.num.0 => {
+                Err(outdated(plan.config))
+            }
+            Some(pb::change::Change::Resize(plan)) => {
+                parse(&plan.unconditional()).and_then(|change| self.next(&latest, &change))
+            }
             Some(pb::change::Change::Reassign(plan)) => {
                 let mut moves = BTreeMap::new();
                 moves.extend(plan.moves.iter().map(|to| (ShardId(to.shard), GroupId(to.group))));
@@ -294,7 +302,7 @@ fn parse(change: &pb::Change) -> Result<Change, String> {
         Some(Of::Leave(leave)) => Change::Leave(leave.groups.iter().copied().map(GroupId).collect()),
         Some(Of::Move(to)) => Change::Move { shard: ShardId(to.shard), group: GroupId(to.group) },
         Some(Of::Unpin(shard)) => Change::Unpin { shard: ShardId(*shard) },
-        Some(Of::Create(_) | Of::Rollback(_) | Of::Reassign(_)) | None => {
+        Some(Of::Create(_) | Of::Rollback(_) | Of::Reassign(_) | Of::Resize(_)) | None => {
             return Err("the command holds no change".to_owned());
         }
     })

@@ -123,6 +123,22 @@ fn move_to(shard: u64, group: u64) -> Of {
 }
 
 #[test]
+fn resize_takes_effect_only_under_the_config_it_was_planned_for() {
+    let mut controllers = Controllers::new();
+    let resize =
+        |config, change: &pb::resize::Change| Of::Resize(pb::Resize { config, change: Some(change.clone()) });
+    let joining = pb::resize::Change::Join(pb::Groups { groups: vec![group(2)] });
+    let leaving = pb::resize::Change::Leave(pb::GroupIds { groups: vec![2] });
+    assert_eq!(controllers.change(join(&[1])), Ok(1));
+    assert!(controllers.change(resize(0, &joining)).is_err());
+    assert_eq!(controllers.change(resize(1, &joining)), Ok(2));
+    assert!(controllers.change(resize(1, &leaving)).is_err());
+    assert!(controllers.change(Of::Resize(pb::Resize { config: 2, change: None })).is_err());
+    assert_eq!(controllers.change(resize(2, &leaving)), Ok(3));
+    assert!(controllers.latest().groups.keys().eq(&[GroupId(1)]));
+}
+
+#[test]
 fn configs_are_made_one_by_one_and_all_of_them_are_kept() {
     let mut controllers = Controllers::new();
     assert_eq!(controllers.query(CtrlerQuery::Latest), (Some(Config::empty(SHARDS_DEFAULT)), 0, 0));

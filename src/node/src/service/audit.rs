@@ -47,7 +47,11 @@ pub(super) fn members(change: &Change) -> String {
 /// Describes the change of the placement in a request; `None` if it is another request.
 pub(super) fn placement(request: &Request) -> Option<String> {
     let Some(request::Operation::Execute(execute)) = &request.operation else { return None };
-    let change = access::placement_change(execute.mutation.as_ref())?.change.as_ref()?;
+    describe_change(access::placement_change(execute.mutation.as_ref())?)
+}
+
+fn describe_change(change: &eraft_proto::ctrler::Change) -> Option<String> {
+    let change = change.change.as_ref()?;
     let groups = |groups: &[Group]| {
         list(groups, |group: &Group| format!("{}={}", group.group, group.addresses.join(",")))
     };
@@ -59,6 +63,9 @@ pub(super) fn placement(request: &Request) -> Option<String> {
         change::Change::Unpin(shard) => format!("unpin shard {shard}"),
         change::Change::Update(updated) => format!("update {}", groups(&updated.groups)),
         change::Change::Rollback(config) => format!("roll back to config {config}"),
+        change::Change::Resize(plan) => {
+            format!("{} after config {}", describe_change(&plan.unconditional())?, plan.config)
+        }
         change::Change::Reassign(plan) => {
             format!("reassign {}", list(&plan.moves, |to| format!("{}={}", to.shard, to.group)))
         }

@@ -94,6 +94,7 @@ pub(super) fn unsupported<M: StateMachine>(
     handle: &Handle<M>,
 ) -> Option<Refusal> {
     const LOG_VERSION_BATCHES: u32 = 5;
+    const LOG_VERSION_RESIZE: u32 = 9;
     let is_supported = || handle.all_apply(LOG_VERSION_BATCHES);
     let refusal = match mutation_of(command)? {
         mutation::Operation::Write(_) if !handle.accepts_conditional_writes() => {
@@ -104,6 +105,11 @@ pub(super) fn unsupported<M: StateMachine>(
         mutation::Operation::PutBatch(_)
         | mutation::Operation::Change(Change { change: Some(change::Change::Reassign(_)) })
             if !is_supported() =>
+        {
+            not_upgraded()
+        }
+        mutation::Operation::Change(Change { change: Some(change::Change::Resize(_)) })
+            if !handle.all_apply(LOG_VERSION_RESIZE) =>
         {
             not_upgraded()
         }

@@ -1,9 +1,13 @@
 //! Balances shards between groups by their requests and bytes.
 //!
 //! [`measure`] the load, make a [`Plan`] from it, and [`apply`] the plan. To balance continuously, pass each measurement to a
-//! [`Balancer`], which ignores short bursts.
+//! [`Balancer`], which ignores short bursts. A [`Scaler`] also adds and removes groups.
 
 mod plan;
+mod policy;
+#[cfg(test)]
+mod policy_tests;
+mod scaler;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +15,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use self::plan::{Balancer, GroupShare, Metric, Plan, RebalanceOptions, ShardMove, Share};
+pub use self::policy::ScaleOptions;
+pub use self::scaler::{Action, Decision, GroupCommand, Scaler};
 use crate::Connection;
 use crate::error::{Error, ErrorKind, outcome};
 use crate::status::gather;
@@ -111,8 +117,12 @@ async fn sample(connection: &Connection) -> Result<Sample, Error> {
 /// The controllers refuse the plan if it is empty, or if the config has changed since the measurement.
 pub async fn apply(connection: &Connection, plan: &Plan) -> Result<ConfigNum, Error> {
     let moves = plan.moves.iter().map(|to| Move { shard: to.shard.0, group: to.to.0 }).collect();
+    submit(connection, Change::Reassign(Reassign { config: plan.config.0, moves })).await
+}
+
+async fn submit(connection: &Connection, change: Change) -> Result<ConfigNum, Error> {
     let ctrlers = connection.ctrlers().ok_or_else(not_sharded)?;
-    let result = ctrlers.change(Change::Reassign(Reassign { config: plan.config.0, moves })).await;
+    let result = ctrlers.change(change).await;
     if !matches!(result, Outcome::Unknown(_)) {
         ctrlers.close().await;
     }

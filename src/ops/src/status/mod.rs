@@ -7,7 +7,7 @@ mod split_brain;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use eraft_base::types::NodeId;
+use eraft_base::types::{GroupId, NodeId};
 use eraft_client::{Client, Found, Outcome, Which};
 use eraft_env::names::{one_dialable, written};
 use eraft_machine::ctrler::Config;
@@ -74,6 +74,11 @@ pub async fn gather(connection: &Connection) -> ClusterStatus {
         Err(reason) => (None, Some(reason)),
     };
     ClusterStatus { config, config_error, nodes: answers.into_iter().flatten().collect() }
+}
+
+/// Queries the nodes of a shard group, whether or not it has joined.
+pub(crate) async fn gather_group(connection: &Connection, group: GroupId, nodes: &Cluster) -> Vec<Node> {
+    ask_all(&Members { service: Service::Shard(group), nodes: nodes.nodes() }, connection).await
 }
 
 /// Returns the latest config, or the reason why the controllers returned none.

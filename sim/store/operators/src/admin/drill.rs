@@ -80,6 +80,9 @@ impl Admin {
         for id in self.world.node_ids() {
             self.end_drain(id);
         }
+        if self.world.plans(FaultKind::OpsAutoscale) {
+            self.autoscale_drill(healthy).await;
+        }
         for (kind, oracle) in DRILLS {
             if !self.world.plans(kind) || !self.world.watcher.checks(oracle) {
                 continue;

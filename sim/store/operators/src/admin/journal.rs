@@ -5,10 +5,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eraft_base::types::NodeId;
+use eraft_base::types::{NodeId, ShardId};
 use eraft_env::observe::{Event, Observer};
 use eraft_machine::kv::USER_PREFIX;
 use eraft_machine::view::Batch;
+use eraft_proto::admin::Status;
 use eraft_proto::shardkv::{Command, command::Operation};
 use eraft_proto::txn::KeyRecord;
 use eraft_raft::{Entry, Input, Payload, Raft, Role, Timer};
@@ -92,6 +93,8 @@ pub(super) struct Write {
 
 #[derive(Default)]
 struct NodeRecord {
+    /// The requests that the node's current process has served for each shard.
+    served: BTreeMap<ShardId, u64>,
     /// The recent states, each with the time at which it began.
     states: VecDeque<(Duration, ReplicaState)>,
     counts: Counts,
@@ -168,11 +171,12 @@ impl Observer for Journal {
         if let Event::Applied { entry, batch, replica_hash } = event {
             state.apply(Place::of(node), entry, batch, *replica_hash);
         }
-        let NodeRecord { states, counts } = state.nodes.entry(node).or_default();
+        let NodeRecord { served, states, counts } = state.nodes.entry(node).or_default();
         let mut next = states.back().map(|(_, state)| state.clone()).unwrap_or_default();
         match *event {
             Event::Opened { raft, applied, replica_hash } => {
                 counts.opened += 1;
+                served.clear();
                 next.see(raft);
                 (next.applied, next.durable_applied) = (applied.index.0, applied.index.0);
                 next.replica_hash = replica_hash;
@@ -207,6 +211,19 @@ impl Observer for Journal {
         let states = &mut state.nodes.entry(node).or_default().states;
         let last = states.back().map(|(_, state)| state.clone()).unwrap_or_default();
         states.push_back((now, ReplicaState { leader: 0, ..last }));
+    }
+
+    fn served(&self, node: NodeId, shard: ShardId, _operation: &'static str) {
+        *lock(&self.state).nodes.entry(node).or_default().served.entry(shard).or_default() += 1;
+    }
+
+    /// Adds the request counters, as the metrics of a real process do.
+    fn describe(&self, status: &mut Status) {
+        if let Some(record) = lock(&self.state).nodes.get(&NodeId(status.node_id)) {
+            for shard in &mut status.shards {
+                shard.requests_total = record.served.get(&ShardId(shard.shard)).copied().unwrap_or_default();
+            }
+        }
     }
 
     fn wants_inputs(&self) -> bool {

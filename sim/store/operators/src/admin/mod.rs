@@ -7,6 +7,7 @@
 //! The operator's admin and backup calls bypass the simulated network. They are affected by crashes, pauses and disk
 //! faults, and by the network faults between the nodes.
 
+mod autoscale;
 mod backup;
 mod bad_start;
 mod compare;
@@ -62,6 +63,7 @@ pub struct Admin {
     /// Whether the plan has any. If not, nodes run without the journal and without a [`Process`].
     is_used: bool,
     journal: Arc<Journal>,
+    autoscaling: Mutex<autoscale::State>,
     backups: backup::Backups,
     processes: Mutex<BTreeMap<NodeId, Arc<Process>>>,
     loss: Mutex<Option<data_lost::Loss>>,
@@ -79,6 +81,7 @@ impl Admin {
             world: world.clone(),
             is_used: world.plan.faults.iter().any(|fault| fault.kind().is_administrative()),
             journal: Arc::new(Journal::new(TimeHandle::current())),
+            autoscaling: Mutex::default(),
             backups: backup::Backups::new(backups.unwrap_or_default()),
             processes: Mutex::default(),
             loss: Mutex::default(),
@@ -113,6 +116,7 @@ impl Admin {
             let order = Order { node, draw: self.world.draws.draw(&fault.id, 1, node.0), duration };
             let (world, kind) = (self.world.clone(), fault.kind());
             let operation: BoxFuture<bool> = match kind {
+                FaultKind::OpsAutoscale => Box::pin(self.clone().restart_a_scaler(order)),
                 FaultKind::OpsBackup => Box::pin(self.clone().back_up(order)),
                 FaultKind::OpsBadStart => Box::pin(self.clone().start_on_bad_copy(order)),
                 FaultKind::OpsCompare => Box::pin(self.clone().compare_replicas(order)),

@@ -52,6 +52,8 @@ pub const ADMIN_BAD_START: &str = "admin.bad_start";
 pub(crate) const ADMIN_RUNBOOK: &str = "admin.runbook";
 #[doc(hidden)]
 pub const ADMIN_DATA_LOST: &str = "admin.data_lost";
+#[doc(hidden)]
+pub const ADMIN_AUTOSCALE: &str = "admin.autoscale";
 
 /// The oracles of `client.gateway`. They check only scenarios that have gateway clients.
 #[doc(hidden)]
@@ -330,6 +332,11 @@ pub const ORACLES: &[Oracle] = &[
         id: ADMIN_DATA_LOST,
         about: "a shard group with empty disks serves nothing until it is started with --data-lost",
         source: "this project's docs/operate/TROUBLESHOOTING.md",
+    },
+    Oracle {
+        id: ADMIN_AUTOSCALE,
+        about: "the autoscaler stops only groups that nothing needs, removes only standby groups without pins, and settles under a steady load",
+        source: "this project's docs/operate/AUTOSCALING.md",
     },
     Oracle {
         id: "kv.exactly_once",

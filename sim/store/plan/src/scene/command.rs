@@ -226,6 +226,9 @@ fn of_change(change: &ctrler::Change) -> String {
         Some(Change::Update(update)) => format!("new addresses of {}", groups(&update.groups)),
         Some(Change::Rollback(num)) => format!("roll back to config {num}"),
         Some(Change::Reassign(plan)) => format!("reassign {} shards", plan.moves.len()),
+        Some(Change::Resize(plan)) => {
+            format!("{} after config {}", of_change(&plan.unconditional()), plan.config)
+        }
         None => "change nothing".to_owned(),
     }
 }

@@ -25,9 +25,12 @@ fn home(placement: &Placement) -> Option<GroupId> {
 impl Minimal {
     pub(super) fn made(&mut self, made: &Made<'_>) -> Result<(), String> {
         let Made { config, before, change } = made;
-        // A rollback goes to the placement of an earlier config, and the other two commands move no shards.
-        if matches!(change.change, Some(Of::Rollback(_) | Of::Create(_) | Of::Update(_)) | None)
-            || config.groups.is_empty()
+        // A rollback goes to the placement of an earlier config, a reassignment moves the shards that it names, and the other
+        // two commands move no shards.
+        if matches!(
+            change.change,
+            Some(Of::Rollback(_) | Of::Reassign(_) | Of::Create(_) | Of::Update(_)) | None
+        ) || config.groups.is_empty()
             || before.shards.len() != config.shards.len()
         {
             return Ok(());

@@ -129,6 +129,10 @@ fn nonsense(change: &Change, config: &Config, kept: &Kept, oldest: ConfigNum) ->
             (plan.config != config.num.0 || !plan.moves.iter().all(is_valid))
                 .then(|| "the plan does not fit the config".to_owned())
         }
+        Of::Resize(plan) if plan.config != config.num.0 => {
+            Some("it was planned for another config".to_owned())
+        }
+        Of::Resize(plan) => nonsense(&plan.unconditional(), config, kept, oldest),
         Of::Rollback(num) => {
             let num = ConfigNum(*num);
             match kept.get(&num) {
@@ -173,6 +177,7 @@ fn contradiction(change: &Change, before: &Config, config: &Config, kept: &Kept)
         Of::Move(to) => _ = pinned.insert(ShardId(to.shard), GroupId(to.group)),
         Of::Unpin(shard) => _ = pinned.remove(&ShardId(*shard)),
         Of::Reassign(_) => {}
+        Of::Resize(plan) => return contradiction(&plan.unconditional(), before, config, kept),
         Of::Rollback(num) => {
             let to = kept.get(&ConfigNum(*num))?;
             let owners =

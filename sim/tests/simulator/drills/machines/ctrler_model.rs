@@ -130,6 +130,7 @@ impl Ctrlers {
                 }
                 owners = Some(balance(&wished, &groups, &pins));
             }
+            Change::Resize(_) => unreachable!("the fault ops.autoscale covers conditional joins and leaves"),
             Change::Rollback(num) => {
                 let missing =
                     || format!("config {num} is not there; {} to {} are kept", self.oldest, before.num);

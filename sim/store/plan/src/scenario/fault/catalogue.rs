@@ -677,6 +677,16 @@ catalogue! {
         rules: Rules { requires: &[FixedMembership], oracles: |_| &[ADMIN_BAD_START], ..ADMIN },
         describe: |target| format!("an isolated node is started on a defective copy of the disk of {target}"),
     }
+    126: "ops.autoscale" OpsAutoscale {
+        about: "start one of two autoscalers, or kill and restart it, under a load that rises and falls; all groups but the first are standby",
+        ends: Ends::Immediately,
+        rules: Rules {
+            requires: &[ShardGroups, FixedMembership],
+            oracles: |_| &[crate::scenario::oracles::ADMIN_AUTOSCALE],
+            ..CLUSTER_WIDE
+        },
+        describe: |_| "an autoscaler starts or restarts".to_owned(),
+    }
     80: "ops.runbook" OpsRunbook {
         about: "follow one procedure of the manual, with typical mistakes, on separate clusters",
         ends: Ends::Immediately,

@@ -1,0 +1,337 @@
+//! The fault `ops.autoscale`: two of the product's scalers add and remove groups, under a load that rises and falls.
+//!
+//! The simulator plays the orchestrator. It executes start and stop commands after a random delay, also if their scaler has
+//! been killed, and discards those with an outdated generation. Some stops wait until their group has joined again.
+//!
+//! The oracle admin.autoscale checks each executed stop and each leave. After the faults, it checks that the scalers do
+//! nothing while a node is down, and that a steady load brings the cluster to a fitting size without oscillation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eraft_base::types::{ConfigNum, GroupId, NodeId};
+use eraft_env::random::Draw;
+use eraft_machine::ctrler::{Config, shard_of};
+use eraft_ops::rebalance::{Action, GroupCommand, ScaleOptions, Scaler};
+use futures_util::StreamExt as _;
+use madsim::task::JoinHandle;
+use madsim::time::{Instant, sleep, sleep_until};
+
+use super::{Admin, Order, ensure};
+use crate::scenario::oracles::ADMIN_AUTOSCALE;
+use crate::scenario::places::{self, Place};
+use crate::world::{End, lock};
+
+const SCALERS: u64 = 2;
+const GROUP_REQUESTS: u64 = 30;
+const WINDOW: Duration = Duration::from_millis(400);
+/// The timeout of the scalers' requests and commands.
+const TIMEOUT: Duration = Duration::from_millis(800);
+/// The time for which a stop may wait for its group to join again.
+const STOP_HELD_MAX: Duration = Duration::from_secs(20);
+/// A steady load must cause no change for this long.
+const QUIET_FOR: Duration = Duration::from_secs(4);
+const SETTLES_WITHIN: Duration = Duration::from_secs(90);
+/// A window holds only a few requests, so a scaler may misjudge the load by this many groups.
+const MEASUREMENT_ERROR: f64 = 0.35;
+
+/// The scalers, their load, and the orchestrator.
+#[derive(Default)]
+pub(super) struct State {
+    scalers: BTreeMap<u64, JoinHandle<()>>,
+    load: Option<JoinHandle<()>>,
+    /// The highest generation that the orchestrator has seen for each group.
+    generations: BTreeMap<GroupId, u64>,
+    stopped: BTreeSet<GroupId>,
+    /// Whether the orchestrator postpones commands, because the run needs all nodes.
+    is_paused: bool,
+    /// The number of decisions to act.
+    actions: u64,
+}
+
+impl Admin {
+    /// Kills one of the scalers if it is running, and starts it.
+    pub(super) async fn restart_a_scaler(self: Arc<Self>, mut order: Order) -> bool {
+        self.start_scaler(order.draw.below(SCALERS));
+        if lock(&self.autoscaling).load.is_none() {
+            let (mut is_high, groups) = (false, self.world.plan.configuration.cluster.groups as f64);
+            self.start_load(move || {
+                is_high = !is_high;
+                let load = if is_high { groups - order.draw.below(150) as f64 / 100.0 } else { 0.1 };
+                (load, Duration::from_millis(order.draw.between(2_000, 5_000)))
+            });
+        }
+        true
+    }
+
+    /// Ends the scalers and their load, and starts the stopped groups, which the checks of the run need.
+    pub fn pause_autoscaling(&self) {
+        let mut state = lock(&self.autoscaling);
+        state.is_paused = true;
+        std::mem::take(&mut state.scalers)
+            .into_values()
+            .chain(state.load.take())
+            .for_each(|task| task.abort());
+        let stopped = state.stopped.clone();
+        drop(state);
+        stopped.into_iter().for_each(|group| self.start_group(group));
+    }
+
+    fn start_scaler(self: &Arc<Self>, number: u64) {
+        let mut options = ScaleOptions::default();
+        for group in (1..self.world.plan.configuration.cluster.groups).map(places::group) {
+            let nodes = self.world.nodes_of(Place::Group(group)).into_iter();
+            let addresses: Vec<_> = nodes.map(|id| places::address(id).to_string()).collect();
+            options.standby.push((group, addresses.join(",").parse().expect("the addresses differ")));
+        }
+        (options.group_requests, options.stops_groups) = (NonZeroU64::new(GROUP_REQUESTS), true);
+        (options.window, options.scale_in_after, options.command_timeout) = (WINDOW, WINDOW, TIMEOUT);
+        // The two scalers prefer different groups, so that their changes conflict.
+        if number == 1 {
+            options.standby.reverse();
+        }
+        let mut scaler =
+            Scaler::new(options).expect("the options are valid").with_mutants(self.world.mutants);
+        let (admin, name) = (self.clone(), format!("scaler {number}"));
+        let task = self.as_operator(Box::pin(async move {
+            loop {
+                let mut connection = admin.connect_to_cluster();
+                connection.timeout = TIMEOUT;
+                match scaler.round(&connection, &|command| admin.clone().submit(command)).await {
+                    Ok(decisions) => {
+                        for decision in decisions {
+                            lock(&admin.autoscaling).actions += u64::from(decision.action != Action::Keep);
+                            admin.world.watcher.note(&name, "scaler.decision", &format!("{decision:?}"));
+                        }
+                    }
+                    Err(error) => {
+                        admin.world.watcher.note(&name, "scaler.waits", &error.message);
+                        sleep(WINDOW).await;
+                    }
+                }
+            }
+        }));
+        if let Some(killed) = lock(&self.autoscaling).scalers.insert(number, task) {
+            killed.abort();
+        }
+    }
+
+    /// Reads from all shards in turn, without waiting for replies. `phase` returns the next load, in groups, and its duration.
+    fn start_load(self: &Arc<Self>, mut phase: impl FnMut() -> (f64, Duration) + Send + 'static) {
+        let shards = self.world.plan.configuration.cluster.shards;
+        let key = |shard: u64| {
+            let mut keys = (0..).map(|number| format!("load/{number}"));
+            keys.find(|key| shard_of(key.as_bytes(), shards as usize).0 == shard).expect("keys are endless")
+        };
+        let (keys, admin): (Vec<String>, _) = ((0..shards).map(key).collect(), self.clone());
+        let (mut due, mut phase_ends, mut interval) = (Instant::now(), Instant::now(), Duration::ZERO);
+        let requests = keys.into_iter().cycle().map(move |key| {
+            if due >= phase_ends {
+                let (load, duration) = phase();
+                (phase_ends, interval) =
+                    (due + duration, Duration::from_secs_f64(1.0 / (load * GROUP_REQUESTS as f64)));
+            }
+            due += interval;
+            (due, key)
+        });
+        let task = self.as_operator(Box::pin(async move {
+            let mut connection = admin.connect_to_cluster();
+            connection.timeout = WINDOW;
+            let client = &connection.client(None);
+            let requests = futures_util::stream::iter(requests).then(|(due, key)| async move {
+                sleep_until(due).await;
+                key
+            });
+            requests.for_each_concurrent(None, |key| async move { drop(client.get(key.into()).await) }).await;
+        }));
+        lock(&self.autoscaling).load = Some(task);
+    }
+
+    /// Passes `command` to the orchestrator, which continues with it if the caller is killed.
+    async fn submit(self: Arc<Self>, command: GroupCommand) -> Result<(), String> {
+        let draw = self.world.draws.draw("scaler command", self.serial(), 0);
+        self.world.spawn(self.clone().orchestrate(command, draw)).await.map_err(|error| error.to_string())?
+    }
+
+    async fn orchestrate(self: Arc<Self>, command: GroupCommand, mut draw: Draw) -> Result<(), String> {
+        let GroupCommand { starts, group, generation, .. } = command;
+        if !starts && draw.chance(0.4) {
+            let is_joined =
+                || self.world.watcher.latest_config().is_some_and(|it| it.groups.contains_key(&group));
+            self.eventually(STOP_HELD_MAX, is_joined).await;
+        }
+        let mut delay =
+            || Duration::from_millis(if draw.chance(0.15) { draw.below(2_000) } else { draw.below(100) });
+        sleep(delay()).await;
+        while lock(&self.autoscaling).is_paused {
+            sleep(WINDOW).await;
+        }
+        let highest = lock(&self.autoscaling).generations.get(&group).copied().unwrap_or_default();
+        if generation < highest {
+            self.world.watcher.note("orchestrator", "scaler.discarded", &format!("{command:?}"));
+            return Err(format!("generation {highest} has superseded it"));
+        }
+        self.world.watcher.note("orchestrator", "scaler.executed", &format!("{command:?}"));
+        lock(&self.autoscaling).generations.insert(group, generation);
+        if starts {
+            self.start_group(group);
+        } else {
+            self.world.check(ADMIN_AUTOSCALE, self.check_unneeded(group).err());
+            self.stop_group(group);
+        }
+        sleep(delay()).await;
+        Ok(())
+    }
+
+    fn start_group(&self, group: GroupId) {
+        if lock(&self.autoscaling).stopped.remove(&group) {
+            for id in
+                self.world.nodes_of(Place::Group(group)).into_iter().filter(|id| !self.world.has_bad_log(*id))
+            {
+                self.world.reinstate(id);
+                self.world.start(id);
+            }
+        }
+    }
+
+    fn stop_group(&self, group: GroupId) {
+        lock(&self.autoscaling).stopped.insert(group);
+        for id in self.world.nodes_of(Place::Group(group)) {
+            self.world.stop(id, End::Process, None);
+            self.world.retire(id);
+        }
+    }
+
+    /// Checks that `group` is not joined and holds nothing, and that no other group waits for it.
+    fn check_unneeded(&self, group: GroupId) -> Result<(), String> {
+        let is_joined =
+            self.world.watcher.latest_config().is_some_and(|config| config.groups.contains_key(&group));
+        ensure(!is_joined, || format!("g{group} is stopped although it has joined"))?;
+        for (holder, known) in self.world.watcher.shards() {
+            for (shard, tenures) in known.tenures.iter().filter(|(_, tenures)| !tenures.is_empty()) {
+                ensure(holder != group, || format!("g{group} is stopped although it holds shard {shard}"))?;
+                let waits = tenures
+                    .iter()
+                    .any(|it| !it.source_told && it.source.is_some_and(|from| from.group == group.0));
+                ensure(!waits, || {
+                    format!("g{group} is stopped although g{holder} needs it for shard {shard}")
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the configs since `first`.
+    fn configs_from(&self, first: ConfigNum) -> Vec<Config> {
+        (first.0..).map_while(|num| self.world.watcher.config(ConfigNum(num))).collect()
+    }
+
+    /// Runs both scalers under a steady load, and then checks all leaves of the run.
+    pub(super) async fn autoscale_drill(self: &Arc<Self>, healthy: &[NodeId]) {
+        if healthy.len() == self.world.node_ids().len() {
+            self.world.check(ADMIN_AUTOSCALE, self.scale_steadily().await.err());
+            self.pause_autoscaling();
+            for (_, members) in self.world.places() {
+                self.world.check(ADMIN_AUTOSCALE, self.settle_group(&members).await.err());
+            }
+        }
+        self.world.check(ADMIN_AUTOSCALE, check_leaves(&self.configs_from(ConfigNum(1))).err());
+    }
+
+    async fn scale_steadily(self: &Arc<Self>) -> Result<(), String> {
+        let (mut draw, groups) =
+            (self.world.draws.draw("steady load", 0, 0), self.world.plan.configuration.cluster.groups);
+        let load = draw.between(10, groups * 100) as f64 / 100.0;
+        self.world.watcher.note("world", "scaler.steady", &format!("a load of {load} groups"));
+        let latest = || self.world.watcher.latest_config().map_or(ConfigNum(0), |config| config.num);
+        let (first, actions) = (latest(), lock(&self.autoscaling).actions);
+        lock(&self.autoscaling).is_paused = false;
+        self.start_load(move || (load, SETTLES_WITHIN));
+        let members = self.world.nodes_of(Place::Group(places::group(0)));
+        let down = draw.pick(&members).copied().filter(|_| members.len() >= 3 && draw.chance(0.5));
+        down.inspect(|id| _ = self.world.stop(*id, End::Process, None));
+        (0..SCALERS).for_each(|number| self.start_scaler(number));
+        if let Some(id) = down {
+            sleep(QUIET_FOR).await;
+            let is_idle = lock(&self.autoscaling).actions == actions;
+            ensure(is_idle, || format!("a scaler has acted while {} was down", places::name(id)))?;
+            self.world.start(id);
+        }
+        let begun = self.world.time.elapsed();
+        loop {
+            let before = latest();
+            if self.eventually(QUIET_FOR, || latest() != before).await
+                && self.world.time.elapsed() - begun < SETTLES_WITHIN
+            {
+                continue;
+            }
+            let configs = self.configs_from(first);
+            check_monotonic(&configs.iter().map(|config| config.groups.len()).collect::<Vec<_>>())?;
+            let fits = configs.last().map_or(Ok(()), |config| check_size(config, load));
+            if fits.is_ok() || self.world.time.elapsed() - begun >= SETTLES_WITHIN {
+                return fits.and(ensure(latest() == before, || {
+                    "a steady load keeps changing the config".to_owned()
+                }));
+            }
+        }
+    }
+}
+
+/// Checks that neither the first group nor a group with pinned shards has left.
+fn check_leaves(configs: &[Config]) -> Result<(), String> {
+    for (before, after) in configs.iter().zip(configs.iter().skip(1)) {
+        for group in before.groups.keys().filter(|group| !after.groups.contains_key(group)) {
+            let has_pins = before.shards.iter().any(|it| it.pinned && it.owner == Some(*group));
+            ensure(*group != places::group(0) && !has_pins, || {
+                format!(
+                    "config {} removes g{group}, which has pinned shards or is not a standby group",
+                    after.num
+                )
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the numbers of groups only rise or only fall.
+fn check_monotonic(sizes: &[usize]) -> Result<(), String> {
+    ensure(sizes.is_sorted() || sizes.iter().rev().is_sorted(), || {
+        format!("the number of groups oscillates under a steady load: {sizes:?}")
+    })
+}
+
+/// Checks that the groups of `config` fit an even `load`. Pins may keep the cluster at any size.
+fn check_size(config: &Config, load: f64) -> Result<(), String> {
+    let groups = config.groups.len() as f64;
+    let fits = load <= groups + MEASUREMENT_ERROR && load >= 0.7 * (groups - 1.0) - MEASUREMENT_ERROR;
+    ensure(fits || config.shards.iter().any(|placement| placement.pinned), || {
+        format!("the cluster stays at {groups} groups under a steady load of {load} groups")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use eraft_base::types::ShardId;
+    use eraft_machine::ctrler::Change;
+
+    use super::*;
+
+    #[test]
+    fn autoscale_checks_reject_oscillation_wrong_sizes_and_forbidden_leaves() {
+        assert!(check_monotonic(&[3, 2, 2, 1]).is_ok() && check_monotonic(&[1, 2, 1]).is_err());
+        let [first, standby] = [0, 1].map(places::group);
+        let groups = [first, standby].map(|group| (group, format!("g{group}:1").parse().unwrap()));
+        let two = Change::Join(groups.into()).apply(&Config::empty(4)).unwrap();
+        assert_eq!([0.2, 1.0, 2.5].map(|load| check_size(&two, load).is_ok()), [false, true, false]);
+        let pinned = Change::Move { shard: ShardId(0), group: standby }.apply(&two).unwrap();
+        let may_leave = |config: &Config, group| {
+            check_leaves(&[config.clone(), Change::Leave([group].into()).apply(config).unwrap()]).is_ok()
+        };
+        assert_eq!(
+            [may_leave(&two, standby), may_leave(&two, first), may_leave(&pinned, standby)],
+            [true, false, false]
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! The flags of `rebalance --continuous` that add and remove groups, and the operator's start and stop commands.
+
+use std::num::NonZeroU64;
+use std::process::Stdio;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use tokio::process::Command;
+
+use super::super::failure::Failure;
+use super::super::output::{Output, note};
+use super::super::values::positive_ms;
+use super::groups::GroupAt;
+use crate::ops::rebalance::{Action, Decision, GroupCommand, RebalanceOptions, ScaleOptions, Scaler};
+use crate::ops::{Connection, ErrorKind};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "Autoscaling")]
+pub(super) struct ScaleArgs {
+    /// A group that joins under high load and leaves under low load. Repeat the flag, or separate groups with spaces.
+    #[arg(long, value_name = "GID=A,B,C", value_delimiter = ' ', requires = "continuous")]
+    standby: Vec<GroupAt>,
+    /// Requests per second that one group should serve.
+    #[arg(long, value_name = "N", value_parser = requests, requires = "standby")]
+    group_requests: Option<NonZeroU64>,
+    /// Bytes that one group should store, such as 50GiB.
+    #[arg(long, value_name = "SIZE", value_parser = bytes, requires = "standby")]
+    group_bytes: Option<NonZeroU64>,
+    /// How long the load must stay low before a group leaves [default: 10m].
+    #[arg(long, value_name = "TIME", value_parser = positive_ms, requires = "standby")]
+    scale_in_after: Option<u64>,
+    /// Shell command that starts the group $SCALE_GROUP before it joins.
+    #[arg(long, value_name = "COMMAND", value_parser = command, requires = "standby")]
+    start_command: Option<String>,
+    /// Shell command that stops the group $SCALE_GROUP once it holds no data. Both commands must do nothing if either has
+    /// already run with a higher $SCALE_GENERATION.
+    #[arg(long, value_name = "COMMAND", value_parser = command, requires = "start_command")]
+    stop_command: Option<String>,
+    /// Time limit of each command, and for a started group to become ready [default: 5m].
+    #[arg(long, value_name = "TIME", value_parser = positive_ms, requires = "standby")]
+    command_timeout: Option<u64>,
+    /// Print the decisions, but change nothing and run no command.
+    #[arg(long, requires = "standby")]
+    dry_run: bool,
+}
+
+fn requests(text: &str) -> Result<NonZeroU64, &'static str> {
+    text.parse().map_err(|_| "expected a whole number, 1 or more")
+}
+
+fn bytes(text: &str) -> Result<NonZeroU64, &'static str> {
+    let size = text.parse::<ByteSize>().ok().and_then(|size| NonZeroU64::new(size.0));
+    size.ok_or("expected a size above zero, such as 50GiB")
+}
+
+/// An empty command would succeed without starting the group or recording the generation.
+fn command(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("expected a shell command") } else { Ok(text.to_owned()) }
+}
+
+impl ScaleArgs {
+    /// Returns the scaler, if there are standby groups.
+    pub(super) fn scaler(
+        &self,
+        rebalance: RebalanceOptions,
+        window: Duration,
+    ) -> Result<Option<Scaler>, Failure> {
+        if self.standby.is_empty() {
+            return Ok(None);
+        }
+        let mut options = ScaleOptions::default();
+        options.standby = self.standby.iter().map(|at| (at.group, at.addresses.clone())).collect();
+        (options.group_requests, options.group_bytes) = (self.group_requests, self.group_bytes);
+        (options.rebalance, options.window) = (rebalance, window);
+        (options.stops_groups, options.dry_run) = (self.stop_command.is_some(), self.dry_run);
+        options.scale_in_after = self.scale_in_after.map_or(options.scale_in_after, Duration::from_millis);
+        options.command_timeout = self.command_timeout.map_or(options.command_timeout, Duration::from_millis);
+        Ok(Some(Scaler::new(options)?))
+    }
+
+    /// Runs `scaler` until it meets an error that waiting cannot resolve.
+    pub(super) async fn run(
+        &self,
+        mut scaler: Scaler,
+        connect: impl Fn() -> Result<Connection, Failure>,
+        window: Duration,
+        output: Output,
+    ) -> Result<(), Failure> {
+        loop {
+            match scaler.round(&connect()?, &|command| self.execute(command)).await {
+                Ok(decisions) => decisions.iter().try_for_each(|decision| print(decision, output))?,
+                Err(error) if error.kind == ErrorKind::Unavailable => {
+                    note(&format!("waiting: {error}"));
+                    tokio::time::sleep(window).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    async fn execute(&self, command: GroupCommand) -> Result<(), String> {
+        let script = if command.starts { &self.start_command } else { &self.stop_command };
+        let Some(script) = script else { return Ok(()) };
+        // The variables do not start with ERAFT_, which would make them flags of any `eraft` that the script runs.
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", script]).stdin(Stdio::null()).stdout(std::io::stderr()).kill_on_drop(true);
+        shell.env("SCALE_GROUP", command.group.to_string());
+        shell.env("SCALE_ADDRESSES", command.addresses.to_string());
+        shell.env("SCALE_GENERATION", command.generation.to_string());
+        let status = shell.status().await.map_err(|error| format!("cannot run /bin/sh: {error}"))?;
+        if status.success() { Ok(()) } else { Err(status.to_string()) }
+    }
+}
+
+fn print(decision: &Decision, output: Output) -> Result<(), Failure> {
+    if output.is_json() {
+        return output.json(decision);
+    }
+    let action = match decision.action {
+        Action::Join => "join",
+        Action::Leave => "remove",
+        Action::Stop => "stop",
+        Action::Balance => "balance",
+        _ => "no change",
+    };
+    let group = decision.group.map(|group| format!(" group {group}")).unwrap_or_default();
+    let result = match (&decision.error, decision.applied) {
+        (Some(error), _) => format!(". Failed: {error}"),
+        (None, Some(config)) => format!(". OK: config {config}"),
+        (None, None) if decision.dry_run && decision.action != Action::Keep => {
+            ". Dry run: nothing was changed".into()
+        }
+        (None, None) => String::new(),
+    };
+    output.line(&format!("config {}: {action}{group}: {}{result}", decision.config, decision.reason))
+}

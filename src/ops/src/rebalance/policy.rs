@@ -1,0 +1,204 @@
+//! Decides whether one measurement calls for more or fewer groups. Pure.
+//!
+//! Loads are in units of one group's capacity. A cluster of n groups grows above a load of n, and shrinks below
+//! `SHRINK_BELOW` × (n - 1). Neither change can therefore undo the other under a steady load.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+
+use super::{Load, RebalanceOptions};
+use crate::Error;
+use eraft_base::addresses::Addresses;
+use eraft_base::types::GroupId;
+use eraft_machine::ctrler::{Change, Config};
+
+/// A group leaves only if the remaining groups would use at most this fraction of their capacity.
+const SHRINK_BELOW: f64 = 0.7;
+
+/// A join or leave may fill a group up to this fraction of its quota or disk space.
+const FILL_MAX: f64 = 0.8;
+
+/// The options of a [`Scaler`](super::Scaler).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScaleOptions {
+    /// The only groups that may be added or removed, with their addresses. They join in this order and leave in reverse.
+    pub standby: Vec<(GroupId, Addresses)>,
+    /// The requests per second that one group should serve.
+    pub group_requests: Option<NonZeroU64>,
+    /// The bytes that one group should store.
+    pub group_bytes: Option<NonZeroU64>,
+    /// The duration of one measurement. The default is 10 seconds.
+    pub window: Duration,
+    /// How long the load must stay low before a group leaves. It is at least three windows. The default is 10 minutes.
+    pub scale_in_after: Duration,
+    /// The time limit of a start or stop command, and then for a started group to become ready. The default is 5 minutes.
+    pub command_timeout: Duration,
+    /// Whether groups are stopped after they have left. The default is to keep them running.
+    pub stops_groups: bool,
+    /// Whether decisions are only reported.
+    pub dry_run: bool,
+    /// The options for balancing shards while the number of groups is right.
+    pub rebalance: RebalanceOptions,
+}
+
+impl Default for ScaleOptions {
+    fn default() -> Self {
+        Self {
+            standby: Vec::new(),
+            group_requests: None,
+            group_bytes: None,
+            window: Duration::from_secs(10),
+            scale_in_after: Duration::from_secs(600),
+            command_timeout: Duration::from_secs(300),
+            stops_groups: false,
+            dry_run: false,
+            rebalance: RebalanceOptions::default(),
+        }
+    }
+}
+
+impl ScaleOptions {
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let invalid = |why: String| Err(Error::invalid_input(format!("rebalance: {why}")));
+        if self.group_requests.is_none() && self.group_bytes.is_none() {
+            return invalid(
+                "--standby needs the capacity of a group; set --group-requests or --group-bytes".into(),
+            );
+        }
+        if self.window.is_zero() {
+            return invalid("--window is zero; set a duration such as 1m".into());
+        }
+        let mut groups = BTreeMap::new();
+        for (group, addresses) in &self.standby {
+            if groups.insert(*group, addresses.clone()).is_some() {
+                return invalid(format!("--standby lists group {group} twice; list each group once"));
+            }
+        }
+        match Change::Join(groups).apply(&Config::empty(1)) {
+            Ok(_) => Ok(()),
+            Err(refusal) => {
+                invalid(format!("--standby: {refusal}; give each group its own ID and addresses"))
+            }
+        }
+    }
+
+    /// The requests per second and the bytes of one group. An unset capacity is infinite.
+    fn capacity(&self) -> [f64; 2] {
+        [self.group_requests, self.group_bytes].map(|limit| limit.map_or(f64::INFINITY, |it| it.get() as f64))
+    }
+}
+
+/// The change that one measurement calls for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Advice {
+    Keep,
+    Join(GroupId, Addresses),
+    Leave(GroupId),
+}
+
+/// The most bytes that each group can store, because of its quota or its disks.
+pub(super) type Space = BTreeMap<GroupId, u64>;
+
+/// Returns the change that `load` calls for, and the explanation.
+pub(super) fn advise(load: &Load, space: &Space, options: &ScaleOptions) -> (Advice, String) {
+    let (capacity, joined) = (options.capacity(), &load.config.groups);
+    let groups = joined.len() as f64;
+    let total = [0, 1].map(|metric| load.shards.iter().map(|shard| shard[metric]).sum::<f64>());
+    let needed = (total[0] / capacity[0]).max(total[1] / capacity[1]);
+    let divisible = divisible(load, 0, capacity[0]).max(divisible(load, 1, capacity[1]));
+    let (advice, why) = if divisible > groups {
+        match options.standby.iter().find(|(group, _)| !joined.contains_key(group)) {
+            Some((group, addresses)) => {
+                (Advice::Join(*group, addresses.clone()), "the load is high".to_owned())
+            }
+            None => (Advice::Keep, "the load is high, but all standby groups have joined".to_owned()),
+        }
+    } else if needed > groups {
+        (
+            Advice::Keep,
+            "the excess is in a hot shard or in pinned shards, which another group cannot share".into(),
+        )
+    } else if joined.len() > 1 && needed <= SHRINK_BELOW * (groups - 1.0) {
+        match removable(load, space, options) {
+            Ok(group) => (Advice::Leave(group), "the load is low".to_owned()),
+            Err(obstacle) => (Advice::Keep, format!("the load is low, but {obstacle}")),
+        }
+    } else {
+        (Advice::Keep, "the number of groups fits the load".to_owned())
+    };
+    let (requests, bytes) = (total[0], ByteSize(total[1] as u64));
+    (
+        advice,
+        format!("{requests:.0} requests per second and {bytes} need {needed:.2} of {groups} groups; {why}"),
+    )
+}
+
+/// Returns the part of one metric's load that more groups could share.
+///
+/// A shard cannot be split, and the shards that are pinned to one group cannot be separated. Such a unit can use at most
+/// one group. The hottest unit counts only as much as the second, so that it never adds a group by itself.
+fn divisible(load: &Load, metric: usize, capacity: f64) -> f64 {
+    let (mut units, mut pinned) = (Vec::new(), BTreeMap::new());
+    for (placement, shard) in load.config.shards.iter().zip(&load.shards) {
+        match placement.pinned {
+            true => *pinned.entry(placement.owner).or_insert(0.0) += shard[metric] / capacity,
+            false => units.push(shard[metric] / capacity),
+        }
+    }
+    units.extend(pinned.into_values());
+    units.sort_by(|one, other| other.total_cmp(one));
+    let limit = units.get(1).map_or(0.0, |second| second.min(1.0));
+    units.iter().map(|unit| unit.min(limit)).sum()
+}
+
+/// Returns the last standby group that can leave, or the reason why none can.
+fn removable(load: &Load, space: &Space, options: &ScaleOptions) -> Result<GroupId, String> {
+    let (config, mut obstacles) = (&load.config, Vec::new());
+    let check = |group: GroupId| {
+        if config.shards.iter().any(|placement| placement.pinned && placement.owner == Some(group)) {
+            return Err("it has pinned shards".to_owned());
+        }
+        check_receivers(load, &Change::Leave([group].into()), space, options.capacity())
+    };
+    for (group, _) in options.standby.iter().rev().filter(|(group, _)| config.groups.contains_key(group)) {
+        match check(*group) {
+            Ok(()) => return Ok(*group),
+            Err(why) => obstacles.push(format!("group {group} cannot leave: {why}")),
+        }
+    }
+    Err(if obstacles.is_empty() { "no standby group has joined".to_owned() } else { obstacles.join("; ") })
+}
+
+/// Checks that each group that receives shards through `change` stays within `capacity` and its space. The controllers'
+/// assignment is a pure function, so this predicts it exactly.
+pub(super) fn check_receivers(
+    load: &Load,
+    change: &Change,
+    space: &Space,
+    capacity: [f64; 2],
+) -> Result<(), String> {
+    let next = change.apply(&load.config).map_err(|refusal| refusal.to_string())?;
+    let moved = next.shards.iter().filter(|placement| placement.epoch == next.num);
+    for group in moved.filter_map(|placement| placement.owner).collect::<BTreeSet<_>>() {
+        let owned =
+            || next.shards.iter().zip(&load.shards).filter(|(placement, _)| placement.owner == Some(group));
+        let [requests, bytes] = [0, 1].map(|metric| owned().map(|(_, shard)| shard[metric]).sum::<f64>());
+        let limit = space.get(&group).copied().unwrap_or_default();
+        if bytes > FILL_MAX * limit as f64 {
+            return Err(format!(
+                "group {group} would store {}, more than {:.0}% of the {} that its quota and disks allow",
+                ByteSize(bytes as u64),
+                FILL_MAX * 100.0,
+                ByteSize(limit)
+            ));
+        }
+        if requests > capacity[0] || bytes > capacity[1] {
+            return Err(format!("group {group} would exceed --group-requests or --group-bytes"));
+        }
+    }
+    Ok(())
+}
