@@ -80,7 +80,7 @@ mod tests {
             let kinds =
                 ["raft", "kv", "ctrler", "shard", "fencing", "gateway", "availability", "resource", "sim"];
             let is_known =
-                |kind| kinds.contains(&kind) || ["txn", "lease", "watch", "version"].contains(&kind);
+                |kind| kinds.contains(&kind) || ["txn", "lease", "watch", "version", "admin"].contains(&kind);
             assert!(kind.is_some_and(is_known), "{}", mutant.id);
             assert!(mutant.layers.is_sorted() && !mutant.layers.is_empty(), "{}: cheapest first", mutant.id);
         }
