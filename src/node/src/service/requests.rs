@@ -462,12 +462,29 @@ impl<M: Served> ClientService<M> {
     /// Begins to execute a request that does not have to wait for a transaction.
     fn start(
         self: &Arc<Self>,
-        operation: request::Operation,
+        mut operation: request::Operation,
         shard: Option<ShardId>,
         deadline: Moment,
         mut responder: Responder,
     ) -> Option<Work> {
         let id = responder.id();
+        self.attach_forgets(&mut operation, shard);
+        if let request::Operation::Step(step) = &operation
+            && let Some(Kind::Forget(transaction)) = step.kind
+            && let Some(permit) = responder.may_wait()
+        {
+            responder.exclude_from_metrics();
+            let service = self.clone();
+            return Some(Box::pin(async move {
+                if let Some(reply) = service.forget_with_prepare(id, transaction, shard, deadline).await {
+                    return responder.respond(reply);
+                }
+                drop(permit);
+                if let Some(work) = service.dispatch(operation, shard, deadline, responder) {
+                    work.await;
+                }
+            }));
+        }
         match operation {
             request::Operation::Step(step)
                 if matches!(step.kind, Some(Kind::Acquire(_) | Kind::Heartbeat(_))) =>

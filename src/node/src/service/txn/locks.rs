@@ -16,6 +16,9 @@ use eraft_proto::txn::{self as pb, step::Kind};
 /// The longest time for which one attempt of a request waits for a transaction.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The longest time for which a request to forget a commit waits for a prepare that takes it along.
+const FORGET_WAIT_MAX: Duration = Duration::from_millis(100);
+
 fn step_in(operation: &mut request::Operation) -> Option<&mut pb::Step> {
     match operation {
         request::Operation::Step(step)
@@ -92,6 +95,33 @@ impl<M: Served> ClientService<M> {
     /// Returns whether the request is admitted in time.
     pub(in crate::service) async fn await_turn(&self, turn: &mut Turn, deadline: Moment) -> bool {
         self.surroundings.clock.within(self.lock_wait(deadline), &mut turn.admitted).await == Some(Ok(()))
+    }
+
+    /// Lets a prepare of any client forget the commit `transaction`, which saves a log entry. A coordinator does the same with its
+    /// own prepares, but the more shards there are, the more rarely it returns to one. Returns the reply to request `id` if a
+    /// prepare has come in time. Should that prepare fail, the worker recovers the commit.
+    pub(in crate::service) async fn forget_with_prepare(
+        &self,
+        id: u64,
+        transaction: pb::TransactionId,
+        shard: Option<ShardId>,
+        deadline: Moment,
+    ) -> Option<kv::Reply> {
+        let mut taken = self.monitor.waits.defer_forget(shard, transaction)?;
+        let wait = self.lock_wait(deadline).min(FORGET_WAIT_MAX);
+        self.surroundings.clock.within(wait, &mut taken).await?.ok()?;
+        Some(answer(id, pb::StepResult::default()))
+    }
+
+    /// The other half of [`Self::forget_with_prepare`], for an `operation` that is about to be proposed.
+    pub(in crate::service) fn attach_forgets(
+        &self,
+        operation: &mut request::Operation,
+        shard: Option<ShardId>,
+    ) {
+        if let Some(pb::Step { kind: Some(Kind::Prepare(prepare)), .. }) = step_in(operation) {
+            self.monitor.waits.attach_forgets(shard, prepare);
+        }
     }
 
     /// Answers a heartbeat or a request for a lock.

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 
 use eraft_base::types::ShardId;
 use eraft_env::timers::Moment;
-use eraft_machine::txn::{conflicts, is_locked, must_wait};
-use eraft_proto::txn::{Claim, Pending, StepResult, TransactionId};
+use eraft_machine::txn::{PREPARED_MAX, conflicts, is_locked, must_wait};
+use eraft_proto::txn::{Claim, Decision, Pending, Prepare, StepResult, TransactionId};
 
 /// The maximum length of a shard's queue.
 const REQUESTS_MAX: usize = 1_024;
@@ -42,6 +42,8 @@ struct Queue {
     requests: Vec<Request>,
     /// The time of the last heartbeat for each claim.
     heartbeats: Vec<(TransactionId, Moment)>,
+    /// The commits that the next prepare is to forget, each with the request that waits for it.
+    forgets: Vec<(TransactionId, oneshot::Sender<()>)>,
 }
 
 struct Request {
@@ -206,6 +208,31 @@ impl Waits {
         });
     }
 
+    /// Leaves it to the shard's next prepare to forget the commit `id`. The receiver resolves when one has taken it along.
+    /// Returns `None` unless another transaction is in progress there, because no prepare may come for a long time.
+    pub fn defer_forget(&self, shard: Option<ShardId>, id: TransactionId) -> Option<oneshot::Receiver<()>> {
+        self.change(shard, |queue, _| {
+            queue.forgets.retain(|(_, taken)| !taken.is_closed());
+            let is_busy = queue.pending.claims.iter().any(|claim| claim.decision() == Decision::None)
+                || queue.requests.iter().any(Request::is_prepare);
+            (is_busy && queue.forgets.len() < PREPARED_MAX).then(|| {
+                let (taken, is_taken) = oneshot::channel();
+                queue.forgets.push((id, taken));
+                is_taken
+            })
+        })
+    }
+
+    /// Adds the deferred commits to a `prepare` that is about to be proposed.
+    pub fn attach_forgets(&self, shard: Option<ShardId>, prepare: &mut Prepare) {
+        self.change(shard, |queue, _| {
+            let count = PREPARED_MAX.saturating_sub(prepare.forget.len()).min(queue.forgets.len());
+            let awaited =
+                queue.forgets.drain(..count).filter_map(|(id, taken)| taken.send(()).ok().map(|()| id));
+            prepare.forget.extend(awaited);
+        });
+    }
+
     /// Records a coordinator's heartbeat, and tells it who waits for whom.
     pub fn heartbeat(&self, shard: Option<ShardId>, id: TransactionId, now: Moment) -> StepResult {
         self.change(shard, |queue, _| {
@@ -286,6 +313,31 @@ mod tests {
             assert_eq!(admitted().iter().map(|(high, _)| *high).collect::<Vec<_>>(), expected);
         }
         assert!(!waits.is_active());
+    }
+
+    #[test]
+    fn wait_queue_defers_a_forget_only_at_a_busy_shard() {
+        let (waits, id) = (with_reader(), TransactionId { high: 9, low: 0 });
+        assert!(waits.defer_forget(None, id).is_some());
+        let decided = Claim { decision: Decision::Then.into(), ..claim(9, false) };
+        waits.set_pending(None, Pending { claims: vec![decided], ..Default::default() });
+        assert!(waits.defer_forget(None, id).is_none());
+    }
+
+    #[test]
+    fn wait_queue_attaches_each_awaited_forget_once_and_within_the_limit() {
+        let (waits, id) = (with_reader(), |high| TransactionId { high, low: 0 });
+        let [mut first, mut second, abandoned] =
+            [1, 2, 3].map(|high| waits.defer_forget(None, id(high)).unwrap());
+        drop(abandoned);
+        let attached = |own: usize| {
+            let mut prepare = Prepare { forget: vec![id(0); own], ..Default::default() };
+            waits.attach_forgets(None, &mut prepare);
+            prepare.forget.split_off(own)
+        };
+        assert_eq!(attached(PREPARED_MAX - 1), [id(1)]);
+        assert_eq!((first.try_recv(), second.try_recv()), (Ok(()), Err(TryRecvError::Empty)));
+        assert_eq!([attached(0), attached(0)], [vec![id(2)], vec![]]);
     }
 
     #[test]
