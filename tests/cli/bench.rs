@@ -76,3 +76,19 @@ fn a_benchmark_for_people_is_a_line_and_columns() {
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(refused.err.contains("no operation succeeded") && refused.err.contains("at most 1048576"));
 }
+
+#[test]
+fn bench_runs_transactions_and_refuses_to_record_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Single::start(directory.path());
+    let bench =
+        ["bench", "--seconds", "1", "--clients", "2", "--keys", "1", "--prefix", "k", "--mix", "txn=1"];
+    let report = node.run(&[&bench[..], &["-o", "json"]].concat()).json();
+    assert!(report["kinds"]["txn"]["operations"].as_u64() > Some(0) && report["errors"] == 0, "{report}");
+    assert_eq!(node.run(&["get", "k0"]).code, Some(0));
+
+    let history = directory.path().join("history.jsonl");
+    let refused = node.run(&[&bench[..], &["--history", history.to_str().unwrap()]].concat());
+    assert_eq!(refused.code, Some(2), "{refused:?}");
+    assert!(refused.err.contains("cannot record transactions") && !history.exists(), "{refused:?}");
+}

@@ -7,18 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{join, join_all};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use self::report::{Counts, HEADER};
-use self::workload::{Keys, Mix, Worker};
+use self::workload::{Keys, Mix, Request, TXN, Worker};
 use super::client::{ClientArgs, HistoryArgs, signals, surroundings};
 use super::failure::{Code, Failure};
 use super::output::Output;
 use super::target::Fallback;
 use super::values::byte_count;
-use crate::client::{Client, Outcome};
+use crate::client::{Client, Error, Outcome, Refused, Store};
 use crate::env::Surroundings;
 use crate::env::timers::Moment;
 use crate::history::{Operation, OperationResult};
@@ -35,7 +36,7 @@ pub(super) struct Bench {
     /// Number of in-flight operations per client.
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=64))]
     pipeline: u32,
-    /// Relative weights of get, put, append, delete and cas operations.
+    /// Relative weights of get, put, append, delete, cas and txn operations. A txn puts two keys atomically.
     #[arg(long, value_name = "KIND=SHARE,…", default_value = "get=50,put=50")]
     mix: Mix,
     /// Size of each value.
@@ -89,15 +90,23 @@ impl Run {
         self.stopped.load(Ordering::Relaxed) || self.around.clock.now() >= self.until
     }
 
-    async fn work(self: Arc<Self>, client: Arc<Client>, name: String, number: u64) {
+    async fn work(self: Arc<Self>, client: Arc<Client>, store: Store, name: String, number: u64) {
         let draws = self.around.draws.site("bench", number);
         let mut worker = Worker::new(&self.mix, &self.keys, self.value_bytes, name, draws);
         while !self.is_over() {
-            let operation = worker.next();
-            let (kind, begun) = (operation.name(), self.around.clock.now());
+            let (request, begun) = (worker.next(), self.around.clock.now());
+            let operation = match request {
+                Request::Plain(operation) => operation,
+                Request::Transaction(transaction) => {
+                    let outcome = store.transact(transaction).await.map_or_else(outcome_of, Outcome::Ok);
+                    let took = self.around.clock.now().since(begun);
+                    self.counts().add(TXN, took, &outcome);
+                    continue;
+                }
+            };
             let outcome = client.execute(operation.clone()).await;
             let took = self.around.clock.now().since(begun);
-            self.counts().add(kind, took, &outcome);
+            self.counts().add(operation.name(), took, &outcome);
             if let (Operation::Get { key }, Outcome::Ok(OperationResult::Value(value))) = (operation, outcome)
             {
                 worker.saw(key, value);
@@ -106,8 +115,18 @@ impl Run {
     }
 }
 
+fn outcome_of<T>(error: Error) -> Outcome<T> {
+    match error {
+        Error::Unknown { message, .. } => Outcome::Unknown(message),
+        error => Outcome::Refused(Refused { unavailable: error.is_retryable(), detail: error.to_string() }),
+    }
+}
+
 impl Bench {
     pub(super) async fn run(self, output: Output) -> Result<(), Failure> {
+        if self.mix.has_transactions() && self.history.history.is_some() {
+            return Err(Failure::usage("--history cannot record transactions; remove txn from --mix"));
+        }
         let target = self.client.target.resolve(&self.client.reach, Fallback::Never).await?;
         let around = surroundings()?;
         let recorder = self.history.recorder()?;
@@ -128,17 +147,24 @@ impl Bench {
         let mut clients = Vec::new();
         for number in 0..self.clients {
             let client = Arc::new(self.client.connect_to(&target)?.client(recorder.clone()));
-            clients.push(client.clone());
+            // It connects only if the mix has transactions.
+            let store = Store::from(self.client.connect_to(&target)?.client(None));
+            clients.push((client.clone(), store.clone()));
             for lane in 0..self.pipeline {
                 let worker = u64::from(number) * u64::from(self.pipeline) + u64::from(lane);
-                workers.spawn(run.clone().work(client.clone(), format!("{number}.{lane}"), worker));
+                workers.spawn(run.clone().work(
+                    client.clone(),
+                    store.clone(),
+                    format!("{number}.{lane}"),
+                    worker,
+                ));
             }
         }
         let bar = progress_bar(self.seconds);
         let interrupted = self.wait(&run, begun, &mut workers, &mut signals, &bar).await;
         let took = run.around.clock.now().since(begun);
         bar.finish_and_clear();
-        futures_util::future::join_all(clients.iter().map(|client| client.close())).await;
+        join_all(clients.iter().map(|(client, store)| join(client.close(), store.close()))).await;
         self.history.finish(recorder.as_deref())?;
         self.print(&run.counts(), took, interrupted, output)
     }

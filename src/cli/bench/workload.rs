@@ -4,11 +4,15 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
+use crate::client::store::{Op, Transaction};
 use crate::env::random::{Draw, Site};
 use crate::history::Operation;
 
 /// The kinds of operations, in the order of reports.
-pub(super) const KINDS: [&str; 5] = ["get", "put", "append", "delete", "cas"];
+pub(super) const KINDS: [&str; 6] = ["get", "put", "append", "delete", "cas", TXN];
+
+/// A transaction that puts two keys.
+pub(super) const TXN: &str = "txn";
 
 /// The share of each kind of operation, `get=50,put=50`. The shares need not add up to 100.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,10 @@ impl FromStr for Mix {
 }
 
 impl Mix {
+    pub(super) fn has_transactions(&self) -> bool {
+        KINDS.iter().zip(self.weights).any(|(kind, weight)| *kind == TXN && weight > 0)
+    }
+
     fn pick(&self, draw: &mut Draw) -> &'static str {
         let mut left = draw.below(self.weights.iter().sum());
         for (kind, weight) in KINDS.iter().zip(self.weights) {
@@ -85,6 +93,12 @@ impl Keys {
     }
 }
 
+/// One request of a benchmark.
+pub(super) enum Request {
+    Plain(Operation),
+    Transaction(Transaction),
+}
+
 /// The operations of one worker. All values of a benchmark differ if they are long enough, so a checker can tell which
 /// write a read saw.
 pub(super) struct Worker<'a> {
@@ -103,11 +117,16 @@ impl<'a> Worker<'a> {
         Self { mix, keys, value_bytes, name, draws, written: 0, last: None }
     }
 
-    pub(super) fn next(&mut self) -> Operation {
+    pub(super) fn next(&mut self) -> Request {
         let mut draw = self.draws.next();
         let kind = self.mix.pick(&mut draw);
         let key = self.keys.pick(&mut draw);
-        match kind {
+        Request::Plain(match kind {
+            TXN => {
+                let (first, second) =
+                    (Op::put(key, self.value()), Op::put(self.keys.pick(&mut draw), self.value()));
+                return Request::Transaction(Transaction::new().then(first).then(second));
+            }
             "put" => {
                 let value = self.value();
                 self.last = Some((key.clone(), Some(value.clone())));
@@ -122,7 +141,7 @@ impl<'a> Worker<'a> {
                 Operation::Cas { key, expected, value }
             }
             _ => Operation::Get { key },
-        }
+        })
     }
 
     /// Remembers that the worker read `value` under `key`.
