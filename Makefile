@@ -10,7 +10,7 @@ PRODUCTION ?= cargo run -q --release -p eraft-sim-production --
 PRODUCTION_SEEDS ?= 0..10
 
 .PHONY: help setup demo test test-ci test-all drills fuzz fuzz-ci fuzz-short lab lint install-check fmt clippy-real clippy-sim docs deny bench bench-cluster bench-shards bench-etcd bench-api bench-operations bench-backup bench-build bench-porcupine bench-transactions release deb deploy-check mutants torture soak
-.PHONY: bench-coordination bench-failover bench-programs bench-search bench-testbed adapters compatibility fuzz-production programs
+.PHONY: bench-coordination bench-failover bench-programs bench-scale bench-search bench-testbed adapters compatibility fuzz-production programs
 .PHONY: coverage mutations
 
 help: ## show this list
@@ -173,7 +173,10 @@ bench-cluster: setup ## measure a real cluster with a dead follower, a million k
 	@scripts/bench-cluster
 	@scripts/bench-cluster long
 
-bench-shards: setup ## compare two groups with one, and time a 100 MB shard migration
+bench-scale: setup ## measure how throughput grows with up to 4 real and 32 simulated groups of a fixed capacity
+	@scripts/bench-shards groups simulated
+
+bench-shards: setup ## time the migration of 100 MB of shards, and of one large shard
 	@scripts/bench-shards
 
 bench-etcd: setup ## compare eraft with etcd under the same load

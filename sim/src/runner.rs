@@ -65,14 +65,21 @@ pub fn peak_memory_bytes() -> Option<u64> {
 
 /// Runs `request` in a new thread.
 pub fn run(simulate: Simulate, request: &RunRequest, options: &RunOptions) -> Result<Outcome, RunError> {
+    in_thread(request.seed, || simulate(request, options))
+}
+
+/// Runs a simulation in a new thread, because hash maps take their seed from the thread.
+pub(crate) fn in_thread<T: Send>(
+    seed: u64,
+    simulate: impl FnOnce() -> Result<T, RunError> + Send,
+) -> Result<T, RunError> {
     std::thread::scope(|scope| {
         let body = || {
-            catch(|| simulate(request, options)).unwrap_or_else(|panic| {
+            catch(simulate).unwrap_or_else(|panic| {
                 Err(RunError::Internal(format!("{} at {}", panic.message, panic.location)))
             })
         };
-        let thread =
-            std::thread::Builder::new().name(format!("seed {}", request.seed)).stack_size(STACK_BYTES);
+        let thread = std::thread::Builder::new().name(format!("seed {seed}")).stack_size(STACK_BYTES);
         match thread.spawn_scoped(scope, body) {
             Ok(handle) => {
                 handle.join().unwrap_or_else(|_| Err(RunError::Internal("a run's thread died".to_owned())))

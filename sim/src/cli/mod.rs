@@ -19,6 +19,7 @@ mod output;
 mod records;
 mod replay;
 mod run;
+mod scale;
 mod shrink;
 mod summary;
 
@@ -95,6 +96,8 @@ enum Command {
     Core(core::Arguments),
     /// Exhaustively check bounded models of the Raft core and the state machines.
     Model(model::Arguments),
+    /// Measure how throughput grows with the number of groups, whose disks have a fixed bandwidth.
+    Scale(scale::Arguments),
     /// Print a shell completion script for `eraft-sim`.
     #[command(
         after_help = "The script completes the binary target/sim/release/eraft-sim, which `cargo sim-release` builds. \
@@ -168,6 +171,7 @@ fn execute(command: Command, simulate: Simulate, out: &mut impl Write) -> Result
         }
         Command::Core(arguments) => core::execute(&arguments, out)?,
         Command::Model(arguments) => model::execute(&arguments, out)?,
+        Command::Scale(arguments) => scale::execute(&arguments, out)?,
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "eraft-sim", &mut script);

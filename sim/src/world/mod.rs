@@ -8,6 +8,7 @@ mod injection;
 mod judge;
 mod lost;
 mod phases;
+pub(crate) mod scale;
 mod script;
 mod targets;
 

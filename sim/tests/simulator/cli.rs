@@ -263,3 +263,28 @@ fn the_exam_names_what_kills_a_mutant_and_its_table_is_complete() {
     let faults = |size: &str| row[size]["faults"].as_u64().unwrap();
     assert!(faults("before") >= 10 && faults("after") <= 5, "{row}");
 }
+
+/// Returns a function that looks up a column in the last row of `scale`.
+fn scale(arguments: &str) -> impl Fn(&str) -> f64 {
+    let output = eraft_sim(&["scale"].into_iter().chain(arguments.split(' ')).collect::<Vec<_>>());
+    assert_eq!(output.status.code(), Some(0), "{}{}", text(&output.stdout), text(&output.stderr));
+    let table = text(&output.stdout);
+    move |column| {
+        let start = table.find(column).expect("the header has the column");
+        let row = table.lines().last().expect("a row");
+        row[start..].split(' ').next().and_then(|cell| cell.parse().ok()).expect("a number")
+    }
+}
+
+#[test]
+fn scale_shows_that_the_disks_limit_the_throughput() {
+    let column = scale("--groups 1,2 --loads put --disk-kb 50 --seconds 2");
+    assert!(column("disk busy") > 0.9 && (1.7..2.1).contains(&column("ratio")), "{}", column("ratio"));
+}
+
+/// A coordinator rarely returns to a shard in time if there are many, so most commits needed a fifth entry to be forgotten.
+#[test]
+fn transaction_needs_no_forget_entry_when_other_clients_use_its_primary() {
+    let entries = scale("--groups 4 --loads txn --seconds 1")("entries/op");
+    assert!(entries < 4.15, "{entries} log entries per transaction");
+}

@@ -22,6 +22,11 @@
  * The control file also holds the synced length of each file. The tool simulates a power failure by truncating the
  * files to these lengths.
  *
+ * Throttling, for scripts/bench-shards:
+ *
+ *   ERAFT_SHIM_THROTTLED_DIR=DIR        the writes of each process to the files under DIR share one queue,
+ *   ERAFT_SHIM_BYTES_PER_SECOND=N       which is served at this rate
+ *
  * Writes through stdio, mmap and io_uring are not intercepted. The stores do not use them, which the durability tests
  * verify by comparing the recorded files with the real ones.
  */
@@ -132,6 +137,12 @@ static const char *faulty_directory;
 static struct control *control;
 static unsigned char stores[DESCRIPTORS_MAX];
 
+/* Throttling. The directory is NULL if this mode is off. */
+static const char *throttled_directory;
+static long bytes_per_second;
+static unsigned char throttled[DESCRIPTORS_MAX];
+static _Atomic int64_t busy_until_ns;
+
 #define NEXT(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
 static void broken(const char *what) {
@@ -169,6 +180,8 @@ static void start(void) {
     library_clock = NEXT(clock_gettime);
     start_recording(getenv("ERAFT_SHIM_DIR"), getenv("ERAFT_SHIM_LOG"));
     start_injecting(getenv("ERAFT_TORTURE_DIR"), getenv("ERAFT_TORTURE_CONTROL"));
+    bytes_per_second = number("ERAFT_SHIM_BYTES_PER_SECOND");
+    if (bytes_per_second > 0) throttled_directory = getenv("ERAFT_SHIM_THROTTLED_DIR");
 }
 
 /* Returns the control block, or NULL if no faults are injected. */
@@ -468,6 +481,19 @@ static int sync_with_faults(long call, int descriptor) {
     return result;
 }
 
+/* ---- throttling ---- */
+
+/* Waits until the earlier writes and `length` more bytes have had their time. Idle time earns no credit. */
+static ssize_t throttle(int descriptor, ssize_t length) {
+    if (length <= 0 || !is_tracked(descriptor) || !throttled[descriptor]) return length;
+    int64_t now = true_ns(CLOCK_MONOTONIC), busy = busy_until_ns, until;
+    do {
+        until = (busy > now ? busy : now) + length * SECOND_NS / bytes_per_second;
+    } while (!atomic_compare_exchange_weak(&busy_until_ns, &busy, until));
+    pause_ns(until - now);
+    return length;
+}
+
 /* ---- intercepted file calls ---- */
 
 static int open_at(int at, const char *path, int flags, mode_t mode) {
@@ -477,6 +503,7 @@ static int open_at(int at, const char *path, int flags, mode_t mode) {
     int descriptor = (int)syscall(SYS_openat, at, path, flags, mode);
     if (descriptor < 0) return descriptor;
     track_open(descriptor, full, flags);
+    if (is_tracked(descriptor)) throttled[descriptor] = below(throttled_directory, full) != NULL;
     record_open(descriptor, full, flags, begin_ns);
     return descriptor;
 }
@@ -516,6 +543,7 @@ int creat64(const char *path, mode_t mode) { return open_at(AT_FDCWD, path, O_CR
 
 static void closing(int descriptor) {
     if (store_of(descriptor)) stores[descriptor] = NONE;
+    if (is_tracked(descriptor)) throttled[descriptor] = 0;
     if (!is_recorded(descriptor)) return;
     uint64_t time_ns = now_ns();
     struct record record = {.kind = CLOSE, .begin_ns = time_ns, .end_ns = time_ns, .descriptor = descriptor};
@@ -536,7 +564,7 @@ int closedir(DIR *stream) {
 ssize_t write(int descriptor, const void *bytes, size_t length) {
     if (fails(descriptor, 1)) return -1;
     uint64_t begin_ns = is_recorded(descriptor) ? now_ns() : 0;
-    ssize_t result = syscall(SYS_write, descriptor, bytes, length);
+    ssize_t result = throttle(descriptor, syscall(SYS_write, descriptor, bytes, length));
     struct iovec data = {(void *)bytes, length};
     return begin_ns ? record_write(descriptor, result, -1, &data, 1, begin_ns) : result;
 }
@@ -544,14 +572,14 @@ ssize_t write(int descriptor, const void *bytes, size_t length) {
 ssize_t writev(int descriptor, const struct iovec *data, int parts) {
     if (fails(descriptor, 1)) return -1;
     uint64_t begin_ns = is_recorded(descriptor) ? now_ns() : 0;
-    ssize_t result = syscall(SYS_writev, descriptor, data, parts);
+    ssize_t result = throttle(descriptor, syscall(SYS_writev, descriptor, data, parts));
     return begin_ns ? record_write(descriptor, result, -1, data, parts, begin_ns) : result;
 }
 
 static ssize_t write_at(int descriptor, const void *bytes, size_t length, off_t offset) {
     if (fails(descriptor, 1)) return -1;
     uint64_t begin_ns = is_recorded(descriptor) ? now_ns() : 0;
-    ssize_t result = syscall(SYS_pwrite64, descriptor, bytes, length, offset);
+    ssize_t result = throttle(descriptor, syscall(SYS_pwrite64, descriptor, bytes, length, offset));
     struct iovec data = {(void *)bytes, length};
     return begin_ns ? record_write(descriptor, result, offset, &data, 1, begin_ns) : result;
 }

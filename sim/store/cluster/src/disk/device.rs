@@ -162,6 +162,8 @@ pub(super) struct State {
     pub(super) counters: DiskCounters,
     pub(super) queue: VecDeque<Operation>,
     operations: u64,
+    /// The service time of the completed operations, without faults.
+    pub(super) busy: Duration,
     reads: u64,
     /// When the operation at the head of the queue completes.
     pub(super) head_due: Duration,
@@ -214,6 +216,7 @@ impl Device {
         while state.head_due <= now {
             let Some(operation) = state.queue.pop_front() else { return };
             let done_at = state.head_due;
+            state.busy += operation.service;
             let outcome = self.complete(state, operation.number, operation.work);
             set_outcome(&operation.slot, outcome);
             state.start_head(done_at);

@@ -257,6 +257,12 @@ impl DiskSim {
         self.with(node, |_, state| state.counters)
     }
 
+    /// The time for which `node`'s disk has worked, without the delays of faults.
+    #[doc(hidden)]
+    pub fn busy(&self, node: NodeId) -> Duration {
+        self.with(node, |_, state| state.busy)
+    }
+
     /// The counters summed over all disks.
     pub fn counters_total(&self) -> DiskCounters {
         self.counters_where(|_| true)
