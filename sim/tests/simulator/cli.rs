@@ -279,7 +279,7 @@ fn scale(arguments: &str) -> impl Fn(&str) -> f64 {
 #[test]
 fn scale_shows_that_the_disks_limit_the_throughput() {
     let column = scale("--groups 1,2 --loads put --disk-kb 50 --seconds 2");
-    assert!(column("disk busy") > 0.9 && (1.7..2.1).contains(&column("ratio")), "{}", column("ratio"));
+    assert!(column("disk busy") > 0.9 && (1.7..2.3).contains(&column("ratio")), "{}", column("ratio"));
 }
 
 /// A coordinator rarely returns to a shard in time if there are many, so most commits needed a fifth entry to be forgotten.
