@@ -470,7 +470,7 @@ catalogue! {
         describe: |target| format!("a custom state machine serves {target}"),
     }
     72: "client.transactions" ClientTransactions {
-        about: "make the client also use transactions, leases, locks and prefix watches, on separate keys",
+        about: "make the client also use transactions, leases, locks and prefix watches",
         parameters: {
             events_max: u64 in factor = Parameter {
                 key: "events_max",
