@@ -128,6 +128,7 @@ impl Files {
         let duration =
             SYNC_DURATION.0 + machine.random.below(SYNC_DURATION.1 + machine.conditions.sync_delay);
         if let Err(stop) = self.take_time(call, duration) {
+            self.suspend_ticks(call);
             call.kept = Some(covered);
             return Err(stop);
         }

@@ -41,6 +41,8 @@ pub(crate) struct Machine {
     /// The source of the host's scheduling and disk choices.
     pub random: Random,
     entropy: u64,
+    /// The time until which its timers do not wait for a tick.
+    exact_until: u64,
     /// The process of the threads that are not traced.
     process: usize,
 }
@@ -229,7 +231,7 @@ impl Scheduler {
     }
 
     pub fn add_host(&mut self, names: Vec<String>) -> Host {
-        let (conditions, clock, generation, entropy) = Default::default();
+        let (conditions, clock, generation, entropy, exact_until) = Default::default();
         let (has_power, random, process) = (true, Random(0), DRIVER);
         self.hosts.push(Machine {
             names,
@@ -239,6 +241,7 @@ impl Scheduler {
             clock,
             random,
             entropy,
+            exact_until,
             process,
         });
         self.hosts.len() - 1

@@ -74,11 +74,13 @@ impl Scheduler {
         let (current, now, clock) = (self.current, self.now, self.hosts[self.host].clock);
         let thread = self.own_thread();
         (thread.is_blocked, thread.was_signalled, thread.waits) = (true, false, thread.waits + 1);
+        thread.due_at = None;
         let waiter = Waiter { thread: current, wait: thread.waits };
         let remaining = deadline.map(|deadline| deadline.saturating_sub(clock.monotonic(now)));
         if let Some(remaining) = remaining.filter(|remaining| *remaining < HORIZON) {
             let mut at = now + clock.true_duration(remaining);
-            if tick > 0 {
+            if tick > 0 && at > self.hosts[self.host].exact_until {
+                self.own_thread().due_at = Some(at);
                 // Hosts tick at different times.
                 let phase = Random(self.host as u64).below(tick);
                 at = (at + phase).next_multiple_of(tick) - phase;
@@ -86,6 +88,22 @@ impl Scheduler {
             self.schedule(at, Due::Wake(waiter));
         }
         waiter
+    }
+
+    /// Makes the timers of the calling host exact until the deadline of a sync. Go lets other goroutines run during a system
+    /// call only after a short sleep of its monitor thread, so a tick would hide the races between them and the sync.
+    pub fn suspend_ticks(&mut self, call: &Call) {
+        let Some(deadline) = call.deadline.filter(|_| self.options.timer_tick > 0) else { return };
+        let (now, host) = (self.now, &mut self.hosts[self.host]);
+        let end = now + host.clock.true_duration(deadline.saturating_sub(host.clock.monotonic(now)));
+        host.exact_until = host.exact_until.max(end);
+        for number in 0..self.threads.len() {
+            let thread = &mut self.threads[number];
+            if let Some(at) = thread.due_at.take_if(|at| thread.host == self.host && *at <= end) {
+                let waiter = Waiter { thread: number, wait: thread.waits };
+                self.schedule(at.max(now), Due::Wake(waiter));
+            }
+        }
     }
 
     /// Blocks until the thread is woken by its number, or until the deadline of the call.

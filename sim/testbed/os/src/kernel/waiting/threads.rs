@@ -27,6 +27,8 @@ pub(crate) struct Thread {
     pub(super) is_blocked: bool,
     pub(super) has_ended: bool,
     pub(super) waits: u64,
+    /// The exact time of the timeout of its last wait, if that ends only at the next tick.
+    pub(super) due_at: Option<u64>,
     /// Whether a futex wake has ended the last wait.
     pub(super) was_signalled: bool,
     /// The time at which its last wait on a futex timed out.
