@@ -169,4 +169,10 @@ def perform(op: Operation) -> object:
 
 if sys.argv[1] == "mongodb":
     replica_set()
+# The stream must exist before the faults, because electing its first leader takes longer than an operation may.
+while sys.argv[1] == "nats":
+    time.sleep(1)
+    with suppress(Rejected, OSError):
+        perform({"id": 0, "node": "nats1", "f": "read", "key": 0})
+        break
 serve(perform)
