@@ -28,6 +28,8 @@
 //!   never has a reference to memory that a program can change.
 //! - **Programs** have their own memory, which the kernel reaches through system calls. They share one mapping with this
 //!   process, which is only written here, through raw pointers.
+//! - **A snapshot** forks this process, which copies all of its coroutines. The original never runs a host again, and only one
+//!   copy exists at a time.
 //! - **A crash** never resumes the host's threads and never frees their stacks, so it cannot invalidate a borrow. It is
 //!   indistinguishable from threads that stay blocked.
 
