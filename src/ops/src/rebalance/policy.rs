@@ -140,7 +140,7 @@ pub(super) fn advise(load: &Load, space: &Space, options: &ScaleOptions) -> (Adv
 /// Returns the part of one metric's load that more groups could share.
 ///
 /// A shard cannot be split, and the shards that are pinned to one group cannot be separated. Such a unit can use at most
-/// one group. The hottest unit counts only as much as the second, so that it never adds a group by itself.
+/// one group. The hottest unit counts only as much as the second hottest, so one hot unit cannot trigger a scale-out.
 fn divisible(load: &Load, metric: usize, capacity: f64) -> f64 {
     let (mut units, mut pinned) = (Vec::new(), BTreeMap::new());
     for (placement, shard) in load.config.shards.iter().zip(&load.shards) {
