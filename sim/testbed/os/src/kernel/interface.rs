@@ -78,6 +78,51 @@ pub struct Conditions {
     pub lookup_delay: u64,
 }
 
+/// A fault that strikes at one operation of a host's disk. It lasts until [`Kernel::release`](super::Kernel::release).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskFault {
+    /// The argument of [`Kernel::release`](super::Kernel::release).
+    pub id: usize,
+    /// The host of the disk.
+    pub host: Host,
+    /// The number of operations that it lets pass first. Each [`Event::Changed`] and each [`Event::Synced`] is one.
+    pub skipped: u64,
+    /// What it does to the next operation to which it applies.
+    pub effect: DiskEffect,
+}
+
+/// The effect of a [`DiskFault`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskEffect {
+    /// A write ends at the page boundary with this position, modulo the number of boundaries inside it, and its thread never
+    /// continues. The run is interrupted, and the driver must kill the process of the [`TornWrite`].
+    Tear(usize),
+    /// The disk fills during a write, which gets this many new bytes, modulo the number that it needs. Later writes that need
+    /// space fail with `ENOSPC`, but empty files can still be created.
+    Fill(usize),
+    /// Each operation that needs space fails with `ENOSPC`, including the creation of a file.
+    Full,
+    /// One operation fails with `EIO`.
+    Error,
+}
+
+/// A write that a [`DiskEffect::Tear`] has ended.
+#[derive(Debug)]
+pub struct TornWrite {
+    /// The ID of the fault.
+    pub id: usize,
+    /// The host of the writer.
+    pub host: Host,
+    /// The process ID of the writer.
+    pub process: usize,
+    /// The path of the file.
+    pub path: String,
+    /// The number of bytes that it has stored.
+    pub stored: usize,
+    /// The number of bytes that it would have stored.
+    pub wanted: usize,
+}
+
 /// How the kernel treats system calls.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {

@@ -228,9 +228,22 @@ impl Kernel {
         entry::with(|state| state.hold(hold));
     }
 
-    /// Ends the hold with an ID, if there is one, and delivers its packets.
+    /// Adds a fault that waits for an operation of a disk.
+    pub fn add_disk_fault(&mut self, fault: DiskFault) {
+        entry::with(|state| state.add_disk_fault(fault));
+    }
+
+    /// After a [`Halt::Interrupted`], returns the write that a [`DiskEffect::Tear`] has ended, if that was the cause.
+    pub fn take_torn_write(&mut self) -> Option<TornWrite> {
+        entry::with(|state| state.take_torn_write())
+    }
+
+    /// Ends the disk faults and the hold with an ID, and delivers the packets of that hold.
     pub fn release(&mut self, id: usize) {
-        entry::with(|state| state.end_hold(id));
+        entry::with(|state| {
+            state.end_disk_fault(id);
+            state.end_hold(id)
+        });
     }
 
     /// Makes the current time the time 0 of [`now`], [`Kernel::run_until`] and the tracer. The hosts' clocks are not affected.

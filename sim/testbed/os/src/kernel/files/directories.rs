@@ -51,7 +51,9 @@ impl Files {
             [_] => "link",
             _ => "rename",
         };
-        self.note_change((host, changes[0].0.name.0), operation);
+        let directory = (host, changes[0].0.name.0);
+        self.check_operation(directory)?;
+        self.note_change(directory, operation);
         let (now, transaction) =
             (self.wall_time(host), changes.iter().map(|(place, inode)| (place.name.clone(), *inode)));
         self.disks[host].change_names(transaction.collect(), now);

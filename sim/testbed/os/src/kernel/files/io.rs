@@ -10,7 +10,7 @@ use super::paths::{SEARCH, WRITE};
 use super::{Files, Found};
 use crate::kernel::abi::{Buffer, Call, Fd, Result, Stop, Text, absent, capacity, errno, when};
 use crate::kernel::descriptors::{Id, RealFile};
-use crate::kernel::interface::Event;
+use crate::kernel::interface::{Event, Halt};
 
 /// The limit of ext4.
 const FILE_BYTES_MAX: usize = (1 << 44) - 4_096;
@@ -97,6 +97,11 @@ impl Files {
                 WRITE_SEALS | when(start.saturating_add(wanted) > file.contents.len(), libc::F_SEAL_GROW),
             )?;
             call.progress = self.check_write(found, start..start.saturating_add(wanted).min(limit))?;
+            // Linux looks for a fatal signal before it copies each page into the page cache.
+            let torn = (flags & libc::O_DIRECT == 0)
+                .then(|| self.tear(found, start..start + call.progress))
+                .flatten();
+            call.progress = torn.unwrap_or(call.progress);
             let (now, (open, file)) = (self.wall_time(found.0), self.file(id)?);
             let (bytes, is_on_disk) =
                 (call.memory.gather(buffers, 0, call.progress), file.storage == Storage::Disk);
@@ -109,6 +114,9 @@ impl Files {
             }
             self.report_use(found, libc::IN_MODIFY);
             self.note_change(found, "write");
+            if torn.is_some() {
+                return Err(Stop::Halt(Box::new(Halt::Interrupted)));
+            }
         }
         if flags & libc::O_DSYNC != 0 {
             self.sync_file(id, call, start..start + call.progress)?;
@@ -123,6 +131,7 @@ impl Files {
         {
             return self.raise(libc::SIGXFSZ, -libc::EFBIG as isize);
         }
+        self.check_operation(found)?;
         let (now, file) = (self.wall_time(found.0), self.inode(found));
         let old = file.contents.len();
         file.check_seals(when(length < old, libc::F_SEAL_SHRINK) | when(length > old, libc::F_SEAL_GROW))?;
@@ -166,7 +175,7 @@ impl Files {
             mode != libc::FALLOC_FL_PUNCH_HOLE && file.contents.allocated_prefix(range.clone()) < length;
         self.check_disk(found, grows)?;
         if grows {
-            self.check_space(found, range.clone(), length)?;
+            self.check_allocation(found, range.clone())?;
         }
         let contents = &mut self.inode(found).contents;
         contents.reserved.extend(grows.then(|| range.clone()));

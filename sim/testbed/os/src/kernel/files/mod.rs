@@ -3,6 +3,7 @@
 mod contents;
 mod directories;
 mod disk;
+mod faults;
 mod generated;
 mod inotify;
 mod io;
@@ -32,7 +33,7 @@ pub(super) use transfer::{copy, splice, transfer_at};
 
 use super::abi::PAGE;
 use super::descriptors::{Descriptors, EXECUTABLE};
-use super::interface::{Conditions, DiskModel, Host};
+use super::interface::{Conditions, DiskFault, DiskModel, Host, TornWrite};
 use super::layer::rests_on;
 use super::waiting::{Due, Process};
 
@@ -56,6 +57,9 @@ impl Context {
 pub(crate) struct Files {
     descriptors: Descriptors,
     disks: Vec<Disk>,
+    faults: Vec<DiskFault>,
+    /// The write that a fault has torn, until the driver takes it.
+    torn: Option<TornWrite>,
     contexts: Vec<Context>,
     /// The real files that have been opened. They stay open, so their descriptors are never reused.
     sources: BTreeMap<PathBuf, fs::File>,
@@ -74,6 +78,8 @@ impl Files {
         Self {
             descriptors,
             disks: Vec::new(),
+            faults: Vec::new(),
+            torn: None,
             contexts: vec![Context::new(0)],
             sources: BTreeMap::new(),
             current: Vec::new(),

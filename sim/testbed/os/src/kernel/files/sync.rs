@@ -1,11 +1,10 @@
-//! The system calls that make data durable, and the faults of a disk.
+//! The system calls that make data durable.
 
-use std::io::ErrorKind;
 use std::ops::Range;
 
+use super::Files;
 use super::contents::EVERYTHING;
 use super::disk::{Disk, Inode, ROOT, Storage};
-use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::descriptors::Id;
 use crate::kernel::interface::{Event, Halt, Host};
@@ -23,59 +22,6 @@ struct Covered {
 }
 
 impl Files {
-    /// Fails if the disk is faulty, and the file is on it. `grows` tells whether the operation needs space.
-    pub(super) fn check_disk(&mut self, found: Found, grows: bool) -> Result<()> {
-        if self.inode(found).storage != Storage::Disk {
-            return Ok(());
-        }
-        let machine = self.machine_mut(found.0);
-        let (code, kind) = match machine.random.percent(machine.conditions.disk_error_percent) {
-            true => (libc::EIO, ErrorKind::Other),
-            false if grows && machine.conditions.is_disk_full => (libc::ENOSPC, ErrorKind::StorageFull),
-            false => return Ok(()),
-        };
-        self.trace(Event::DiskError(found.0, kind));
-        errno(code)
-    }
-
-    /// Reports the change of a file, if it is on the disk.
-    pub(super) fn note_change(&mut self, found: Found, operation: &'static str) {
-        if self.inode(found).storage == Storage::Disk {
-            self.trace_change(found.0, operation);
-        }
-    }
-
-    /// Returns how much of a range fits on the disk, unless that is less than `needed`.
-    pub(super) fn check_space(&mut self, (host, inode): Found, range: Range<usize>, needed: usize) -> Result {
-        let mut count = self.disks[host].take_space(range.len());
-        if count < range.len() {
-            count = range.len().min(count + self.inode((host, inode)).contents.allocated_prefix(range));
-        }
-        if count < needed {
-            self.trace(Event::DiskFull(host));
-            return errno(libc::ENOSPC);
-        }
-        Ok(count)
-    }
-
-    /// Returns the number of bytes that a write to `range` can store. The write that fills the disk is short.
-    pub(super) fn check_write(&mut self, (host, inode): Found, range: Range<usize>) -> Result {
-        let machine = self.descriptors.machine_mut(host);
-        if !machine.conditions.is_disk_full || self.disks[host].files[inode].storage != Storage::Disk {
-            self.check_disk((host, inode), false)?;
-            return self.check_space((host, inode), range, 1);
-        }
-        let mut count = self.disks[host].files[inode].contents.allocated_prefix(range.clone());
-        if range.len() - count > 1 && std::mem::take(&mut self.disks[host].has_space_left) {
-            count += 1 + machine.random.below((range.len() - count - 1) as u64) as usize;
-        }
-        self.check_disk((host, inode), count == 0)?;
-        if count < range.len() {
-            self.trace(Event::DiskError(host, ErrorKind::StorageFull));
-        }
-        Ok(count)
-    }
-
     pub fn fsync(&mut self, call: &mut Call, fd: Fd) -> Result {
         self.sync_file(self.lookup_usable(fd)?, call, EVERYTHING)
     }
@@ -143,6 +89,7 @@ impl Files {
         let has_metadata = call.number == libc::SYS_fsync || durable_length(disk) != before;
         disk.sync_names(inode, covered.transactions, has_metadata);
         let duration = self.now() - covered.began;
+        self.count_operation(host);
         self.trace(Event::Synced(host, duration));
         Ok(0)
     }
