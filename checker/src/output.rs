@@ -57,6 +57,10 @@ impl Outcome {
         }
     }
 
+    fn is_unproved(&self) -> bool {
+        matches!(self, Outcome::Isolation(report) if report.is_unproved())
+    }
+
     fn verdict_name(&self) -> String {
         match self {
             Outcome::Linearizability(report) => report.verdict.to_string(),
@@ -178,15 +182,15 @@ pub fn print(checked: &[Checked], refused: &[Refused], output: Output) -> io::Re
     out.flush()
 }
 
-/// Builds a JUnit report with one test case per file. A violation is a failure, and an undecided or unreadable history is
-/// an error.
+/// Builds a JUnit report with one test case per file. A violation is a failure, an undecided or unreadable history is an
+/// error, and an unproved one that the exit code accepts is skipped.
 fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
-    let problem = |kind, name: &str, text: &str| {
+    let described = |mut status: TestCaseStatus, name: &str, text: &str| {
         let text = xml_safe(text.trim());
-        let mut status = TestCaseStatus::non_success(kind);
         status.set_type(name).set_message(text.lines().next().unwrap_or_default()).set_description(&text);
         status
     };
+    let problem = |kind, name: &str, text: &str| described(TestCaseStatus::non_success(kind), name, text);
     let case = |file: &str, class: &str, seconds: f64, status| {
         let mut case = TestCase::new(xml_safe(&escaped(file)), status);
         case.set_classname(class).set_time(Duration::from_secs_f64(seconds));
@@ -195,6 +199,9 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
     let mut suite = TestSuite::new("eraft-check");
     for Checked { file, report, verdict, seconds, .. } in checked {
         let status = match verdict {
+            Verdict::Linearizable if report.is_unproved() => {
+                described(TestCaseStatus::skipped(), "unproved", &report.explanation())
+            }
             Verdict::Linearizable => TestCaseStatus::success(),
             Verdict::Violation => problem(NonSuccessKind::Failure, "violation", &report.explanation()),
             Verdict::Undecided => problem(NonSuccessKind::Error, "undecided", &report.explanation()),
@@ -212,7 +219,7 @@ fn junit(checked: &[Checked], refused: &[Refused]) -> quick_junit::Report {
     report
 }
 
-/// GitHub Actions output: a plain line for each file that passes, and an annotation for every other file.
+/// GitHub Actions output: a plain line for each file that is proved, and an annotation for every other file.
 struct Github<'a> {
     checked: &'a [Checked],
     refused: &'a [Refused],
@@ -232,6 +239,7 @@ impl fmt::Display for Github<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Checked { file, report, verdict, .. } in self.checked {
             let (level, title) = match verdict {
+                Verdict::Linearizable if report.is_unproved() => ("warning", "unproved"),
                 Verdict::Linearizable => {
                     // The prefix keeps a file name that starts with `::` from being run as a workflow command.
                     writeln!(f, "{}: {}", report.verdict_name(), command_text(&escaped(file)))?;

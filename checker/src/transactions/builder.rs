@@ -1,5 +1,6 @@
 //! Builds a history from its events, and rejects events that contradict each other.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -360,8 +361,10 @@ impl HistoryBuilder {
         history.names = Arc::new(std::mem::take(&mut self.names));
         history.workload = self.workload.unwrap_or(history.workload);
         let transaction = &history.transactions[number];
-        let error =
-            Error::Mismatch { line: transaction.invoked.line, invoked: history.shown_ops(transaction) };
+        let error = Error::Mismatch {
+            line: transaction.invoked.line,
+            invoked: history.shown_ops(transaction, &BTreeSet::new()),
+        };
         self.names = Arc::into_inner(std::mem::take(&mut history.names)).unwrap_or_default();
         error
     }

@@ -14,6 +14,7 @@ use crate::check::Options;
 const NAMING_STEPS_MIN: u64 = 1 << 20;
 
 const G_SINGLE: Anomaly = Anomaly { kind: AnomalyKind::GSingle, order: Order::None };
+const INTERNAL: Anomaly = Anomaly { kind: AnomalyKind::Internal, order: Order::None };
 
 impl History {
     /// Checks that the history satisfies all of `models`, or strict serializability if there are none.
@@ -50,6 +51,10 @@ impl History {
         let mut found: Vec<Anomaly> =
             found.iter().chain(proofs.unavoidable.iter().filter(is_new)).copied().collect();
         found.sort_unstable();
+        // A missed own write is also an internal anomaly. It keeps that name, which is Elle's, wherever that suffices.
+        if models.iter().all(|model| model.forbids(INTERNAL)) {
+            found.retain(|one| one.kind != AnomalyKind::MissedOwnWrite);
+        }
 
         let select =
             |models: &[Consistency], is_selected: &dyn Fn(Consistency) -> bool| -> Vec<Consistency> {
@@ -100,6 +105,7 @@ impl History {
             satisfied: select(Consistency::ALL, &is_satisfied),
             violated: select(Consistency::ALL, &|model| proofs.is_violated(model)),
             unproved,
+            unfinished: select(Consistency::ALL, &|model| proofs.is_unfinished(model)),
             reason,
         }
     }

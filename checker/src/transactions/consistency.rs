@@ -35,6 +35,8 @@ pub enum AnomalyKind {
     G1b,
     /// A read of a write that the same transaction makes later.
     FutureRead,
+    /// A read that does not return the last write of its own transaction to that key. It is also [`AnomalyKind::Internal`].
+    MissedOwnWrite,
     /// Reads of a list that fit no single order of its appends.
     IncompatibleOrder,
     /// A cycle of write-write and write-read dependencies.
@@ -84,6 +86,7 @@ impl AnomalyKind {
             Self::DirtyUpdate => ("dirty-update", G1, "a committed write on top of an aborted one"),
             Self::G1b => ("G1b", G1, "intermediate read"),
             Self::FutureRead => ("future-read", G1, "a transaction read its own later write"),
+            Self::MissedOwnWrite => ("missed-own-write", G1, "a transaction did not read its own last write"),
             Self::IncompatibleOrder => ("incompatible-order", G1, "a list has no single order of appends"),
             Self::G1c => ("G1c", G1, "circular information flow"),
             Self::Internal => ("internal", INTERNAL, "a transaction contradicts its own operations"),

@@ -1,5 +1,7 @@
 //! Describes an anomaly in sentences that can be checked against the history's lines.
 
+use std::collections::BTreeSet;
+
 use super::consistency::{Anomaly, AnomalyKind, Order, listed};
 use super::graph::{Dependency, Edge};
 use super::history::{History, NIL, Workload};
@@ -13,9 +15,15 @@ const STEPS_MAX: usize = 50;
 struct Cast<'h> {
     history: &'h History,
     members: Vec<Member>,
+    /// The operations that the finding relies on.
+    cited: BTreeSet<u32>,
 }
 
-impl Cast<'_> {
+impl<'h> Cast<'h> {
+    fn new(history: &'h History) -> Self {
+        Cast { history, members: Vec::new(), cited: BTreeSet::new() }
+    }
+
     fn name(&mut self, number: u32) -> String {
         if let Some(member) = self.members.iter().find(|member| member.number == number) {
             return member.name.clone();
@@ -26,7 +34,7 @@ impl Cast<'_> {
             name: name.clone(),
             process: transaction.process,
             outcome: transaction.outcome,
-            operations: self.history.shown_ops(transaction),
+            operations: String::new(),
             invoked_line: transaction.invoked.line,
             returned_line: transaction.completed.map(|completed| completed.line),
             number,
@@ -34,8 +42,15 @@ impl Cast<'_> {
         name
     }
 
-    /// Names the transaction of `op`.
+    /// Cites the last write to the key of `op` by the same transaction.
+    fn cite_final_write(&mut self, op: u32) {
+        let op = self.history.op(op);
+        self.cited.extend(self.history.final_write(op.transaction, op.key));
+    }
+
+    /// Cites `op`, and names its transaction.
     fn owner(&mut self, op: u32) -> String {
+        self.cited.insert(op);
         self.name(self.history.op(op).transaction)
     }
 
@@ -90,7 +105,11 @@ impl Cast<'_> {
         text
     }
 
-    fn finding(self, anomaly: Anomaly, cycle: Vec<Step>, conclusion: String) -> Finding {
+    fn finding(mut self, anomaly: Anomaly, cycle: Vec<Step>, conclusion: String) -> Finding {
+        for member in &mut self.members {
+            let transaction = &self.history.transactions[member.number as usize];
+            member.operations = self.history.shown_ops(transaction, &self.cited);
+        }
         let (definition, constraints) = (anomaly.kind.entry().2, Vec::new());
         Finding { anomaly, definition, transactions: self.members, cycle, constraints, conclusion }
     }
@@ -98,7 +117,7 @@ impl Cast<'_> {
 
 impl Inference<'_> {
     pub(super) fn explain_cycle(&self, anomaly: Anomaly, cycle: &[Edge]) -> Finding {
-        let mut cast = Cast { history: self.history, members: Vec::new() };
+        let mut cast = Cast::new(self.history);
         let shown = &cycle[..cycle.len().min(STEPS_MAX)];
         let names: Vec<_> = shown.iter().map(|edge| (cast.name(edge.from), cast.name(edge.to))).collect();
         let step = |(edge, (from, to)): (&Edge, (String, String))| {
@@ -116,13 +135,14 @@ impl Inference<'_> {
     /// Explains why no order of the transactions with the operations in `core` avoids `anomaly`.
     pub(super) fn explain_core(&self, anomaly: Anomaly, core: &[u32]) -> Finding {
         let history = self.history;
-        let mut cast = Cast { history, members: Vec::new() };
+        let mut cast = Cast::new(history);
         let mut members: Vec<u32> = core.iter().map(|op| history.op(*op).transaction).collect();
         members.dedup();
         let more = members.len().saturating_sub(STEPS_MAX);
         members.truncate(STEPS_MAX);
         let names = listed(members.iter().map(|number| cast.name(*number)));
         let shown = core.iter().copied().take_while(|op| members.contains(&history.op(*op).transaction));
+        cast.cited.extend(shown.clone().take(STEPS_MAX));
         let (writes, reads): (Vec<u32>, Vec<u32>) = shown.partition(|op| history.op(*op).is_write);
         let reads = reads.iter().take(STEPS_MAX);
         let mut constraints: Vec<String> =
@@ -191,6 +211,7 @@ impl Inference<'_> {
             }
             Dependency::ReadWrite => {
                 let (read, new) = (cast.did_at_key(first), history.shown_value(second));
+                cast.cited.insert(second);
                 let version = history.version(first);
                 let successor =
                     self.successors.iter().find(|one| (one.version, one.write) == (version, second));
@@ -199,7 +220,13 @@ impl Inference<'_> {
                     _ if version == NIL => {
                         format!("{read}, the initial value, which {to} overwrote with {new}")
                     }
-                    (_, None) => format!("{read}, which {to} also read and then overwrote with {new}"),
+                    (_, None) => {
+                        let is_same = |op: &u32| {
+                            history.op(*op).key == history.op(first).key && history.version(*op) == version
+                        };
+                        cast.cited.extend(after.ops.clone().find(is_same));
+                        format!("{read}, which {to} also read and then overwrote with {new}")
+                    }
                     (_, Some([old, later])) => {
                         let when = if edge.order == Order::Process {
                             "the same process ran"
@@ -220,7 +247,8 @@ impl Inference<'_> {
     pub(super) fn explain_fact(&self, anomaly: Anomaly) -> Finding {
         let history = self.history;
         let Fact { read, others: [other, third], value } = self.facts[&anomaly.kind];
-        let mut cast = Cast { history, members: Vec::new() };
+        let mut cast = Cast::new(history);
+        cast.cited.extend([other, third]);
         let (observed, value) = (cast.did_at_key(read), history.shown(value));
         let shown = |op| history.shown_value(op);
         let contradiction = match anomaly.kind {
@@ -240,10 +268,13 @@ impl Inference<'_> {
                 format!("so {} after {} and failed", cast.did(third), cast.did(other))
             }
             AnomalyKind::G1b => {
+                cast.cite_final_write(other);
                 format!("but {} and then changed the key again before it committed", cast.did(other))
             }
             AnomalyKind::FutureRead => format!("but {} only after that read", cast.did(other)),
             AnomalyKind::LostUpdate => {
+                cast.cite_final_write(read);
+                cast.cite_final_write(other);
                 format!("{} too, and both then changed that key and committed", cast.did(other))
             }
             AnomalyKind::IncompatibleOrder
@@ -269,7 +300,7 @@ impl Inference<'_> {
                     cast.did(other)
                 )
             }
-            // An internal anomaly. The read contradicts the operations from `other` to `third`.
+            // An internal anomaly or a missed own write. The read contradicts the operations from `other` to `third`.
             _ if other == third => format!("after it {} {}", cast.verb(other), shown(other)),
             _ => {
                 format!("after it {} {} and later appended {}", cast.verb(other), shown(other), shown(third))

@@ -6,6 +6,7 @@
 //! - Apart from failed transactions, each value is written to a key at most once.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) const NIL: u32 = u32::MAX;
 /// A number below this is its own token, which saves a lookup.
 pub(crate) const NUMBERS: u32 = 1_000_000_000;
 
-/// Messages show this many characters of a key or a value, and this many operations of a transaction.
+/// Messages show this many characters of a key or a value, and shorten a transaction with more operations than this.
 const SHOWN_CHARS_MAX: usize = 64;
 const SHOWN_OPS_MAX: usize = 16;
 
@@ -281,6 +282,13 @@ impl History {
         found.filter(|(written, _)| *written == value).map_or(NIL, |(_, op)| *op)
     }
 
+    /// The last write of `transaction` to `key`.
+    pub(super) fn final_write(&self, transaction: u32, key: u32) -> Option<u32> {
+        let (accesses, ops) = (self.accesses.of(key), &self.transactions[transaction as usize].ops);
+        let own = accesses[accesses.partition_point(|op| *op < ops.start)..].iter().copied();
+        own.take_while(|op| *op < ops.end).find(|op| self.op(*op).is_final)
+    }
+
     /// The accesses to `key`, in one slice for each transaction.
     pub(super) fn visits(&self, key: u32) -> impl Iterator<Item = &[u32]> {
         self.accesses.of(key).chunk_by(|one, other| self.op(*one).transaction == self.op(*other).transaction)
@@ -309,16 +317,26 @@ impl History {
         }
     }
 
-    /// Formats the operations of a transaction, as in `[append 1 3] [r 2 [1, 2]]`.
-    pub(super) fn shown_ops(&self, transaction: &Transaction) -> String {
+    /// Formats the operations of a transaction, as in `[append 1 3] [r 2 [1, 2]]`. A long one is shortened to its
+    /// operations in `cited`, or to its first ones if none is cited.
+    pub(super) fn shown_ops(&self, transaction: &Transaction, cited: &BTreeSet<u32>) -> String {
         let shown = |op: u32| {
             let name = if self.op(op).is_write { self.workload.write_name() } else { "r" };
             let is_known = self.op(op).is_write || transaction.outcome == Outcome::Ok;
             let value = if is_known { self.shown_value(op) } else { "?".to_owned() };
             format!("[{name} {} {value}]", self.shown_key(op))
         };
-        let omitted = transaction.ops.len().saturating_sub(SHOWN_OPS_MAX);
-        let more = (omitted > 0).then(|| format!("… {omitted} more"));
-        transaction.ops.clone().take(SHOWN_OPS_MAX).map(shown).chain(more).collect::<Vec<_>>().join(" ")
+        let mut kept: Vec<u32> = cited.range(transaction.ops.clone()).copied().collect();
+        if kept.is_empty() || transaction.ops.len() <= SHOWN_OPS_MAX {
+            kept = transaction.ops.clone().take(SHOWN_OPS_MAX).collect();
+        }
+        let gap = |omitted: u32| (omitted > 0).then(|| format!("… {omitted} more"));
+        let (mut parts, mut next) = (Vec::new(), transaction.ops.start);
+        for op in kept {
+            parts.extend(gap(op - next).into_iter().chain([shown(op)]));
+            next = op + 1;
+        }
+        parts.extend(gap(transaction.ops.end - next));
+        parts.join(" ")
     }
 }

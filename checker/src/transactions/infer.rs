@@ -62,6 +62,7 @@ pub(super) fn infer(history: &History) -> (Inference<'_>, Graph) {
             Workload::ListAppend => inference.list(key),
             Workload::RwRegister => inference.register(key),
         }
+        inference.missed_own_write(key);
         inference.lost_update(key);
     }
     inference.orders();
@@ -169,6 +170,25 @@ impl Inference<'_> {
             }
         }
         self.dependencies += reads.len();
+    }
+
+    /// Looks for a read of `key` that follows a write of its own transaction, and returns another version.
+    fn missed_own_write(&mut self, key: u32) {
+        let history = self.history;
+        for ops in history.visits(key) {
+            let mut write = NIL;
+            for op in ops.iter().copied() {
+                let returned = match history.workload {
+                    Workload::ListAppend => history.version(op),
+                    Workload::RwRegister => history.op(op).value,
+                };
+                if history.op(op).is_write {
+                    write = op;
+                } else if write != NIL && returned != history.op(write).value {
+                    self.fact(AnomalyKind::MissedOwnWrite, op, [write; 2], NIL);
+                }
+            }
+        }
     }
 
     /// Looks for two transactions that read the same version of `key` and then write it.

@@ -1,5 +1,7 @@
 //! Renders a history of transactions with the page of the linearizability checker.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use super::consistency::listed;
@@ -22,8 +24,10 @@ impl History {
         {
             let (process, invoked) = (transaction.process, transaction.invoked);
             let member = first.iter().find(|member| member.number == number);
-            let name = member.map(|member| format!("{}: ", member.name)).unwrap_or_default();
-            let text = format!("{name}{}", self.shown_ops(transaction));
+            let text = match member {
+                Some(member) => format!("{}: {}", member.name, member.operations),
+                None => self.shown_ops(transaction, &BTreeSet::new()),
+            };
             core.extend(member.map(|member| Evidence {
                 role: Role::Conflict,
                 process,

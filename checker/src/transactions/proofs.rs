@@ -97,6 +97,13 @@ impl<'a> Proofs<'a> {
         !self.is_violated(model) && !self.is_proved(model)
     }
 
+    /// Whether a longer search would decide `model`.
+    pub fn is_unfinished(&self, model: Consistency) -> bool {
+        matches!(model.proof(), Proof::Search(_))
+            && self.inference.history.knows(model.order())
+            && self.is_open(model)
+    }
+
     /// Whether the verdict for the `requested` models could depend on the search for `model`.
     fn could_decide(&self, model: Consistency, requested: &[Consistency]) -> bool {
         let is_related = |one: &Consistency| one.implies_order_of(model) || model.implies_order_of(*one);

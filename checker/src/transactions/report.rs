@@ -44,7 +44,7 @@ pub struct Member {
     pub process: u64,
     /// Its outcome.
     pub outcome: Outcome,
-    /// Its operations, shortened if they are long.
+    /// Its operations. A long transaction is shortened to those that the finding cites.
     pub operations: String,
     /// The line of the invocation, or 0 if the history was not read from a file.
     pub invoked_line: usize,
@@ -144,6 +144,8 @@ pub struct Report {
     pub violated: Vec<Consistency>,
     /// The requested models that are neither satisfied nor violated.
     pub unproved: Vec<Consistency>,
+    /// The models, requested or not, that are neither satisfied nor violated because their search did not finish.
+    pub unfinished: Vec<Consistency>,
     /// A one-line explanation of the verdict.
     pub reason: String,
 }
@@ -162,15 +164,16 @@ impl Report {
 
     /// Sentences about the other models and anomalies.
     pub(super) fn remarks(&self) -> impl Iterator<Item = String> {
-        let decided = || self.satisfied.iter().filter(|model| !matches!(model.proof(), Proof::Through(_)));
-        let is_implied = |model: Consistency| decided().any(|other| *other != model && other.implies(model));
-        let strongest = listed(decided().filter(|model| !is_implied(**model)));
+        let (strongest, open) = (strongest(&self.satisfied), strongest(&self.unfinished));
         let satisfied = match self.verdict {
             _ if self.violated.is_empty() && self.unproved.is_empty() => None,
             _ if self.violated.len() == Consistency::ALL.len() => {
                 Some("the history satisfies no model".to_owned())
             }
             _ if strongest.is_empty() => None,
+            _ if !open.is_empty() => Some(format!(
+                "the history satisfies at least {strongest}; stronger models were neither proved nor refuted, up to {open}"
+            )),
             Verdict::Violation => {
                 Some(format!("strongest models that the history still satisfies: {strongest}"))
             }
@@ -192,6 +195,12 @@ impl Report {
         }
         lines.iter().map(|line| format!("\n  {}", escaped(line))).collect()
     }
+}
+
+/// Lists the completely decided models among `models` that no other one implies.
+fn strongest(models: &[Consistency]) -> String {
+    let decided = || models.iter().filter(|model| !matches!(model.proof(), Proof::Through(_)));
+    listed(decided().filter(|model| !decided().any(|other| other != *model && other.implies(**model))))
 }
 
 /// Formats the verdict and the counts on one line.

@@ -106,13 +106,6 @@ impl History {
         let write = self.writer(self.op(read).key, value);
         if write == NIL { NIL } else { self.op(write).transaction }
     }
-
-    /// The last write of `transaction` to `key`.
-    fn final_write(&self, transaction: u32, key: u32) -> Option<u32> {
-        let (accesses, ops) = (self.accesses.of(key), &self.transactions[transaction as usize].ops);
-        let own = accesses[accesses.partition_point(|op| *op < ops.start)..].iter().copied();
-        own.take_while(|op| *op < ops.end).find(|op| self.op(*op).is_final)
-    }
 }
 
 struct Replay<'a> {

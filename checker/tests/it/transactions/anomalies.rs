@@ -7,7 +7,7 @@ use eraft_checker::transactions::{Consistency, HistoryBuilder, Verdict};
 use super::{TORN_READ, check, edn, names, read, written};
 
 /// A history, its anomaly, a model that allows it, the weakest that forbids it, and a part of the explanation.
-const CASES: [[&str; 5]; 34] = [
+const CASES: [[&str; 5]; 38] = [
     ["[:r 1 [7]]", "garbage-read", "", "read-uncommitted", "no transaction wrote 7"],
     [
         "[:append 1 7]; [:r 1 [7 7]]",
@@ -83,8 +83,30 @@ const CASES: [[&str; 5]; 34] = [
     [
         "[:append 1 1] [:r 1 []] | [:r 1 [1]]",
         "internal",
-        "repeatable-read",
+        "read-uncommitted",
         "read-atomic",
+        "T1 read [] from key 1, after it appended 1",
+    ],
+    ["[:w 1 1] | [:r 1 nil] [:r 1 1]", "internal", "read-committed", "read-atomic", "after it read nil"],
+    [
+        "[:w 1 1]; [:w 1 2] [:r 1 1]",
+        "missed-own-write",
+        "read-uncommitted",
+        "read-committed",
+        "T1 read 1 from key 1, after it wrote 2",
+    ],
+    [
+        "[:w 1 1] [:w 1 2] [:r 1 1] | [:r 1 2]",
+        "missed-own-write",
+        "read-uncommitted",
+        "read-committed",
+        "T1 read 1 from key 1, after it wrote 2",
+    ],
+    [
+        "[:append 1 1] [:r 1 [1]] [:r 1 []] | [:r 1 [1]]",
+        "missed-own-write",
+        "read-uncommitted",
+        "read-committed",
         "T1 read [] from key 1, after it appended 1",
     ],
     [
@@ -253,6 +275,40 @@ fn anomaly_is_named_explained_and_forbidden_by_its_models() {
         }
         let small = read(&written(&history.minimize(&[forbidding], &Options::default()).unwrap())).unwrap();
         assert!(names(&check(&small, forbidding)).contains(&names(&report)[0]), "{context}");
+    }
+}
+
+#[test]
+fn long_transaction_is_shortened_to_the_cited_operations() {
+    let padding: String = (0..20).map(|key| format!("[:r :padding{key} nil] ")).collect();
+    for (short, model, operations) in [
+        (TORN_READ, "snapshot-isolation", "… 20 more [r :x 2] … 20 more [r :y 1]"),
+        ("[:w 1 1] [:w 1 2] | [:r 1 1]", "read-committed", "… 20 more [w 1 1] … 20 more [w 1 2]"),
+        (
+            "[:w 1 1] [:r 1 nil] [:r 2 nil]",
+            "read-committed",
+            "… 20 more [w 1 1] … 20 more [r 1 nil] … 21 more",
+        ),
+        (
+            "[:r 1 nil] [:w 1 1] | [:r 1 nil] [:w 1 2]",
+            "cursor-stability",
+            "… 20 more [r 1 nil] … 20 more [w 1 2]",
+        ),
+        (
+            "[:r 1 nil] [:w 2 1] | [:r 2 nil] [:w 1 1]",
+            "serializable",
+            "… 20 more [r 2 nil] … 20 more [w 1 1]",
+        ),
+        (
+            "[:w 1 1]; [:r 1 1] [:w 1 2] [:w 2 2] | [:r 1 1] [:r 2 2]",
+            "repeatable-read",
+            "… 20 more [r 1 1] … 20 more [w 1 2] … 20 more [w 2 2]",
+        ),
+    ] {
+        let history = read(&edn(&short.replace("[:", &format!("{padding}[:")))).unwrap();
+        let report = check(&history, model.parse().unwrap());
+        let members = &report.anomalies[0].transactions;
+        assert!(members.iter().any(|one| one.operations == operations), "{short}{}", report.explanation());
     }
 }
 

@@ -44,6 +44,8 @@ fn exit_code_and_output_follow_the_model() {
         (TORN_READ, &["--steps", "1", "--require-proof", "-o", "json"], 5, r#""verdict":"valid""#),
         (TORN_READ, &["--steps", "1", "-o", "json"], 0, r#""unproved":["strict-serializable"]"#),
         (TORN_READ, &["--steps", "1", "--require-proof", "-o", "junit"], 5, r#"type="undecided""#),
+        (TORN_READ, &["--steps", "1", "-o", "junit"], 0, r#"<skipped message="found no anomaly"#),
+        (TORN_READ, &["--steps", "1", "-o", "github"], 0, "title=unproved::found no anomaly"),
         ("[:w 1 1]; [:r 1]; [:r 1 1]", &[], 1, "violation: 3 operations"),
         ("[:w 1 1]; [:r 1 1]", &[], 0, "linearizable: 2 operations"),
         ("[:w 1 1]; [:r 1 1]", &["--consistency", "serializable"], 0, "valid: 2 rw-register transactions"),

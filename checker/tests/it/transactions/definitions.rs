@@ -117,17 +117,17 @@ fn returns(read: &MicroOp, order: &Order<'_>, set: Set, own: &[MicroOp]) -> bool
     }
 }
 
-/// Checks that each read of `next` returns a committed version or an earlier write of its own. Returns each read's place, the
+/// Checks that each read of `next` returns its own last write, or else a committed version. Returns each read's place, the
 /// transactions whose writes it returned, and those that wrote a later version.
 fn committed_reads(order: &Order<'_>, next: &Transaction) -> Option<Vec<(usize, Set, Set)>> {
     let check = |(place, read): (usize, &MicroOp)| {
         let key = key_of(read);
         let seen = set_of(order, |one| writes(&one.ops, key).any(|value| values(read).contains(&value)));
-        let prefix = (seen + 1).next_power_of_two() - 1;
-        if returns(read, order, prefix, &[]) {
-            return Some((place, seen, writers(order, key) & !prefix));
+        if writes(&next.ops[..place], key).next().is_some() {
+            return returns(read, order, Set::MAX, &next.ops[..place]).then_some((place, seen, 0));
         }
-        (1..=place).any(|end| returns(read, order, Set::MAX, &next.ops[..end])).then_some((place, seen, 0))
+        let prefix = (seen + 1).next_power_of_two() - 1;
+        returns(read, order, prefix, &[]).then(|| (place, seen, writers(order, key) & !prefix))
     };
     reads(next).map(check).collect()
 }

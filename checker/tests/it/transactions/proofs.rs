@@ -89,6 +89,19 @@ fn search_that_reaches_a_limit_leaves_its_model_unproved() {
 }
 
 #[test]
+fn explanation_claims_no_strongest_model_while_a_search_is_unfinished() {
+    let skew = read(&edn("[:r :x nil] [:w :y 1] | [:r :y nil] [:w :x 1]; [:r :x 1] [:r :y 1]")).unwrap();
+    let complete = check(&skew, Serializable);
+    assert_eq!(complete.unfinished, []);
+    assert!(complete.explanation().contains("still satisfies: strong-snapshot-isolation"));
+
+    let report = skew.check(&[Serializable], &Options { steps_max: 1, ..Options::default() });
+    let text = report.explanation();
+    assert!(report.unfinished.contains(&SnapshotIsolation) && !text.contains("strongest"), "{text}");
+    assert!(text.contains("neither proved nor refuted, up to strong-snapshot-isolation"), "{text}");
+}
+
+#[test]
 fn search_takes_the_smallest_independent_part_first() {
     let mut transactions = run(&mut Rng(1), Level::Serial, false, 300);
     for (process, one) in (0..).zip(&mut transactions) {
