@@ -28,6 +28,68 @@ pub enum DiskModel {
     Posix,
 }
 
+/// The operations of the further [`Event::Changed`] under [`Kernel::watch_crash_points`](super::Kernel::watch_crash_points).
+pub const STORE: &str = "store";
+/// See [`STORE`].
+pub const SYNC_BEGINS: &str = "start of a sync";
+
+/// Some unsynced changes that a crash undoes. It also undoes what the disk model cannot keep without them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Loss {
+    /// What is lost of them.
+    pub kind: LossKind,
+    /// The inode of the file, except for [`LossKind::Names`].
+    pub file: usize,
+    /// The position of the first change. Changes to directories are numbered. The n-th change of a file, which is a new length
+    /// or a write within one page, has the positions from 4,096 n on, one for each byte.
+    pub from: u64,
+    /// The position after the last change.
+    pub to: u64,
+}
+
+/// What a [`Loss`] undoes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LossKind {
+    /// Changes to directories.
+    Names,
+    /// The bytes that writes have stored.
+    Data,
+    /// All changes of the length from the first position on.
+    Length,
+    /// Both of these.
+    Changes,
+    /// All appended bytes from the first position on, but not the length.
+    Zeros,
+    /// The zeros in new blocks whose data is lost.
+    Garbage,
+    /// The last pages of a write that a kill has ended.
+    Torn,
+}
+
+/// Selects some of the states in which a crash can leave a disk.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the variants explain the fields")]
+pub enum Wanted {
+    /// The state after a kill.
+    Kill,
+    /// At most `few` of the states after a kill during the last write.
+    Tears { few: usize },
+    /// The states after a power loss that keeps all or none of the names, and all or none of the data.
+    Corners,
+    /// All states after a power loss, if there are `few`. Otherwise the extreme ones that concern `width` files, writes and
+    /// changes to directories, and random `samples`.
+    Power { few: usize, width: usize, samples: u32, seed: u64 },
+}
+
+/// Distinct states of a disk.
+#[derive(Debug, Default)]
+pub struct States {
+    /// For each, a hash of its names, permissions and contents, and the losses that lead to it.
+    pub list: Vec<(u64, Vec<Loss>)>,
+    /// Whether the crash can leave no other state.
+    pub is_complete: bool,
+}
+
 /// The effect of [`Kernel::terminate`](super::Kernel::terminate).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

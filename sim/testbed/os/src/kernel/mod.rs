@@ -208,6 +208,36 @@ impl Kernel {
         })
     }
 
+    /// Makes the random power losses of a host often leave an extreme state, such as all names and no data.
+    pub fn choose_extreme_losses(&mut self, host: Host) {
+        entry::with(|state| state.choose_extreme_losses(host));
+    }
+
+    /// Sets whether [`STORE`], [`SYNC_BEGINS`] and a `fallocate` that writes zeros count as changes of a host's disk.
+    pub fn watch_crash_points(&mut self, host: Host, is_watched: bool) {
+        entry::with(|state| state.watch_crash_points(host, is_watched));
+    }
+
+    /// Lists states in which a crash would leave the disk of a host now. Call [`Self::hash_stores`] first, which collects those.
+    pub fn crash_states(&mut self, host: Host, wanted: Wanted) -> States {
+        entry::with(|state| state.crash_states(host, wanted))
+    }
+
+    /// Makes the next power loss of a host undo exactly `losses`. Names the files and directories whose syncs would prevent that.
+    pub fn plan_losses(&mut self, host: Host, losses: Vec<Loss>) -> Vec<String> {
+        entry::with(|state| state.plan_losses(host, losses))
+    }
+
+    /// Undoes a [`LossKind::Torn`] on a host that has been killed, and describes it.
+    pub fn tear_write(&mut self, host: Host, losses: &[Loss]) -> Option<String> {
+        entry::with(|state| state.tear_write(host, losses))
+    }
+
+    /// Whether the [`Child`] with a label, or one of its descendants, is still running.
+    pub fn has_labelled(&mut self, host: Host, label: u32) -> bool {
+        entry::with(|state| !state.labelled(host, label).is_empty())
+    }
+
     /// Gives a stopped host a new address.
     pub fn change_address(&mut self, host: Host) {
         entry::with(|state| state.change_address(host));

@@ -73,6 +73,7 @@ fn finish(kernel: &mut Processes, call: &Call, result: isize, mut is_suspended: 
 fn attempt(kernel: &mut Processes, mut call: Call) -> Option<Ending> {
     kernel.announce_signals();
     kernel.forget_use();
+    kernel.notice_stores();
     let halt = match calls::execute(kernel, &mut call, limit_polling) {
         _ if kernel.has_ended() => return None,
         _ if call.memory.has_faulted() => {

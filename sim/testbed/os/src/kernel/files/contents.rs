@@ -2,75 +2,20 @@
 //!
 //! `docs/testbed/DISK.md` states the rules and their sources.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 
-use super::losses::Loss;
+use super::losses::Damage;
+use super::pages::{Pages, split};
 use crate::kernel::abi::PAGE;
-use crate::kernel::interface::DiskModel;
 use crate::kernel::native::mirror::Mirror;
-use crate::kernel::waiting::Random;
 
 /// The range that covers any file.
 pub(super) const EVERYTHING: Range<usize> = 0..isize::MAX as usize;
-/// Each power loss keeps one of these shares of a file's unsynced sectors.
-const KEPT_PERCENT: [u64; 4] = [10, 50, 90, 100];
 
 const FNV_PRIME: u64 = 0x100_0000_01b3;
 
-/// Splits a range at the multiples of `unit`.
-fn split(range: Range<usize>, unit: usize) -> impl Iterator<Item = Range<usize>> {
-    let part =
-        move |start: usize| (start < range.end).then(|| start..range.end.min((start / unit + 1) * unit));
-    std::iter::successors(part(range.start), move |previous| part(previous.end))
-}
-
-/// A sparse array of bytes.
-#[derive(Clone, Default)]
-struct Pages {
-    pages: BTreeMap<usize, Rc<[u8; PAGE]>>,
-    length: usize,
-}
-
-impl Pages {
-    fn read(&self, range: Range<usize>) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        for part in split(range.start..range.end.min(self.length), PAGE) {
-            let page = self.pages.get(&(part.start / PAGE)).map_or(&[0; PAGE], |page| &**page);
-            bytes.extend_from_slice(&page[part.start % PAGE..][..part.len()]);
-        }
-        bytes
-    }
-
-    /// The bytes must lie within one page.
-    fn write(&mut self, offset: usize, bytes: &[u8]) {
-        if !bytes.is_empty() {
-            let page = self.pages.entry(offset / PAGE).or_insert_with(|| Rc::new([0; PAGE]));
-            Rc::make_mut(page)[offset % PAGE..][..bytes.len()].copy_from_slice(bytes);
-            self.length = self.length.max(offset + bytes.len());
-        }
-    }
-
-    /// Saves the memory of a page that `other` has too.
-    fn share(&mut self, other: &Self, page: usize) {
-        if let Some((own, theirs)) = self.pages.get_mut(&page).zip(other.pages.get(&page))
-            && own == theirs
-        {
-            *own = theirs.clone();
-        }
-    }
-
-    fn resize(&mut self, length: usize) {
-        self.pages.split_off(&length.div_ceil(PAGE));
-        if let Some(page) = self.pages.get_mut(&(length / PAGE)) {
-            Rc::make_mut(page)[length % PAGE..].fill(0);
-        }
-        self.length = length;
-    }
-}
-
-enum Change {
+pub(super) enum Change {
     /// A write within one page.
     Write(usize, Vec<u8>),
     Resize(usize),
@@ -78,11 +23,13 @@ enum Change {
 
 #[derive(Default)]
 pub(super) struct Contents {
-    cached: Pages,
-    durable: Pages,
+    pub cached: Pages,
+    pub durable: Pages,
     /// The changes that are not durable yet, each with its number.
-    unsynced: Vec<(u64, Change)>,
+    pub unsynced: Vec<(u64, Change)>,
     changes: u64,
+    /// The numbers of the changes of the last write, one for each page.
+    pub last_write: Range<u64>,
     /// The pages that count as clean, although their sync has failed.
     dropped: BTreeSet<usize>,
     /// The number of syncs that have dropped data.
@@ -145,9 +92,11 @@ impl Contents {
         if let Some(mirror) = &self.mirror {
             mirror.write(offset, bytes);
         }
+        let first = self.changes;
         for part in split(offset..offset + bytes.len(), PAGE) {
             self.write_page(part.start, bytes[part.start - offset..][..part.len()].to_vec());
         }
+        self.last_write = first..self.changes;
     }
 
     /// Overwrites the existing bytes of a range with zeros.
@@ -192,7 +141,7 @@ impl Contents {
     pub fn mirror(&mut self, name: &str) -> Option<&mut Mirror> {
         if self.mirror.is_none() {
             let mirror = Mirror::new(name)?;
-            self.cached.pages.iter().for_each(|(page, bytes)| mirror.write(page * PAGE, &bytes[..]));
+            self.cached.pages.iter().for_each(|(number, page)| mirror.write(number * PAGE, &page.bytes));
             mirror.resize(self.len());
             self.mirror = Some(mirror);
         }
@@ -272,7 +221,7 @@ impl Contents {
     }
 
     /// Discards the page cache. Returns the difference that this makes, if any.
-    pub fn lose_unsynced(&mut self) -> Option<Loss> {
+    pub fn lose_unsynced(&mut self) -> Option<Damage> {
         let before = std::mem::replace(&mut self.cached, self.durable.clone());
         let written = self.unsynced.drain(..).filter_map(|(_, change)| match change {
             Change::Write(offset, bytes) => Some(offset..offset + bytes.len()),
@@ -282,75 +231,16 @@ impl Contents {
             std::mem::take(&mut self.dropped).into_iter().map(|page| page * PAGE..(page + 1) * PAGE);
         let is_lost = |range: &Range<usize>| before.read(range.clone()) != self.cached.read(range.clone());
         let ranges = written.chain(dropped).map(|range| range.start..range.end.min(before.length));
-        Loss::new(ranges.filter(is_lost).collect(), before.length, self.cached.length)
-    }
-
-    /// Writes a random part of the unsynced changes to the disk, as it may have happened before a power loss.
-    pub fn write_back_some(&mut self, model: DiskModel, sector: usize, random: &mut Random) {
-        // A write within one sector, or a new length.
-        let mut steps: Vec<(usize, Option<&[u8]>)> = Vec::new();
-        for (_, change) in &self.unsynced {
-            match change {
-                Change::Resize(length) => steps.push((*length, None)),
-                Change::Write(offset, bytes) => steps.extend(
-                    split(*offset..offset + bytes.len(), sector)
-                        .map(|part| (part.start, Some(&bytes[part.start - offset..][..part.len()]))),
-                ),
-            }
-        }
-        if steps.is_empty() {
-            return;
-        }
-        let percent = KEPT_PERCENT[random.below(KEPT_PERCENT.len() as u64) as usize];
-        let mut kept =
-            |count: usize| if random.percent(percent) { count } else { random.below(count as u64) as usize };
-        // The file gets the length that it had after this many steps.
-        let sized = kept(steps.len());
-        // For each sector, its number of writes, and how many of them that length depends on.
-        let (mut writes, mut length) = (BTreeMap::<usize, (usize, usize)>::new(), self.durable.length);
-        for (place, (offset, bytes)) in steps.iter().enumerate() {
-            let Some(bytes) = bytes else {
-                length = *offset;
-                continue;
-            };
-            let (all, needed) = writes.entry(offset / sector).or_default();
-            *all += 1;
-            if model == DiskModel::Linux && place < sized && offset + bytes.len() > length {
-                *needed = *all;
-            }
-            length = length.max(offset + bytes.len());
-        }
-        let mut remaining: BTreeMap<usize, usize> =
-            writes.into_iter().map(|(sector, (all, needed))| (sector, kept(all).max(needed))).collect();
-        let exposes_garbage = random.percent(50);
-        // After a lost truncation, later writes beyond it belong to other blocks than those of the old file.
-        let mut limit = usize::MAX;
-        for (place, (offset, bytes)) in steps.into_iter().enumerate() {
-            let Some(bytes) = bytes else {
-                if place < sized {
-                    self.durable.resize(offset);
-                } else if model == DiskModel::Linux {
-                    limit = limit.min(offset);
-                }
-                continue;
-            };
-            let grown = self.durable.length.max(offset)..offset + bytes.len();
-            if place < sized && !grown.is_empty() {
-                let filler = |_| if exposes_garbage { random.below(256) as u8 } else { 0 };
-                self.durable.write(grown.start, &grown.map(filler).collect::<Vec<u8>>());
-            }
-            if let Some(count) = remaining.get_mut(&(offset / sector)).filter(|count| **count > 0) {
-                *count -= 1;
-                let fitting = self.durable.length.min(limit).saturating_sub(offset).min(bytes.len());
-                self.durable.write(offset, &bytes[..fitting]);
-            }
-        }
+        Damage::new(ranges.filter(is_lost).collect(), before.length, self.cached.length)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::remains::Unsynced;
     use super::*;
+    use crate::kernel::interface::DiskModel;
+    use crate::kernel::waiting::Random;
 
     fn sync(file: &mut Contents) {
         let count = file.begin_sync(EVERYTHING);
@@ -364,7 +254,7 @@ mod tests {
             file.write(0, old);
             sync(&mut file);
             change(&mut file);
-            file.write_back_some(model, sector, &mut Random(seed));
+            file.durable = Unsynced::new(0, &file, model, sector).after_random_loss(&mut Random(seed));
             file.lose_unsynced();
             file.read(EVERYTHING)
         };

@@ -9,13 +9,19 @@ use super::contents::Contents;
 use super::inotify::Watch;
 use super::locks::Locks;
 use super::losses;
+use super::pages::Pages;
+use super::remains::Unsynced;
 use super::space::Space;
+use super::states::{Crash, by_file};
 use crate::kernel::descriptors::{Device, Fifo, Id};
-use crate::kernel::interface::{DiskModel, SECTOR_BYTES};
+use crate::kernel::interface::{DiskModel, Loss, SECTOR_BYTES};
 use crate::kernel::waiting::Random;
 
 pub(crate) type Inode = usize;
 pub(super) const ROOT: Inode = 1;
+
+/// The share of power losses that leave an extreme state, on a disk that has those.
+const EXTREME_PERCENT: u64 = 50;
 
 /// A directory and a name in it.
 pub(crate) type Name = (Inode, Vec<u8>);
@@ -124,9 +130,19 @@ pub(super) struct Disk {
     pub has_read_only_mappings: bool,
     /// The number of transactions so far.
     pub transactions: u64,
-    durable_names: BTreeMap<Name, Inode>,
+    /// Whether stores through mappings and the beginnings of syncs are reported as changes.
+    pub has_crash_points: bool,
+    /// The files that programs have mapped so that they could change them.
+    pub mapped: BTreeSet<Inode>,
+    /// The file of the last write, if a kill could have ended that write early.
+    pub tearable: Option<Inode>,
+    /// Whether random power losses often leave an extreme state.
+    pub has_extreme_losses: bool,
+    /// What the next power loss undoes, unless it is random.
+    pub planned_losses: Option<Vec<Loss>>,
+    pub durable_names: BTreeMap<Name, Inode>,
     /// The transactions that are not durable yet, each with its number.
-    journal: Vec<(u64, Transaction)>,
+    pub journal: Vec<(u64, Transaction)>,
     /// The files that may have lost their last use.
     unused: Vec<Inode>,
 }
@@ -307,11 +323,15 @@ impl Disk {
         let mut all_names = self.durable_names.clone();
         all_names.extend(self.names.clone());
         let history = losses::describe_journal(&self.durable_names, &self.journal);
-        if !random.percent(50) {
+        if let Some(losses) = self.planned_losses.take() {
+            self.write_back_except(&losses);
+        } else if self.has_extreme_losses && random.percent(EXTREME_PERCENT) {
+            self.write_back_except(&Crash::new(self).random_extreme(random));
+        } else if !random.percent(50) {
             self.write_back_some(random);
         }
-        let mut undone: Vec<String> =
-            self.journal.iter().map(|(number, _)| history[number].clone()).collect();
+        let visible = losses::visible(&self.journal, &self.names, &self.durable_names);
+        let mut undone: Vec<String> = visible.into_iter().map(|number| history[&number].clone()).collect();
         for inode in
             self.journal.drain(..).flat_map(|(_, transaction)| transaction).filter_map(|(_, inode)| inode)
         {
@@ -334,7 +354,25 @@ impl Disk {
         }
         self.sweep();
         self.space.forget_changes();
-        undone
+        losses::abridge(undone)
+    }
+
+    /// Leaves only the lost transactions in the journal.
+    fn write_back_except(&mut self, losses: &[Loss]) {
+        let lost = self.lost_transactions(losses);
+        for (entry, is_lost) in std::mem::take(&mut self.journal).into_iter().zip(lost) {
+            if is_lost { self.journal.push(entry) } else { self.commit(entry.1) }
+        }
+        let mut losses = by_file(losses);
+        self.write_back_files(|file, inode| file.after(&losses.remove(&inode).unwrap_or_default()));
+    }
+
+    fn write_back_files(&mut self, mut remains: impl FnMut(Unsynced<'_>, Inode) -> Pages) {
+        for inode in 0..self.files.len() {
+            if self.files[inode].contents.unsynced_changes().is_some() {
+                self.files[inode].contents.durable = remains(self.unsynced(inode), inode);
+            }
+        }
     }
 
     /// Leaves only the lost transactions in the journal.
@@ -354,15 +392,14 @@ impl Disk {
                 self.journal.push((number, transaction));
             }
         }
-        for file in &mut self.files {
-            file.contents.write_back_some(self.model, self.sector_bytes, random);
-        }
+        self.write_back_files(|file, _| file.after_random_loss(random));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kernel::interface::LossKind;
 
     const DATA: Inode = 2;
     const TMP: Inode = 3;
@@ -403,6 +440,22 @@ mod tests {
         let (rename, write) = ("rename of /data/new to /data/state", "(its length is 0 instead of 3)");
         assert!(seen.contains("") && seen.contains(rename), "{seen:?}");
         assert!(seen.contains(&format!("{rename}; write to bytes 0..3 of /data/new {write}")), "{seen:?}");
+    }
+
+    #[test]
+    fn power_loss_omits_changes_that_cancel_out_and_counts_those_beyond_a_limit() {
+        let undone = |files: usize| {
+            let mut disk = Disk::new(0);
+            for _ in 0..100 {
+                create(&mut disk, DATA, "lock");
+                disk.change_names(vec![((DATA, "lock".into()), None)], 0);
+            }
+            (0..files).for_each(|name| _ = create(&mut disk, DATA, &name.to_string()));
+            disk.planned_losses = Some(vec![Loss { kind: LossKind::Names, file: 0, from: 0, to: u64::MAX }]);
+            disk.lose_power(&mut Random(0))
+        };
+        assert_eq!(undone(1), ["creation of /data/0"]);
+        assert_eq!(undone(30)[15..], ["creation of /data/15", "changes of 14 more names and files"]);
     }
 
     #[test]

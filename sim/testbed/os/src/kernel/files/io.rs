@@ -110,6 +110,7 @@ impl Files {
             open.position = if offset.is_none() { start + call.progress } else { open.position };
             if is_on_disk {
                 self.disks[found.0].count_write(bytes.len());
+                self.disks[found.0].tearable = (flags & libc::O_DIRECT == 0).then_some(found.1);
                 self.trace(Event::Written(found.0, &bytes));
             }
             self.report_use(found, libc::IN_MODIFY);
@@ -182,7 +183,12 @@ impl Files {
         if mode != 0 {
             contents.zero(range.clone());
         }
-        if !keeps_size && range.end > contents.len() { self.resize(found, range.end) } else { Ok(0) }
+        if !keeps_size && range.end > contents.len() {
+            return self.resize(found, range.end);
+        } else if mode != 0 && self.disks[found.0].has_crash_points {
+            self.note_change(found, "fallocate");
+        }
+        Ok(0)
     }
 
     pub fn lseek(&mut self, call: &mut Call, descriptor: Fd, offset: usize, whence: i32) -> Result {

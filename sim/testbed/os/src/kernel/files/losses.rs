@@ -1,22 +1,24 @@
 //! Describes the changes that a power loss has undone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::disk::{Inode, Name, ROOT, Transaction, apply};
 
 /// The maximum number of ranges that the description of one file lists.
 const RANGES_MAX: usize = 4;
+/// The changes of one power loss beyond this number are only counted.
+const CHANGES_MAX: usize = 16;
 
-/// The loss of one file.
-pub(super) struct Loss {
+/// What one file has lost.
+pub(super) struct Damage {
     /// The writes that are missing or torn, in order and with adjacent ones merged.
     ranges: Vec<Range<usize>>,
     before: usize,
     after: usize,
 }
 
-impl Loss {
+impl Damage {
     /// Takes the lost writes and the file's lengths. Returns `None` if the file is intact.
     pub fn new(mut ranges: Vec<Range<usize>>, before: usize, after: usize) -> Option<Self> {
         ranges.sort_by_key(|range| range.start);
@@ -74,4 +76,27 @@ pub(super) fn describe_journal(
         (*number, text)
     };
     journal.iter().map(describe).collect()
+}
+
+/// The numbers of the lost transactions that make a difference: the last one for each name that leads to another file now.
+pub(super) fn visible(
+    lost: &[(u64, Transaction)],
+    before: &BTreeMap<Name, Inode>,
+    after: &BTreeMap<Name, Inode>,
+) -> BTreeSet<u64> {
+    let changes =
+        lost.iter().flat_map(|(number, changes)| changes.iter().map(move |(name, _)| (name, *number)));
+    let last: BTreeMap<&Name, u64> = changes.collect();
+    last.into_iter()
+        .filter(|(name, _)| before.get(name) != after.get(name))
+        .map(|(_, number)| number)
+        .collect()
+}
+
+pub(super) fn abridge(mut changes: Vec<String>) -> Vec<String> {
+    if changes.len() > CHANGES_MAX + 1 {
+        let more = changes.split_off(CHANGES_MAX).len();
+        changes.push(format!("changes of {more} more names and files"));
+    }
+    changes
 }

@@ -3,12 +3,17 @@
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 
-use super::disk::Storage;
+use super::contents::EVERYTHING;
+use super::disk::{File, Storage};
 use super::memory::WRITE_SEALS;
 use super::{Files, Found};
 use crate::kernel::abi::{Call, Fd, PAGE, Result, Stop, absent, errno, unknown, when};
 use crate::kernel::descriptors::{Device, RealFile};
+use crate::kernel::interface::{Event, STORE};
 use crate::kernel::native::mirror;
+
+/// A crash test compares mapped files up to this size at each system call, and larger ones only at its crash points.
+const WATCHED_BYTES_MAX: usize = 256 << 10;
 
 /// The parts of a [`Files::mirror_name`].
 fn numbers(name: &str) -> Vec<usize> {
@@ -39,6 +44,7 @@ impl Files {
         file.check_seals(when(is_shared && protection & libc::PROT_WRITE != 0, WRITE_SEALS))?;
         let (found, may_change) = ((open.disk, open.inode), is_shared && open.is_writable());
         call.arguments[4] = self.real_descriptor(found)?;
+        self.disks[found.0].mapped.extend(may_change.then_some(found.1));
         // `mprotect` can make the mapping writable later, and only that of a program is seen.
         if protection & libc::PROT_WRITE != 0 || self.program().is_none() {
             self.inode(found).contents.expect_stores(may_change);
@@ -57,6 +63,28 @@ impl Files {
             {
                 file.contents.expect_stores(true);
             }
+        }
+    }
+
+    /// On a disk with crash points, reports the stores that the small mapped files have had since the last system call.
+    #[inline]
+    pub fn notice_stores(&mut self) {
+        let host = self.host();
+        let disk = &mut self.disks[host];
+        if !disk.has_crash_points {
+            return;
+        }
+        let mut has_stores = false;
+        for inode in &disk.mapped {
+            let File { contents, storage: Storage::Disk, .. } = &mut disk.files[*inode] else { continue };
+            if contents.allocated_bytes() <= WATCHED_BYTES_MAX {
+                let before = contents.stores;
+                contents.begin_sync(EVERYTHING);
+                has_stores |= contents.stores != before;
+            }
+        }
+        if has_stores {
+            self.trace(Event::Changed(host, STORE));
         }
     }
 

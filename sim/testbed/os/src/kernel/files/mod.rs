@@ -14,9 +14,12 @@ mod memory;
 mod metadata;
 mod mounts;
 mod open;
+mod pages;
 mod paths;
+mod remains;
 mod saved;
 mod space;
+mod states;
 mod sync;
 mod transfer;
 

@@ -7,7 +7,7 @@ use super::contents::EVERYTHING;
 use super::disk::{Disk, Inode, ROOT, Storage};
 use crate::kernel::abi::{Call, Fd, Result, Stop, errno};
 use crate::kernel::descriptors::Id;
-use crate::kernel::interface::{Event, Halt, Host};
+use crate::kernel::interface::{Event, Halt, Host, SYNC_BEGINS};
 
 /// The shortest duration of a sync, and the largest addition to it, in nanoseconds.
 const SYNC_DURATION: (u64, u64) = (100_000, 2_000_000);
@@ -63,6 +63,9 @@ impl Files {
         // A thread that is shared with other hosts must not be lost with this one.
         if call.kept.is_none() && self.machine(host).conditions.halts_at_sync && host == self.host() {
             return Err(Stop::Halt(Box::new(Halt::AtSync(host))));
+        }
+        if call.kept.is_none() && self.disks[host].has_crash_points {
+            self.trace(Event::Changed(host, SYNC_BEGINS));
         }
         let (began, disk) = (self.now(), &mut self.disks[host]);
         let covered = call.kept.take().and_then(|kept| kept.downcast().ok()).unwrap_or_else(|| {

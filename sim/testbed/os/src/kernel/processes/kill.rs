@@ -72,14 +72,18 @@ impl Processes {
         }
     }
 
-    /// Ends the programs of a host that descend from the [`Child`](crate::kernel::Child) with a label.
+    /// The running programs of a host that descend from the [`Child`](crate::kernel::Child) with a label.
+    pub fn labelled(&mut self, host: Host, label: u32) -> Vec<usize> {
+        let mut programs = self.programs_of(host, |it| self.tasks[it].status.is_none());
+        programs.retain(|number| {
+            let thread = self.process(*number).threads.first().copied();
+            thread.is_some_and(|thread| self.traced_thread(thread).lineage.label == label)
+        });
+        programs
+    }
+
     pub fn kill_labelled(&mut self, host: Host, label: u32) {
-        for number in self.programs_of(host, |_| true) {
-            let thread = self.process(number).threads.first().copied();
-            if thread.is_some_and(|thread| self.traced_thread(thread).lineage.label == label) {
-                self.end_program(number, SIGKILL);
-            }
-        }
+        self.labelled(host, label).into_iter().for_each(|number| self.end_program(number, SIGKILL));
     }
 
     /// A thread in this process can only signal itself.
